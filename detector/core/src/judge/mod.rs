@@ -239,7 +239,9 @@ impl Judge {
     fn count_members(&mut self, now: Instant) {
         (self.guard.known, self.guard.heard, self.guard.silent) = (0, 0, 0);
         for (id, MemberEntry { peer, subject }) in &self.members {
-            if !subject.has_said_goodbye && !self.in_remediation.contains(id) {
+            let is_handled = self.in_remediation.contains(id)
+                && !self.guard.may_belong_to_storm(subject.storm_silence, now);
+            if !subject.has_said_goodbye && !is_handled {
                 self.guard.known += 1;
                 self.guard.heard += usize::from(peer.is_heard(now));
                 self.guard.silent += usize::from(subject.is_silent);
@@ -321,7 +323,7 @@ impl Judge {
         };
         subject.deaf.set_unanswered_probes(unanswered);
         let was_silent = subject.is_silent;
-        let is_suspicious = subject.update_suspicion(&weighed, &self.profile, now);
+        let is_suspicious = subject.update_suspicion(&weighed, &self.profile, &self.guard, now);
         if subject.is_silent != was_silent {
             if !subject.has_said_goodbye && !self.in_remediation.contains(&id) {
                 self.guard.count_silent(subject.is_silent);

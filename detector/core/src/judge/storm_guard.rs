@@ -2,15 +2,27 @@
 
 use std::time::Duration;
 
-use crate::profile::{HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
+use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent};
+
+/// The first silences of a storm can begin this many slots and one window before the last one is counted. A member with few
+/// observers left gets its next probe only after a round of eight slots. The second round is for hints and reports.
+const ONSET_SLOTS: u32 = 16;
+
+/// A silence of one member, as the storm guard counts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StormSilence {
+    last_sign: Instant,
+    /// When the reports last showed this silence.
+    reported_at: Instant,
+}
 
 /// The counts of members, and the state of this steward itself. The hold is decided again for each verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StormGuard {
-    /// Number of members that should be heard. Members that are in remediation or have said goodbye do not
-    /// count.
+    /// Number of members that should be heard. Members that have said goodbye do not count. Members in
+    /// remediation count only if they [may belong to a storm](Self::may_belong_to_storm).
     pub(super) known: usize,
     /// Number of these that are silent: suspected, or possibly deaf. Members also count if most of their
     /// observers are silent themselves, and cannot report.
@@ -23,12 +35,18 @@ pub(super) struct StormGuard {
     pub(super) late_at: Option<Instant>,
     /// The newest storm or minority, and when it was last there.
     fault: Option<(Hold, Instant)>,
+    /// Time since which more than a third of the members are silent.
+    storm_since: Option<Instant>,
     /// The hold that was last reported.
     reported_hold: Option<Hold>,
     /// How long the hold remains after such a fault. Silence during the fault is no evidence.
     linger: Duration,
     /// Time after which silence in a report expires.
     expiry: Duration,
+    /// How long a silence counts without reports, if there is no storm.
+    tail: Duration,
+    /// Time in which all silences of a storm are counted.
+    onset: Duration,
 }
 
 impl StormGuard {
@@ -42,10 +60,45 @@ impl StormGuard {
             listens_since: now,
             late_at: None,
             fault: None,
+            storm_since: None,
             reported_hold: None,
             expiry: profile.report_expiry(),
             linger: profile.window + profile.slot,
+            tail: profile.report_tail(),
+            onset: profile.window + profile.slot * ONSET_SLOTS,
         }
+    }
+
+    /// Returns the next state of the silence `old`. `is_reported` says whether the reports show it now. A sign of life ends
+    /// it at once. In a storm, it outlasts the rests of the observers. Otherwise, the storm would end with each rest.
+    #[must_use]
+    pub(super) fn follow_silence(
+        &self,
+        old: Option<StormSilence>,
+        is_reported: bool,
+        last_sign: Instant,
+        now: Instant,
+    ) -> Option<StormSilence> {
+        if is_reported {
+            return Some(StormSilence {
+                last_sign,
+                reported_at: now,
+            });
+        }
+        let valid = if self.is_storm() {
+            DENSE_REST * 2
+        } else {
+            self.tail
+        };
+        old.filter(|old| last_sign <= old.last_sign && now.since(old.reported_at) < valid)
+    }
+
+    /// Whether this silence began with the present storm, or so lately that a storm may still show. The first `Dead` can come
+    /// before the last silence is counted. Its remediation must not take the member out of the count.
+    #[must_use]
+    pub(super) fn may_belong_to_storm(&self, silence: Option<StormSilence>, now: Instant) -> bool {
+        let storm_since = self.storm_since.unwrap_or(now);
+        silence.is_some_and(|silence| storm_since.since(silence.last_sign) < self.onset)
     }
 
     /// Counts a member that has fallen silent, or is heard again.
@@ -60,6 +113,7 @@ impl StormGuard {
     /// Notes a storm or a minority. It must be called at each tick, and after each change of a count. Returns
     /// an event if the hold has changed. A hold is reported only while members are silent.
     pub(super) fn update(&mut self, now: Instant) -> Option<JudgeEvent> {
+        self.storm_since = self.is_storm().then(|| self.storm_since.unwrap_or(now));
         if let Some(fault) = self.fault_now(now) {
             self.fault = Some((fault, now));
         }
@@ -162,6 +216,20 @@ mod tests {
         guard.silent = 1;
         assert_eq!(guard.hold(NOW + Duration::from_millis(139)), Some(Hold::Storm));
         assert_eq!(guard.hold(NOW + Duration::from_millis(140)), None);
+    }
+
+    #[test]
+    fn silence_outlasts_a_rest_only_in_a_storm() {
+        let (calm, storm) = (guard(9, 9, 3), guard(9, 9, 4));
+        let after = |seconds| NOW + Duration::from_secs(seconds);
+        let silence = calm.follow_silence(None, true, NOW, NOW);
+        assert!(calm.follow_silence(silence, false, NOW, after(1)).is_none());
+        assert!(storm.follow_silence(silence, false, NOW, after(6)).is_some());
+        assert!(storm.follow_silence(silence, false, NOW, after(10)).is_none());
+        assert!(
+            storm.follow_silence(silence, false, after(1), after(1)).is_none(),
+            "heard"
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ use crate::judge::peer::Peer;
 use crate::judge::records::ObserverRecords;
 use crate::judge::recovery::Recovery;
 use crate::judge::status::SubjectStatus;
+use crate::judge::storm_guard::{StormGuard, StormSilence};
 use crate::judge::thresholds::Threshold;
 use crate::judge::weigh::WeighedEvidence;
 use crate::message::GoodbyeReason;
@@ -52,7 +53,7 @@ pub(super) struct Subject {
     /// The suspicion, which needs half of the evidence for `Dead`.
     suspicion: Option<Suspicion>,
     /// The silence that the storm guard counts. It needs only two observers.
-    storm_suspicion: Option<Suspicion>,
+    pub(super) storm_silence: Option<StormSilence>,
     /// Whether the remediation knows of this suspicion.
     is_suspicion_sent: bool,
     /// The incident that the suspicion belongs to.
@@ -101,7 +102,7 @@ impl Subject {
             key_heard_at: None,
             health: HostHealth::new(now),
             suspicion: None,
-            storm_suspicion: None,
+            storm_silence: None,
             is_suspicion_sent: false,
             incident: None,
             last_loss_at: Instant::default(),
@@ -217,20 +218,18 @@ impl Subject {
         &mut self,
         weighed: &WeighedEvidence,
         profile: &Profile,
+        guard: &StormGuard,
         now: Instant,
     ) -> bool {
         let last_sign = weighed.last_sign.unwrap_or_default();
-        let is_dead = self.dead.is_dead();
-        let follow =
-            |old, is_supported| Suspicion::follow(old, is_supported, last_sign, is_dead, profile, now);
         let has_boot = self.boot != BootId(0);
         let threshold = Threshold::suspected(weighed.observers, &weighed.profile);
         let is_supported = has_boot && weighed.suspicion.meets(&threshold);
         let storm_threshold = Threshold::storm_suspicion(weighed.observers, profile);
         let is_storm_supported = has_boot && weighed.storm.meets(&storm_threshold);
         let old = self.suspicion;
-        self.suspicion = follow(old, is_supported);
-        self.storm_suspicion = follow(self.storm_suspicion, is_storm_supported);
+        self.suspicion = Suspicion::follow(old, is_supported, last_sign, self.dead.is_dead(), profile, now);
+        self.storm_silence = guard.follow_silence(self.storm_silence, is_storm_supported, last_sign, now);
         if let (Some(old), None) = (old, self.suspicion)
             && last_sign > old.silent_since
         {
@@ -244,7 +243,7 @@ impl Subject {
         self.is_suspected = self.suspicion.is_some();
         self.has_said_goodbye = self.health.goodbye_reason(&self.records, now).is_some();
         self.is_silent =
-            self.storm_suspicion.is_some() || self.is_suspected || self.deaf.is_possibly_deaf(weighed);
+            self.storm_silence.is_some() || self.is_suspected || self.deaf.is_possibly_deaf(weighed);
         is_supported
     }
 

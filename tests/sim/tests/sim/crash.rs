@@ -1,5 +1,6 @@
 //! Hosts that lose their power. Each of them is declared `Dead` in time, and no other host is.
 
+use detector_core::profile::Profile;
 use detector_core::verdict::{Hold, Verdict};
 use detector_sim::cluster::{Fault, MS, SECOND, Setup};
 use detector_sim::rng::Rng;
@@ -157,6 +158,40 @@ fn dead_is_held_when_more_than_a_third_are_silent() {
 #[ignore = "slow: cargo xtask test --all"]
 fn dead_is_held_in_a_large_cluster_during_a_storm() {
     check_storm_guard(&[(30, 15), (60, 22), (100, 38)]);
+}
+
+/// With a short window, the first verdicts come before the last silence is counted. They must not end the storm, and
+/// neither must the rests of the observers.
+#[test]
+fn storm_costs_no_pod_when_verdicts_come_before_it() {
+    seeds::each(16, |seed| {
+        let mut setup = Setup::new(seed, 30);
+        setup.profile = Profile::FAST;
+        setup.replicas = Some(60);
+        setup.surges = false;
+        let mut cluster = settled(setup, 0.0);
+        // The stewards run on the first three hosts.
+        let far: Vec<u32> = Rng::new(seed, 1)
+            .choose(11, 27)
+            .iter()
+            .map(|host| host + 3)
+            .collect();
+        for host in &far {
+            cluster.at(SETTLED, Fault::CutUplink(*host, true));
+            cluster.at(SETTLED + 13 * SECOND, Fault::CutUplink(*host, false));
+        }
+        cluster.run(SETTLED + 13 * SECOND);
+        assert_eq!(cluster.api().deletions(), []);
+        let holds = cluster.results().holds.iter();
+        let holds: Vec<_> = holds
+            .filter(|(at, ..)| *at > SETTLED)
+            .map(|(.., hold)| *hold)
+            .collect();
+        assert_eq!(holds, [Some(Hold::Storm); 3], "one lasting hold of each steward");
+        cluster.run(SETTLED + 30 * SECOND);
+        assert_eq!(cluster.api().deletions(), []);
+        assert!(cluster.api().nodes().all(|object| object.node.taints.is_empty()));
+    });
 }
 
 /// The new agent has heard no host yet. But its kernel may hold the newest sign of life of the dead host.

@@ -95,18 +95,19 @@ fn storm_revokes_an_earlier_dead() {
     assert!(more.iter().all(|number| !harness.died(*number)));
 }
 
-/// Seven of thirty members die, then six more. Returns how many of the six were judged `Dead`.
-fn seven_then_six(in_remediation: bool) -> usize {
+/// Seven of thirty members die, and six more after `pause` ms. Returns how many of the six were judged `Dead`.
+fn seven_then_six(in_remediation: bool, pause: u64) -> usize {
     let mut harness = JudgeHarness::new(30);
     let seven: Vec<usize> = (0..7).collect();
-    let (echo, until) = (harness.now, harness.now + 300);
+    let (echo, until) = (harness.now, harness.now + pause);
     crash_all(&mut harness, &seven, until);
     assert!(seven.iter().filter(|number| harness.died(**number)).count() >= 5);
     if in_remediation {
         harness.request(JudgeRequest::InRemediation(
             seven.iter().copied().map(member).collect(),
         ));
-        assert_eq!(harness.counted_members(), (23, 0));
+        let counted = if pause < 440 { (30, 7) } else { (23, 0) };
+        assert_eq!(harness.counted_members(), counted);
     }
     let six: Vec<usize> = (7..13).collect();
     let more = harness.now;
@@ -117,8 +118,13 @@ fn seven_then_six(in_remediation: bool) -> usize {
 
 #[test]
 fn storm_guard_ignores_members_in_remediation() {
-    assert_eq!(seven_then_six(false), 0, "thirteen of thirty are a storm");
-    assert!(seven_then_six(true) >= 3, "six of twenty-three are not");
+    assert_eq!(seven_then_six(false, 600), 0, "thirteen of thirty are a storm");
+    assert!(seven_then_six(true, 600) >= 3, "six of twenty-three are not");
+}
+
+#[test]
+fn storm_includes_members_whose_remediation_just_began() {
+    assert_eq!(seven_then_six(true, 200), 0);
 }
 
 #[test]
