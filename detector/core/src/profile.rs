@@ -394,11 +394,12 @@ impl Profile {
         self.slot / 4
     }
 
-    /// The first lost probe may be noticed so late, if the agent has no other reason to wake up. In the lab, a verdict
-    /// comes later by about as much.
+    /// The first lost probe may be noticed so late. Within a slot, the agent mostly wakes up for another probe anyway. The
+    /// window still counts from the lost probe. But a lossy link needs all probes that fit into W, and so does a short W.
     #[must_use]
-    pub fn late_loss(&self) -> Duration {
-        self.slot / 4
+    pub fn late_loss(&self, loss_rate: f64) -> Duration {
+        let has_time = loss_rate <= LOSS_FLOOR && self.window >= self.slot * 6;
+        if has_time { self.slot } else { self.slot / 4 }
     }
 
     /// An observer repeats its hint this often while losses continue, as the hint itself may be lost. An

@@ -65,6 +65,8 @@ pub struct Running<P> {
     queued: usize,
     /// Number of datagrams that were lost because the queue was full.
     pub overflowed: u64,
+    /// Number of times that its timer woke the thread.
+    pub wakeups: u64,
     second: u64,
     sent: u32,
     /// Largest number of packets that the process sent within one second.
@@ -84,6 +86,7 @@ impl<P> Running<P> {
             socket: VecDeque::new(),
             queued: 0,
             overflowed: 0,
+            wakeups: 0,
             second: 0,
             sent: 0,
             most_sent_in_a_second: 0,

@@ -225,6 +225,7 @@ impl<P: Process> World<P> {
         if running.wake != self.now || host.paused.contains(&self.now) {
             return;
         }
+        running.wakeups += 1;
         // After a stall, chance decides whether a thread reads its socket or its timer first.
         let timer_first = running.has_datagrams() && self.rng.chance(0.5);
         if timer_first {

@@ -15,7 +15,8 @@ use crate::observer::SubjectStatus;
 use crate::profile::Profile;
 use crate::time::Instant;
 
-/// Interval at which the state of this host is compared with its news.
+/// Shortest interval at which the state of this host is compared with its news. The comparison has no timer, as the agent
+/// wakes up more often for its stamp.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A subject is lost after this time without any packet, and after at least two windows. So short silences, which only
@@ -104,11 +105,6 @@ impl Agent {
             _ => return false,
         }
         true
-    }
-
-    /// When [`Self::update_gossip`] is due.
-    pub(super) fn gossip_due_at(&self) -> Instant {
-        self.gossip.poll_timeout().min(self.lost_subjects.check_at)
     }
 
     /// Updates the own news, and does what is due.

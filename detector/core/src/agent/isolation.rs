@@ -57,9 +57,12 @@ impl IsolationDetector {
 
     /// Whether the agent must announce now that this host is alive. This is so if no probe has arrived for
     /// too long. At least a quorum of the observers must have sent probes before.
-    pub(super) fn check(&mut self, now: Instant, arrivals: &impl PeerStates) -> bool {
-        // An agent that is awake anyway checks early. So this seldom wakes it up.
-        if now + self.silence_limit / 2 < self.due_at {
+    ///
+    /// The agent wakes up at `wake_at` anyway. A check that is due before runs now, so that it needs no wake-up of its own.
+    pub(super) fn check(&mut self, now: Instant, wake_at: Instant, arrivals: &impl PeerStates) -> bool {
+        let may_find_newer_probe = self.due_at + self.slot <= now + self.silence_limit;
+        let is_worth_checking_early = self.due_at < wake_at && may_find_newer_probe;
+        if now < self.due_at && !is_worth_checking_early {
             return false;
         }
         let mut newest = Instant(0);
@@ -157,11 +160,31 @@ mod tests {
             reads: Cell::new(0),
         };
         while arrivals.now < start + 100 * slot {
-            assert!(!detector.check(Instant(arrivals.now), &arrivals));
+            assert!(!detector.check(Instant(arrivals.now), Instant::NEVER, &arrivals));
             arrivals.now = detector.due_at.0;
         }
         // A check is due 4.5 slots after the newest probe.
         let reads = arrivals.reads.get();
         assert!((20..=35).contains(&reads), "{reads} in 100 slots");
+    }
+
+    #[test]
+    fn check_runs_at_the_last_wakeup_before_it_is_due() {
+        let slot = nanos(Profile::LAN.slot);
+        let mut detector = IsolationDetector::new(&Profile::LAN);
+        detector.set_own_observers((0..OBSERVERS).map(MemberId).collect(), Instant(1_000 * slot));
+        let mut reads = 0;
+        for now in (1_000..1_100).map(|number| number * slot) {
+            let arrivals = Slots {
+                slot,
+                now,
+                reads: Cell::new(0),
+            };
+            let wake_at = Instant(now + slot);
+            assert!(!detector.check(Instant(now), wake_at, &arrivals));
+            assert!(detector.due_at >= wake_at);
+            reads += arrivals.reads.get();
+        }
+        assert_eq!(reads, 25, "one in four slots");
     }
 }

@@ -351,7 +351,7 @@ impl Agent {
             self.update_silence(AgentEvent::DrillEnded, now);
             self.heartbeats.due_at = now;
         }
-        if self.isolation.check(now, arrivals) {
+        if self.isolation.check(now, self.observer.poll_timeout(), arrivals) {
             self.commands
                 .push_back(AgentCommand::AnnounceAlive { boot: self.boot });
         }
@@ -455,7 +455,7 @@ impl Agent {
             self.outage.due_at(),
             self.drill.until,
             self.observer.poll_timeout(),
-            self.gossip_due_at(),
+            self.gossip.poll_timeout(),
             self.control.poll_timeout(),
         ]
         .into_iter()

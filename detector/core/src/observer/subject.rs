@@ -351,7 +351,7 @@ impl Subject {
         let result = deadline.map_or(Instant::NEVER, |at| if at > now { at } else { now + SETTLED });
         let probe = self.next_probe();
         if self.is_calm() {
-            let late_result = result + self.profile.late_loss();
+            let late_result = result + self.profile.late_loss(self.loss_rate.estimate());
             return SubjectTimer {
                 due_at: result.min(probe).max(now),
                 wake_at: late_result.min(probe).max(now),

@@ -22,4 +22,5 @@ mod rules;
 mod softirq;
 mod stalls;
 mod stewards;
+mod wakeups;
 mod world;

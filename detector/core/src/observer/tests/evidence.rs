@@ -130,11 +130,11 @@ fn loss_is_found_soon_and_not_at_the_next_slot() {
     harness.run(ms(400));
     for node in 0..8 {
         let probes = &harness.nodes[node].probes[&id(8)];
-        // The next probe follows when the first lost one is noticed, 5 ms to 15 ms after it.
+        // The next probe follows when the first lost one is noticed, 10 ms to 25 ms after it.
         let gaps: Vec<u64> = probes.windows(2).map(|pair| pair[1] - pair[0]).collect();
         let dense = nanos(Profile::LAN.probe_interval(8));
         assert!(
-            gaps[0] <= nanos(TIMEOUT_FLOOR + Profile::LAN.late_loss())
+            gaps[0] <= nanos(TIMEOUT_FLOOR + Profile::LAN.late_loss(0.0))
                 && gaps[1..].iter().all(|gap| *gap == dense),
             "node {node}: {gaps:?}"
         );

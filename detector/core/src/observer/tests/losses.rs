@@ -32,13 +32,13 @@ fn echo_that_arrived_before_a_late_tick_is_no_loss() {
 fn echo_between_its_timeout_and_the_tick_is_no_loss() {
     let mut harness = ObserverHarness::settled(3);
     harness.until_probe(0, 1);
-    // The echo arrives 12 ms after the probe, and the tick comes after 15 ms.
+    // The echo arrives 12 ms after the probe, and the tick comes after 26 ms.
     harness.delay = ms(12);
-    harness.nodes[0].frozen_until = harness.now + nanos(ms(15));
-    harness.run(ms(16));
+    harness.nodes[0].frozen_until = harness.now + nanos(ms(26));
+    harness.run(ms(27));
     let now = harness.clock(0);
     let status = &harness.nodes[0].observer.status(now)[0];
-    assert!(status.echo_ms < Some(20.0), "the tick has read the echo");
+    assert!(status.echo_ms < Some(30.0), "the tick has read the echo");
     assert_eq!(status.losses + status.unproven, 0);
 }
 
@@ -47,8 +47,8 @@ fn late_echo_removes_the_loss_of_its_probe() {
     let mut harness = ObserverHarness::settled(3);
     harness.until_probe(0, 1);
     let sent = harness.clock(0);
-    harness.delay = ms(28);
-    harness.run(ms(27));
+    harness.delay = ms(38);
+    harness.run(ms(37));
     let now = harness.clock(0);
     let status = &harness.nodes[0].observer.status(now)[0];
     assert_eq!(
