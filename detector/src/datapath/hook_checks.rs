@@ -1,12 +1,17 @@
-//! Decides when a lost hook is attached again, and when packets seem to bypass a hook. This code is pure.
+//! Decides when the hooks are checked, when a lost hook is attached again, and when packets seem to bypass a hook. This
+//! code is pure.
 
 use std::time::Duration;
 
 use detector_core::time::Instant;
 
-/// Interval between two checks of the hooks if there is no event. The kernel sends no event when a tcx or XDP
-/// link is detached.
-pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between two checks while nothing puts the hooks in doubt. Only these checks find lost pins of maps.
+const CALM_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between two checks while the hooks are in doubt. The kernel sends no event when a tcx or XDP link is
+/// detached.
+const DOUBT_INTERVAL: Duration = Duration::from_millis(250);
+/// A doubt lasts this long. Several checks are needed to prove that another program hides a hook.
+const DOUBT_VALID: Duration = Duration::from_secs(2);
 /// Minimum time between two checks that events cause.
 pub const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -26,6 +31,62 @@ const MIN_BYPASSED: u64 = 10;
 const MIN_DURATION: Duration = Duration::from_millis(500);
 /// A sign that is older than this does not count.
 const SIGN_VALID: Duration = Duration::from_secs(1);
+
+/// Decides when the hooks are checked next.
+#[derive(Clone, Debug)]
+pub struct CheckSchedule {
+    checked_at: Instant,
+    doubt_until: Instant,
+    has_event: bool,
+}
+
+impl CheckSchedule {
+    /// Starts with a doubt, as no packet has passed the hooks yet.
+    #[must_use]
+    pub fn new(now: Instant) -> Self {
+        Self {
+            checked_at: now,
+            doubt_until: now + DOUBT_VALID,
+            has_event: false,
+        }
+    }
+
+    /// Notes that a hook may not work. The checks follow each other closely for a while.
+    pub fn note_doubt(&mut self, now: Instant) {
+        self.doubt_until = now + DOUBT_VALID;
+    }
+
+    /// Notes that something has changed. The next check comes at once.
+    pub fn note_event(&mut self, now: Instant) {
+        self.has_event = true;
+        self.note_doubt(now);
+    }
+
+    /// Notes the end of a check.
+    pub fn note_check(&mut self, now: Instant) {
+        self.checked_at = now;
+        self.has_event = false;
+    }
+
+    /// Whether something has changed since the last check.
+    #[must_use]
+    pub const fn has_event(&self) -> bool {
+        self.has_event
+    }
+
+    /// When the next check is due.
+    #[must_use]
+    pub fn due_at(&self) -> Instant {
+        let interval = if self.has_event {
+            MIN_CHECK_INTERVAL
+        } else if self.checked_at < self.doubt_until {
+            DOUBT_INTERVAL
+        } else {
+            CALM_INTERVAL
+        };
+        self.checked_at + interval
+    }
+}
 
 /// Counts how often a hook was lost, and decides when it may be attached again.
 #[derive(Clone, Debug, Default)]
@@ -171,14 +232,40 @@ impl MergedFrames {
 #[cfg(test)]
 mod tests {
     use super::{
-        BypassDetector, HookRetries, LONGEST_PAUSE, MIN_BYPASSED, MIN_DURATION, MIN_UNSEEN, MergedFrames,
-        RESET_AFTER, SIGN_VALID, SelfTest,
+        BypassDetector, CheckSchedule, HookRetries, LONGEST_PAUSE, MIN_BYPASSED, MIN_DURATION, MIN_UNSEEN,
+        MergedFrames, RESET_AFTER, SIGN_VALID, SelfTest,
     };
     use detector_core::time::Instant;
     use std::time::Duration;
 
     const START: Instant = Instant(1_000_000_000_000);
     const STEP: Duration = Duration::from_millis(20);
+
+    /// Runs so many checks, each when it is due. Returns the pause before each of them, in ms.
+    fn pauses(schedule: &mut CheckSchedule, now: &mut Instant, checks: usize) -> Vec<u128> {
+        let check = |_| {
+            let pause = schedule.due_at().since(*now);
+            *now = *now + pause;
+            schedule.note_check(*now);
+            pause.as_millis()
+        };
+        (0..checks).map(check).collect()
+    }
+
+    #[test]
+    fn checks_are_rare_until_a_hook_is_in_doubt() {
+        let mut now = START;
+        let mut schedule = CheckSchedule::new(now);
+        assert_eq!(pauses(&mut schedule, &mut now, 8), [250; 8]);
+        assert_eq!(pauses(&mut schedule, &mut now, 2), [5_000; 2]);
+        now = now + Duration::from_secs(1);
+        schedule.note_doubt(now);
+        assert_eq!(pauses(&mut schedule, &mut now, 1), [0]);
+        assert_eq!(pauses(&mut schedule, &mut now, 8), [250; 8]);
+        assert_eq!(pauses(&mut schedule, &mut now, 1), [5_000]);
+        schedule.note_event(now);
+        assert_eq!(pauses(&mut schedule, &mut now, 3), [20, 250, 250]);
+    }
 
     /// Times of all tries if the hook is checked every 20 ms for this long, and is lost each time.
     fn tries(retries: &mut HookRetries, from: Instant, long: Duration) -> Vec<Duration> {

@@ -25,8 +25,8 @@ use crate::netlink::{BACKLOG, FILTERS, LINKS, Netlink, interfaces_in, subscribe}
 /// Number of members whose routes are read at each check. Members share a few interfaces, and one query costs 3 µs.
 const SAMPLE: usize = 16;
 
-/// Interval at which pins and routes are read without an event. They hardly change, and they need most of the system
-/// calls of a check.
+/// Shortest interval at which pins and routes are read without an event. They hardly change, and they need most of the
+/// system calls of a check.
 const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Length of the buffer for one event. Most events are much shorter. Of a longer one, the beginning is enough.
@@ -124,14 +124,18 @@ impl Hooks {
     /// Checks all hooks and repairs lost ones. This costs some tens of microseconds for each interface,
     /// unless another process holds the kernel's lock. `has_event` says whether something may have changed. If nothing
     /// has, and each program sees packets, a full check once a second is enough.
-    pub fn check_hooks(&mut self, has_event: bool) {
+    ///
+    /// Returns whether the next check must come soon. A single TC hook that works needs none. Without it, the probes
+    /// reach the socket or stop, and the real-time thread reports both. A second hook or program could hide such a loss.
+    pub fn check_hooks(&mut self, has_event: bool) -> bool {
         let is_full = has_event
             || self.by_interface.is_empty()
             || clock::now().since(self.full_check_at) >= FULL_CHECK_INTERVAL;
-        // Both parts run, as each call notes the number of packets.
-        if !self.are_all_busy() || is_full {
+        let are_all_busy = self.are_all_busy();
+        if !are_all_busy || is_full {
             self.check_with_routes(is_full.then_some(SAMPLE));
         }
+        !are_all_busy || self.by_interface.len() != 1 || self.mode() == EchoMode::User
     }
 
     /// Whether each hook has seen packets since the last call. This costs one system call for each hook.

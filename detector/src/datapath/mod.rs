@@ -43,7 +43,7 @@ use detector_core::time::{Instant, nanos};
 pub use self::bpffs::{DEFAULT_BPFFS, ensure_bpffs_on_host, find_bpffs, find_or_mount_bpffs};
 pub use self::cleanup::{Removed, cleanup, detach};
 pub use self::echo_routes::update_echo_routes;
-pub use self::hook_checks::{CHECK_INTERVAL, MIN_CHECK_INTERVAL};
+pub use self::hook_checks::{CheckSchedule, MIN_CHECK_INTERVAL};
 pub use self::hooks::{HookEvents, Hooks};
 pub use self::host_key::{pin_host_key, pinned_host_key};
 pub use self::kernel_support::{

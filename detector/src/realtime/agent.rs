@@ -133,6 +133,11 @@ impl HooksNotifier {
         self.outbox.post(ToHooks::AllowOutage);
     }
 
+    /// Tells the thread that no probes arrive. The agent repeats this while it lasts.
+    fn report_no_probes(&self) {
+        self.outbox.post(ToHooks::NoProbes);
+    }
+
     /// Sends what is new in the datapath.
     pub fn report(&mut self, datapath: &Datapath, now: Instant) {
         if !self.may_change && datapath.knows_members() {
@@ -297,7 +302,10 @@ impl AgentLoop {
                     self.report_failure(set);
                 }
                 AgentCommand::TcpPing { subject, to } => self.tcp_pinger.begin(subject, to, clock::now()),
-                AgentCommand::AnnounceAlive { boot } => _ = self.outbox.post(FromAgent::AnnounceAlive(boot)),
+                AgentCommand::AnnounceAlive { boot } => {
+                    self.outbox.post(FromAgent::AnnounceAlive(boot));
+                    self.hooks.report_no_probes();
+                }
                 AgentCommand::RefuseConnections {
                     steward,
                     sent_at,

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::mailbox::{Inbox, Outbox};
 use crate::clock;
-use crate::datapath::{CHECK_INTERVAL, HookEvents, Hooks, MIN_CHECK_INTERVAL};
+use crate::datapath::{CheckSchedule, HookEvents, Hooks};
 
 /// Pause between two requests for an outage. Each outage can cost the host some seconds of its traffic.
 const OUTAGE_AGAIN: Duration = Duration::from_mins(1);
@@ -23,6 +23,8 @@ pub enum ToHooks {
     AllowChanges,
     /// Number of authentic packets so far that bypassed the hooks and reached the socket.
     Bypassed(u64),
+    /// No probes arrive any more. Another program may drop them before the hook.
+    NoProbes,
     /// The stewards know that the link will go down for a moment. So the driver may reset its card now.
     AllowOutage,
     /// The agent ends. The thread does not restore what `detector cleanup` may remove now.
@@ -83,17 +85,22 @@ impl HooksLoop {
     /// Runs as long as the process.
     pub fn run(mut self) -> ! {
         let mut sent_status = None;
-        let mut checked_at = clock::now();
-        let mut has_event = false;
+        let mut schedule = CheckSchedule::new(clock::now());
         let mut may_repair = true;
         let mut asked_at: Option<Instant> = None;
         loop {
             self.inbox.clear_wakeup();
             while let Some(message) = self.inbox.take() {
+                schedule.note_doubt(clock::now());
                 match message {
                     ToHooks::Members(members) => self.hooks.set_members(&members),
                     ToHooks::AllowChanges => self.hooks.allow_changes(),
-                    ToHooks::Bypassed(total) => has_event |= self.hooks.report_bypassed(total),
+                    ToHooks::Bypassed(total) => {
+                        if self.hooks.report_bypassed(total) {
+                            schedule.note_event(clock::now());
+                        }
+                    }
+                    ToHooks::NoProbes => schedule.note_event(clock::now()),
                     ToHooks::AllowOutage => {
                         if may_repair {
                             self.hooks.change_with_outage();
@@ -103,15 +110,16 @@ impl HooksLoop {
                     ToHooks::StopRepairs => may_repair = false,
                 }
             }
-            has_event |= self
-                .events
-                .as_ref()
-                .is_some_and(|events| events.concern(&self.hooks));
-            if clock::now() >= next_check(checked_at, has_event) {
-                if may_repair {
-                    self.hooks.check_hooks(has_event);
+            if let Some(events) = &self.events
+                && events.concern(&self.hooks)
+            {
+                schedule.note_event(clock::now());
+            }
+            if clock::now() >= schedule.due_at() {
+                if may_repair && self.hooks.check_hooks(schedule.has_event()) {
+                    schedule.note_doubt(clock::now());
                 }
-                (checked_at, has_event) = (clock::now(), false);
+                schedule.note_check(clock::now());
             }
             let now = clock::now();
             let may_ask = asked_at.is_none_or(|at| now.since(at) >= OUTAGE_AGAIN);
@@ -122,7 +130,7 @@ impl HooksLoop {
             if sent_status.as_ref() != Some(&status) && self.outbox.post(FromHooks::Status(status.clone())) {
                 sent_status = Some(status);
             }
-            self.wait(next_check(checked_at, has_event).since(clock::now()));
+            self.wait(schedule.due_at().since(clock::now()));
         }
     }
 
@@ -135,14 +143,4 @@ impl HooksLoop {
             None => poll(&mut [inbox], timeout.as_ref()),
         };
     }
-}
-
-/// Time of the next check. After an event, it comes sooner.
-fn next_check(checked_at: Instant, has_event: bool) -> Instant {
-    let interval = if has_event {
-        MIN_CHECK_INTERVAL
-    } else {
-        CHECK_INTERVAL
-    };
-    checked_at + interval
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use aya::programs::LinkOrder;
 use detector::clock;
 use detector::datapath::{cleanup, detach};
 use detector::disk::StateDir;
@@ -20,7 +21,8 @@ use rustix::mount::{MountFlags, mount_remount};
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 use tempfile::TempDir;
 
-use crate::net::{Net, best_mode, in_a_net, v4};
+use crate::neighbours::{Neighbour, SHOT};
+use crate::net::{Net, best_mode, in_a_net, no_tcx, v4};
 use crate::pins::kernel_objects;
 
 /// Host whose kernel program answers probes.
@@ -169,6 +171,36 @@ fn works_by_kernel(agent: &AgentView) -> bool {
 /// Whether the agent observes, and its socket answers probes.
 fn works_by_socket(agent: &AgentView) -> bool {
     agent.echo_mode == "user" && observes(agent) && agent.echo_obstacle.is_none()
+}
+
+/// No packet reaches the socket here, and the kernel reports no new tcx program. So only the missing probes show it.
+#[test]
+fn calm_agent_checks_its_hook_when_probes_stop() -> Result<()> {
+    in_a_net(|net| {
+        let pair = Pair::new(net)?;
+        let _agents = [pair.start(SUBJECT, &[])?, pair.start(OBSERVER, &[])?];
+        let mut drops = Neighbour::new("drops", SHOT)?;
+        // 30 probes take 3 s. The checks have just become rare then.
+        pair.await_status(SUBJECT, "30 echoes of its kernel", |agent| {
+            agent
+                .packets
+                .get("echoed")
+                .is_some_and(|(kernel, _)| *kernel >= 30)
+        })?;
+        match no_tcx() {
+            None => drops.join(net, LinkOrder::first())?,
+            Some(_) => drops.filter(net, 1)?,
+        }
+        let hidden_at = Instant::now();
+        pair.await_status(SUBJECT, "that it has moved its hook", |agent| {
+            agent.echo_reason.contains("lost once")
+        })?;
+        let took = hidden_at.elapsed();
+        eprintln!("moved after {} ms", took.as_millis());
+        // Two regular checks would need 9 s.
+        ensure!(took < Duration::from_secs(7), "{took:?}");
+        Ok(())
+    })
 }
 
 /// This works on any kernel, also with lockdown. The doctor must report the lockdown mode of

@@ -18,7 +18,7 @@ use crate::net::{Net, WatchedHost, best_mode, check_single_echo, in_a_net, no_tc
 
 const UNSPEC: i32 = -1;
 const OK: i32 = 0;
-const SHOT: i32 = 2;
+pub(crate) const SHOT: i32 = 2;
 const XDP_DROP: i32 = 1;
 const XDP_PASS: i32 = 2;
 
@@ -32,13 +32,13 @@ fn pinned(hook: Hook, name: &str, action: i32) -> Result<PathBuf> {
 }
 
 /// Another program at TC ingress.
-struct Neighbour {
+pub(crate) struct Neighbour {
     program: SchedClassifier,
     pin: PathBuf,
 }
 
 impl Neighbour {
-    fn new(name: &str, action: i32) -> Result<Self> {
+    pub(crate) fn new(name: &str, action: i32) -> Result<Self> {
         Self::made(name, |pin| pin_returning(Hook::Tc, name, action, pin))
     }
 
@@ -51,7 +51,7 @@ impl Neighbour {
     }
 
     /// Attaches the program by tcx, in this order.
-    fn join(&mut self, net: &Net, order: LinkOrder) -> Result<()> {
+    pub(crate) fn join(&mut self, net: &Net, order: LinkOrder) -> Result<()> {
         let options = TcAttachOptions::TcxOrder(order);
         let attach = || {
             self.program
@@ -63,7 +63,7 @@ impl Neighbour {
 
     /// Attaches the program as a legacy filter. Of several filters with one priority, the newest runs first.
     /// Cilium's filter has the same priority as ours.
-    fn filter(&mut self, net: &Net, priority: u16) -> Result<()> {
+    pub(crate) fn filter(&mut self, net: &Net, priority: u16) -> Result<()> {
         let options = TcAttachOptions::Netlink(NlOptions {
             priority,
             handle: TcHandle::new(0, 1),
