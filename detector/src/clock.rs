@@ -1,8 +1,10 @@
 //! IO: the only place that reads clocks, the boot id and random numbers.
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{Interval, MissedTickBehavior};
 
 use detector_core::identity::BootId;
 use detector_core::time::{Instant, Wall};
@@ -34,6 +36,17 @@ pub fn wall() -> Wall {
 pub async fn sleep_until(at: Instant) {
     const MAX_SLEEP: Duration = Duration::from_secs(60);
     tokio::time::sleep(at.since(now()).min(MAX_SLEEP)).await;
+}
+
+/// A timer that ticks at once, and then in each `period`. All these timers of a process count from the same moment. So
+/// their ticks share a wake-up, which costs more than most checks.
+#[must_use]
+#[expect(clippy::disallowed_methods, reason = "the IO file for clocks")]
+pub fn shared_interval(period: Duration) -> Interval {
+    static ORIGIN: LazyLock<tokio::time::Instant> = LazyLock::new(tokio::time::Instant::now);
+    let mut interval = tokio::time::interval_at(*ORIGIN, period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    interval
 }
 
 /// The id of this boot. This is the id that the kubelet reads: a node that is itself a container may show another

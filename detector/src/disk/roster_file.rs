@@ -1,14 +1,13 @@
 //! IO: the TOML file of a static roster, for labs without Kubernetes. It is read again every second.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "an IO file: it waits until the file is read again"
-)]
 
 use std::fs::File;
 use std::io::Read as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use tokio::time::Interval;
+
+use crate::clock;
 use crate::encoding::decode;
 use detector_core::roster::{Roster, file};
 
@@ -19,9 +18,9 @@ const RELOAD: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct RosterFile {
     path: PathBuf,
-    /// When the file is read again. `None` means at once. It outlives a call of `next`, as callers drop the
-    /// future of this call whenever another event comes first.
-    next_read_at: Option<tokio::time::Instant>,
+    /// Timer of the reads, from the first call of `next` on. It outlives this call, as callers drop its future
+    /// whenever another event comes first.
+    reads: Option<Interval>,
     last_bytes: Option<Vec<u8>>,
 }
 
@@ -31,7 +30,7 @@ impl RosterFile {
     pub fn new(path: PathBuf) -> Self {
         Self {
             path,
-            next_read_at: None,
+            reads: None,
             last_bytes: None,
         }
     }
@@ -42,10 +41,8 @@ impl RosterFile {
     /// The file cannot be read, or its text is invalid. The next call tries again.
     pub async fn next(&mut self) -> Result<Roster, String> {
         loop {
-            if let Some(next_read_at) = self.next_read_at {
-                tokio::time::sleep_until(next_read_at).await;
-            }
-            self.next_read_at = Some(tokio::time::Instant::now() + RELOAD);
+            let reads = self.reads.get_or_insert_with(|| clock::shared_interval(RELOAD));
+            reads.tick().await;
             let found = self.poll();
             let found = found.map_err(|problem| format!("roster {}: {problem}", self.path.display()))?;
             if let Some(roster) = found {
@@ -57,7 +54,7 @@ impl RosterFile {
     /// Reads the file, and returns its roster if the text has changed. An invalid text gives an error only
     /// once.
     pub(crate) fn poll(&mut self) -> Result<Option<Roster>, String> {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(self.last_bytes.as_ref().map_or(0, Vec::len));
         let file = File::open(&self.path).map_err(|error| error.to_string())?;
         let most = u64::try_from(file::MAX_FILE).unwrap_or(u64::MAX);
         file.take(most + 1)
@@ -74,7 +71,11 @@ impl RosterFile {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
+    #![expect(
+        clippy::unwrap_used,
+        clippy::disallowed_methods,
+        reason = "a test may panic, and gives up after a while"
+    )]
     use std::fs;
 
     use super::{RELOAD, RosterFile};

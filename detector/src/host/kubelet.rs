@@ -22,6 +22,8 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::clock;
+
 /// Process name of the kubelet.
 pub const PROCESS_NAME: &str = "kubelet";
 
@@ -34,6 +36,9 @@ const KUBE_PROXY_PATH: &str = "/livez";
 
 /// Interval between two polls.
 const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval between two polls of a host that seems to have no kube-proxy.
+const ABSENT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A poll that takes longer has failed.
 const PATIENCE: Duration = Duration::from_millis(900);
@@ -76,7 +81,7 @@ fn start_polls(
     if let Some(address) = address {
         tokio::spawn(async move {
             let mut check = HealthCheck::new(address, path);
-            let mut polls = tokio::time::interval(INTERVAL);
+            let mut polls = clock::shared_interval(INTERVAL);
             while !sender.is_closed() {
                 tokio::select! {
                     _ = polls.tick() => {}
@@ -87,6 +92,9 @@ fn start_polls(
                 };
                 let is_down = rule.handle_poll(healthy);
                 sender.send_if_modified(|last| std::mem::replace(last, is_down) != is_down);
+                if polls.period() != rule.interval() {
+                    polls = clock::shared_interval(rule.interval());
+                }
             }
         });
     }
@@ -127,6 +135,15 @@ impl PollRule {
     /// Handles the end of the process. If the next poll fails too, the service is down without further polls.
     fn handle_exit(&mut self) {
         self.failures = self.failures.max(FAILURES - 1);
+    }
+
+    /// Time between two polls.
+    const fn interval(&self) -> Duration {
+        if self.is_replaceable && !self.was_up && self.failures >= FAILURES {
+            ABSENT_INTERVAL
+        } else {
+            INTERVAL
+        }
     }
 
     /// Whether the service is down.
@@ -202,7 +219,7 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::sync::Arc;
 
-    use super::{HealthCheck, INTERVAL, PATIENCE, PollRule, REMOVED, watch_kubelet};
+    use super::{ABSENT_INTERVAL, HealthCheck, INTERVAL, PATIENCE, PollRule, REMOVED, watch_kubelet};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -225,6 +242,19 @@ mod tests {
             health.handle_poll(true);
             assert!((1..REMOVED).all(|poll| health.handle_poll(false) == (poll >= 3)));
             assert_eq!(health.handle_poll(false), is_missed);
+        }
+    }
+
+    #[test]
+    fn only_a_proxy_that_was_never_up_is_polled_seldom() {
+        for (mut rule, never_up) in [
+            (PollRule::default(), INTERVAL),
+            (PollRule::of_kube_proxy(), ABSENT_INTERVAL),
+        ] {
+            for (healthy, interval) in [(false, never_up), (true, INTERVAL), (false, INTERVAL)] {
+                (0..5).for_each(|_| _ = rule.handle_poll(healthy));
+                assert_eq!(rule.interval(), interval);
+            }
         }
     }
 

@@ -189,6 +189,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         key_store,
         softirqs,
         health_bits,
+        sent_health_bits: health_bits,
         health,
         health_updates: health_updates.clone(),
         echo,
@@ -218,7 +219,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
     let mut carrier = CarrierMonitor::open().context("rtnetlink")?;
     let mut key_checks = tokio::time::interval(host_key::CHECK_INTERVAL);
     key_checks.reset();
-    let mut softirq_checks = tokio::time::interval(softirq::CHECK_INTERVAL);
+    let mut softirq_checks = clock::shared_interval(softirq::CHECK_INTERVAL);
     tracing::info!(node = %common.node_name, id = %own, boot = %boot, port = common.port, "agent started");
     return_start_memory();
     loop {

@@ -75,8 +75,10 @@ pub(super) struct AgentService {
     /// None if the host's key is lost. The kernel and the socket then answer probes with the pinned pair keys.
     pub(super) pair_secrets: Option<PairSecrets>,
     pub(super) softirqs: Softirqs,
-    /// Health bits of this host, as sent to the mesh.
+    /// Health bits of this host.
     pub(super) health_bits: u32,
+    /// Health bits that the real-time thread has got. They differ from `health_bits` if its mailbox was full.
+    pub(super) sent_health_bits: u32,
     pub(super) health: HealthMonitor,
     pub(super) health_updates: watch::Receiver<HealthUpdate>,
     pub(super) echo: EchoStatus,
@@ -218,10 +220,12 @@ impl AgentService {
         self.update_health_bits(bit, if is_set { bit } else { 0 });
     }
 
-    /// Replaces the bits in `mask` by `bits`, and sends the health to the mesh.
+    /// Replaces the bits in `mask` by `bits`, and sends a changed health to the mesh.
     pub(super) fn update_health_bits(&mut self, mask: u32, bits: u32) {
         self.health_bits = self.health_bits & !mask | bits & mask;
-        self.mesh.post(ToAgent::Health(self.health_bits));
+        if self.health_bits != self.sent_health_bits && self.mesh.post(ToAgent::Health(self.health_bits)) {
+            self.sent_health_bits = self.health_bits;
+        }
     }
 
     /// Reports a lost key file to the mesh.
