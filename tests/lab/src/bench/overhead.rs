@@ -31,6 +31,8 @@ const WARM_UP: Duration = Duration::from_secs(15);
 const LARGEST_WITH_DEATH: u8 = 50;
 /// Time limit for the verdicts about the dead host.
 const VERDICT_LIMIT: Duration = Duration::from_secs(10);
+/// Exists if the kernel passes bridged packets through its firewall (`br_netfilter`).
+const BRIDGE_FIREWALL: &str = "/proc/sys/net/bridge";
 
 /// Measures each size.
 pub(super) fn run(options: &OverheadOptions, detector: &Path) -> Result<ExitCode> {
@@ -68,9 +70,13 @@ fn measure(
         mesh.hub()
             .exec(&["ip", "link", "set", node, "type", "bridge_slave", "flood", "off"])?;
     }
+    if Path::new(BRIDGE_FIREWALL).exists() {
+        // The bridge stands for a switch, but the kernel charges its work to the agent that sends.
+        mesh.hub().sysctl("net.bridge.bridge-nf-call-iptables", "0")?;
+    }
     sleep(WARM_UP);
     let mut agents = mesh.agent_processes()?;
-    figures.add(nodes, State::Idle, &spend(&agents, time)?);
+    figures.add(nodes, State::Idle, &spend_idle(&agents, time)?);
     if nodes > LARGEST_WITH_DEATH {
         return mesh.down();
     }
@@ -108,13 +114,22 @@ fn observers(mesh: &Mesh, subject: &str) -> Result<Vec<String>> {
     Ok(observers)
 }
 
-/// Measures these agents for some time.
+/// Measures idle agents. The counters of system calls cost them processor time, so this time is measured before.
+fn spend_idle(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost>> {
+    let before: Vec<_> = agents.iter().map(read_usage).collect::<Result<_>>()?;
+    sleep(time);
+    let after: Vec<_> = agents.iter().map(read_usage).collect::<Result<_>>()?;
+    let mut costs = spend(agents, time)?;
+    for (cost, (usage, earlier)) in costs.iter_mut().zip(after.iter().zip(&before)) {
+        cost.cpu_percent = usage.since(earlier).cpu_percent();
+    }
+    Ok(costs)
+}
+
+/// Measures these agents for some time, and counts their system calls meanwhile.
 fn spend(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost>> {
     let mut counter = SyscallCounter::start(agents.values().copied())?;
-    let mut read = |(name, process): (&String, &Pid)| -> Result<(Usage, u64)> {
-        let usage = Usage::read(*process).with_context(|| format!("the agent of {name}"))?;
-        Ok((usage, counter.of(*process)?))
-    };
+    let mut read = |agent: (&String, &Pid)| anyhow::Ok((read_usage(agent)?, counter.of(*agent.1)?));
     let before: Vec<_> = agents.iter().map(&mut read).collect::<Result<_>>()?;
     sleep(time);
     let costs = agents.iter().zip(before).map(|(agent, (earlier, syscalls))| {
@@ -123,4 +138,8 @@ fn spend(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost
         Ok(AgentCost::new(&usage, &usage.since(&earlier), total - syscalls))
     });
     costs.collect()
+}
+
+fn read_usage((name, process): (&String, &Pid)) -> Result<Usage> {
+    Usage::read(*process).with_context(|| format!("the agent of {name}"))
 }

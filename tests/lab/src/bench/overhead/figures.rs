@@ -13,6 +13,7 @@ use crate::report::{Report, list};
 /// How the figures are counted, for readers of the document.
 const LEGEND: &str = "means of all agents; in the state dead, of the observers of the dead node, from its verdict on. \
     cpu_percent: of one processor, with the kernel's work for the agent's packets on the virtual link, also that of the receiver; \
+    in the state idle, it is measured before the counters of system calls start; \
     rss_mib: with the pages of the program, which all agents of a machine share; anon_mib: without them; \
     kib_s and packets_s: IP packets with their headers, as eth0 counts them, and ARP; \
     syscalls_s: by counters of perf(1) at sys_enter; wakeups_s: voluntary switches in /proc";
@@ -30,7 +31,7 @@ pub(super) enum State {
 /// Costs of one agent a second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub(super) struct AgentCost {
-    cpu_percent: f64,
+    pub(super) cpu_percent: f64,
     rss_mib: f64,
     anon_mib: f64,
     tx_kib_s: f64,
@@ -65,7 +66,7 @@ impl AgentCost {
     pub(super) fn new(usage: &Usage, spent: &Spent, syscalls: u64) -> Self {
         let rate = |count: u64| count as f64 / spent.seconds;
         Self {
-            cpu_percent: rate(spent.run_ns) / 1e7,
+            cpu_percent: spent.cpu_percent(),
             rss_mib: usage.resident_kib as f64 / 1024.0,
             anon_mib: usage.anonymous_kib as f64 / 1024.0,
             tx_kib_s: rate(spent.sent.bytes) / 1024.0,

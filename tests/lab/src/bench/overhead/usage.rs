@@ -34,7 +34,7 @@ pub(super) struct Usage {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Spent {
     pub(super) seconds: f64,
-    pub(super) run_ns: u64,
+    run_ns: u64,
     pub(super) wakeups: u64,
     pub(super) sent: Traffic,
     pub(super) received: Traffic,
@@ -84,6 +84,13 @@ impl Usage {
             sent: self.sent.since(earlier.sent),
             received: self.received.since(earlier.received),
         }
+    }
+}
+
+impl Spent {
+    /// Share of one processor.
+    pub(super) fn cpu_percent(&self) -> f64 {
+        self.run_ns as f64 / self.seconds / 1e7
     }
 }
 
