@@ -168,17 +168,18 @@ impl Judge {
             .confirmation
             .is_some_and(|round| round.nonce == report.nonce);
         let is_current_boot = report.boot == subject.boot && report.boot != BootId(0);
+        let is_early = subject.boot == BootId(0) && !has_other_profile;
         let record = subject.records.get_mut(from);
         if !is_current_boot {
-            let record = record.filter(|_| is_answer);
-            let is_stored = record.is_some();
-            if let Some(record) = record {
-                record.store_answer(StoredReport::of_other_boot(stamp, sign));
-            }
-            self.counters.other_boot += 1;
-            if is_stored {
+            if let Some(record) = record.filter(|_| is_answer || is_early) {
+                if is_answer {
+                    record.store_answer(StoredReport::of_other_boot(stamp, sign));
+                } else {
+                    record.store_early_report(StoredReport::new(stamp, report), sign);
+                }
                 self.evaluate(report.subject, now);
             }
+            self.counters.other_boot += 1;
             return;
         }
         if let Some(record) = record {

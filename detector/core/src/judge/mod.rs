@@ -238,15 +238,20 @@ impl Judge {
     /// Counts the known, heard and silent members for the storm guard.
     fn count_members(&mut self, now: Instant) {
         (self.guard.known, self.guard.heard, self.guard.silent) = (0, 0, 0);
+        let mut silences = Vec::new();
         for (id, MemberEntry { peer, subject }) in &self.members {
-            let is_handled = self.in_remediation.contains(id)
-                && !self.guard.may_belong_to_storm(subject.storm_silence, now);
-            if !subject.has_said_goodbye && !is_handled {
+            if subject.has_said_goodbye {
+                continue;
+            }
+            let is_in_remediation = self.in_remediation.contains(id);
+            silences.extend(subject.storm_silence.map(|silence| (silence, is_in_remediation)));
+            if !is_in_remediation {
                 self.guard.known += 1;
                 self.guard.heard += usize::from(peer.is_heard(now));
                 self.guard.silent += usize::from(subject.is_silent);
             }
         }
+        self.guard.find_hidden_storm(silences, self.members.len());
         self.update_guard(now);
     }
 

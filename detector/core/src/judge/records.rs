@@ -260,6 +260,9 @@ pub(super) struct ObserverRecord {
     pub(super) report: Option<StoredReport>,
     /// The answer to the confirmation round in progress.
     pub(super) answer: Option<StoredReport>,
+    /// Newest report while no boot of the subject is known. Only the storm guard counts it. A steward that starts in a
+    /// storm never learns the boot of a member that has lost half of its observers.
+    pub(super) early_report: Option<StoredReport>,
 }
 
 impl ObserverRecord {
@@ -274,6 +277,7 @@ impl ObserverRecord {
             agent: None,
             report: None,
             answer: None,
+            early_report: None,
         }
     }
 
@@ -303,6 +307,12 @@ impl ObserverRecord {
     /// Stores a report, unless a later one is stored.
     pub(super) fn store_report(&mut self, report: StoredReport) {
         store(&mut self.report, report);
+    }
+
+    /// Stores an [early report](Self::early_report), unless a later one is stored. `heard` is its last sign of life.
+    pub(super) fn store_early_report(&mut self, mut report: StoredReport, heard: Option<SignOfLife>) {
+        report.other_heard = heard.map(|sign| sign.latest);
+        store(&mut self.early_report, report);
     }
 
     /// Stores an answer to the confirmation, unless a later one is stored.

@@ -6,8 +6,8 @@ use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent};
 
-/// The first silences of a storm can begin this many slots and one window before the last one is counted. A member with few
-/// observers left gets its next probe only after a round of eight slots. The second round is for hints and reports.
+/// Members fell silent together if their last signs of life lie within this many slots. That is two rounds of probes: a
+/// member may have few observers left, and a probe may be lost.
 const ONSET_SLOTS: u32 = 16;
 
 /// A silence of one member, as the storm guard counts it.
@@ -21,8 +21,8 @@ pub(super) struct StormSilence {
 /// The counts of members, and the state of this steward itself. The hold is decided again for each verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StormGuard {
-    /// Number of members that should be heard. Members that have said goodbye do not count. Members in
-    /// remediation count only if they [may belong to a storm](Self::may_belong_to_storm).
+    /// Number of members that should be heard. Members that are in remediation or have said goodbye do not
+    /// count.
     pub(super) known: usize,
     /// Number of these that are silent: suspected, or possibly deaf. Members also count if most of their
     /// observers are silent themselves, and cannot report.
@@ -35,8 +35,8 @@ pub(super) struct StormGuard {
     pub(super) late_at: Option<Instant>,
     /// The newest storm or minority, and when it was last there.
     fault: Option<(Hold, Instant)>,
-    /// Time since which more than a third of the members are silent.
-    storm_since: Option<Instant>,
+    /// Whether remediations hide a storm from these counts, see [`Self::find_hidden_storm`].
+    has_hidden_storm: bool,
     /// The hold that was last reported.
     reported_hold: Option<Hold>,
     /// How long the hold remains after such a fault. Silence during the fault is no evidence.
@@ -45,7 +45,7 @@ pub(super) struct StormGuard {
     expiry: Duration,
     /// How long a silence counts without reports, if there is no storm.
     tail: Duration,
-    /// Time in which all silences of a storm are counted.
+    /// Time of [`ONSET_SLOTS`].
     onset: Duration,
 }
 
@@ -60,12 +60,12 @@ impl StormGuard {
             listens_since: now,
             late_at: None,
             fault: None,
-            storm_since: None,
+            has_hidden_storm: false,
             reported_hold: None,
             expiry: profile.report_expiry(),
             linger: profile.window + profile.slot,
             tail: profile.report_tail(),
-            onset: profile.window + profile.slot * ONSET_SLOTS,
+            onset: profile.slot * ONSET_SLOTS,
         }
     }
 
@@ -93,12 +93,25 @@ impl StormGuard {
         old.filter(|old| last_sign <= old.last_sign && now.since(old.reported_at) < valid)
     }
 
-    /// Whether this silence began with the present storm, or so lately that a storm may still show. The first `Dead` can come
-    /// before the last silence is counted. Its remediation must not take the member out of the count.
-    #[must_use]
-    pub(super) fn may_belong_to_storm(&self, silence: Option<StormSilence>, now: Instant) -> bool {
-        let storm_since = self.storm_since.unwrap_or(now);
-        silence.is_some_and(|silence| storm_since.since(silence.last_sign) < self.onset)
+    /// Checks whether more than a third of all `members` fell silent together, although some are in remediation now. The
+    /// first `Dead` can come before the last silence is counted, and its remediation must not end the storm. Each silence
+    /// comes with whether its member is in remediation.
+    pub(super) fn find_hidden_storm(&mut self, mut silences: Vec<(StormSilence, bool)>, members: usize) {
+        silences.sort_unstable_by_key(|(silence, _)| silence.last_sign);
+        let size = members / STORM_DIVISOR + 1;
+        let is_together = |group: &[(StormSilence, bool)]| matches!(group, [(first, _), .., (last, _)] if last.last_sign - first.last_sign < self.onset);
+        let first = silences.windows(size).position(is_together);
+        let last = silences.windows(size).rposition(is_together);
+        let group = first
+            .zip(last)
+            .and_then(|(first, last)| silences.get(first..last + size));
+        let group = group.unwrap_or_default();
+        let in_remediation = group
+            .iter()
+            .filter(|(_, is_in_remediation)| *is_in_remediation)
+            .count();
+        // If all of them are in remediation, a hold protects nobody.
+        self.has_hidden_storm = (1..group.len()).contains(&in_remediation);
     }
 
     /// Counts a member that has fallen silent, or is heard again.
@@ -113,7 +126,6 @@ impl StormGuard {
     /// Notes a storm or a minority. It must be called at each tick, and after each change of a count. Returns
     /// an event if the hold has changed. A hold is reported only while members are silent.
     pub(super) fn update(&mut self, now: Instant) -> Option<JudgeEvent> {
-        self.storm_since = self.is_storm().then(|| self.storm_since.unwrap_or(now));
         if let Some(fault) = self.fault_now(now) {
             self.fault = Some((fault, now));
         }
@@ -159,7 +171,7 @@ impl StormGuard {
 
     /// Whether more than a third of the members are silent at once.
     const fn is_storm(&self) -> bool {
-        self.silent * STORM_DIVISOR > self.known
+        self.silent * STORM_DIVISOR > self.known || self.has_hidden_storm
     }
 
     /// Whether the last late tick was just now. It dropped all older silence. The first new reports must not
@@ -216,6 +228,27 @@ mod tests {
         guard.silent = 1;
         assert_eq!(guard.hold(NOW + Duration::from_millis(139)), Some(Hold::Storm));
         assert_eq!(guard.hold(NOW + Duration::from_millis(140)), None);
+    }
+
+    #[test]
+    fn hidden_storm_needs_members_that_fell_silent_together() {
+        let is_storm = |last_signs: &[(u64, bool)]| {
+            let mut guard = guard(4, 3, 1);
+            let silences = last_signs.iter().filter_map(|(ms, is_in_remediation)| {
+                let last_sign = NOW.before(Duration::from_millis(*ms));
+                Some((
+                    guard.follow_silence(None, true, last_sign, NOW)?,
+                    *is_in_remediation,
+                ))
+            });
+            guard.find_hidden_storm(silences.collect(), 5);
+            guard.hold(NOW) == Some(Hold::Storm)
+        };
+        assert!(is_storm(&[(9_000, false), (9_319, true)]));
+        assert!(!is_storm(&[(9_000, false), (9_320, true)]), "one after the other");
+        assert!(!is_storm(&[(9_000, false), (100, true)]), "a tainted host flaps");
+        assert!(!is_storm(&[(9_000, true), (9_000, true), (100, false)]));
+        assert!(!is_storm(&[]));
     }
 
     #[test]

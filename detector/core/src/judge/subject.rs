@@ -222,14 +222,14 @@ impl Subject {
         now: Instant,
     ) -> bool {
         let last_sign = weighed.last_sign.unwrap_or_default();
-        let has_boot = self.boot != BootId(0);
         let threshold = Threshold::suspected(weighed.observers, &weighed.profile);
-        let is_supported = has_boot && weighed.suspicion.meets(&threshold);
+        let is_supported = self.boot != BootId(0) && weighed.suspicion.meets(&threshold);
         let storm_threshold = Threshold::storm_suspicion(weighed.observers, profile);
-        let is_storm_supported = has_boot && weighed.storm.meets(&storm_threshold);
+        let is_reported = weighed.storm.meets(&storm_threshold);
+        let heard_at = weighed.last_sign_of_any_boot;
         let old = self.suspicion;
         self.suspicion = Suspicion::follow(old, is_supported, last_sign, self.dead.is_dead(), profile, now);
-        self.storm_silence = guard.follow_silence(self.storm_silence, is_storm_supported, last_sign, now);
+        self.storm_silence = guard.follow_silence(self.storm_silence, is_reported, heard_at, now);
         if let (Some(old), None) = (old, self.suspicion)
             && last_sign > old.silent_since
         {

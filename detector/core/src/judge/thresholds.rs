@@ -60,8 +60,8 @@ impl Threshold {
 
     /// The threshold for the storm guard: two observers and a quarter of the window. It needs no quorum, as
     /// the other observers may be silent like the subject, and cannot report. One observer is not enough, as
-    /// a lying one could then hold every verdict. The time is short, so that all members of a storm are
-    /// counted before the first can be `Dead`.
+    /// a lying one could then hold every verdict. The time is short, so that most storms are counted
+    /// before their first member can be `Dead`.
     #[must_use]
     pub(super) fn storm_suspicion(observers: usize, profile: &Profile) -> Self {
         Self {

@@ -172,8 +172,10 @@ pub(super) fn weigh<'a>(
     let signs = records.iter().filter_map(|record| record.last_sign);
     let last_sign = signs.map(|sign| sign.latest()).max().max(other_sign);
     let since = last_sign.unwrap_or_default();
-    let answers = records.iter().filter_map(|record| record.answer.as_ref());
-    let other_boots = answers.filter_map(|answer| answer.other_heard);
+    let others = records
+        .iter()
+        .flat_map(|record| [&record.answer, &record.early_report]);
+    let other_boots = others.flatten().filter_map(|report| report.other_heard);
     let last_sign_of_any_boot = other_boots.fold(since, Instant::max);
     let mut weighed = WeighedEvidence {
         observers: records.len(),
@@ -202,7 +204,11 @@ pub(super) fn weigh<'a>(
         let peer = observer.peer;
         let report = context.usable_report(record, select(record), peer);
         let silence = report.and_then(|report| report.suspected_since(since, &peer.offset));
-        if let Some((report, silence)) = report.zip(silence)
+        let early = || {
+            let early = context.usable_report(record, record.early_report.as_ref(), peer)?;
+            Some((early, early.suspected_since(last_sign_of_any_boot, &peer.offset)?))
+        };
+        if let Some((report, silence)) = report.zip(silence).or_else(early)
             && matches!(report.ability, Ability::Able | Ability::MostSilent)
             && !observer.is_in_remediation
         {

@@ -160,8 +160,8 @@ fn dead_is_held_in_a_large_cluster_during_a_storm() {
     check_storm_guard(&[(30, 15), (60, 22), (100, 38)]);
 }
 
-/// With a short window, the first verdicts come before the last silence is counted. They must not end the storm, and
-/// neither must the rests of the observers.
+/// With a short window, the first verdicts come before the last silence is counted. They must not end the storm. The rests
+/// of the observers must not end it either, and a new steward must see it too.
 #[test]
 fn storm_costs_no_pod_when_verdicts_come_before_it() {
     seeds::each(16, |seed| {
@@ -178,17 +178,16 @@ fn storm_costs_no_pod_when_verdicts_come_before_it() {
             .collect();
         for host in &far {
             cluster.at(SETTLED, Fault::CutUplink(*host, true));
-            cluster.at(SETTLED + 13 * SECOND, Fault::CutUplink(*host, false));
+            cluster.at(SETTLED + 17 * SECOND, Fault::CutUplink(*host, false));
         }
         cluster.run(SETTLED + 13 * SECOND);
         assert_eq!(cluster.api().deletions(), []);
         let holds = cluster.results().holds.iter();
-        let holds: Vec<_> = holds
-            .filter(|(at, ..)| *at > SETTLED)
-            .map(|(.., hold)| *hold)
-            .collect();
-        assert_eq!(holds, [Some(Hold::Storm); 3], "one lasting hold of each steward");
-        cluster.run(SETTLED + 30 * SECOND);
+        let mut late_changes = holds.filter(|(at, ..)| *at > SETTLED + SECOND);
+        assert_eq!(late_changes.next(), None, "the hold lasts");
+        cluster.at(SETTLED + 13 * SECOND + MS, Fault::KillSteward(0));
+        cluster.at(SETTLED + 13_100 * MS, Fault::StartSteward(0));
+        cluster.run(SETTLED + 35 * SECOND);
         assert_eq!(cluster.api().deletions(), []);
         assert!(cluster.api().nodes().all(|object| object.node.taints.is_empty()));
     });

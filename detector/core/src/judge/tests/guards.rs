@@ -95,7 +95,7 @@ fn storm_revokes_an_earlier_dead() {
     assert!(more.iter().all(|number| !harness.died(*number)));
 }
 
-/// Seven of thirty members die, and six more after `pause` ms. Returns how many of the six were judged `Dead`.
+/// Seven of thirty members die, and six more after `pause` ms. Returns how many of the six are `Dead` in the end.
 fn seven_then_six(in_remediation: bool, pause: u64) -> usize {
     let mut harness = JudgeHarness::new(30);
     let seven: Vec<usize> = (0..7).collect();
@@ -106,14 +106,15 @@ fn seven_then_six(in_remediation: bool, pause: u64) -> usize {
         harness.request(JudgeRequest::InRemediation(
             seven.iter().copied().map(member).collect(),
         ));
-        let counted = if pause < 440 { (30, 7) } else { (23, 0) };
-        assert_eq!(harness.counted_members(), counted);
+        assert_eq!(harness.counted_members(), (23, 0));
     }
     let six: Vec<usize> = (7..13).collect();
     let more = harness.now;
     cut_power(&mut harness, &six);
     report_until(&mut harness, &[(&seven, echo), (&six, more)], more + 300);
-    six.iter().filter(|number| harness.died(**number)).count()
+    six.iter()
+        .filter(|number| harness.verdict(**number) == Verdict::Dead)
+        .count()
 }
 
 #[test]
