@@ -1,6 +1,7 @@
 //! `lab bench overhead`: measures the costs of an agent for its host, in meshes of several sizes: while all members
 //! live, and in small ones while one of them is dead.
 
+mod bare_sender;
 mod figures;
 mod syscalls;
 mod usage;
@@ -76,7 +77,13 @@ fn measure(
     }
     sleep(WARM_UP);
     let mut agents = mesh.agent_processes()?;
-    figures.add(nodes, State::Idle, &spend_idle(&agents, time)?);
+    let bare_cpu_percent = bare_sender::measure(&mesh, time)?;
+    figures.add(
+        nodes,
+        State::Idle,
+        &spend_idle(&agents, time)?,
+        Some(bare_cpu_percent),
+    );
     if nodes > LARGEST_WITH_DEATH {
         return mesh.down();
     }
@@ -90,7 +97,7 @@ fn measure(
     let verdicts = mesh.await_verdicts(&death, VERDICT_LIMIT)?;
     ensure!(!verdicts.is_empty(), "no steward has declared {victim} dead");
     agents.retain(|name, _| observers.contains(name));
-    figures.add(nodes, State::Dead, &spend(&agents, time)?);
+    figures.add(nodes, State::Dead, &spend(&agents, time)?, None);
     let wrong = mesh.false_verdicts()?;
     ensure!(wrong.is_empty(), "living hosts were declared dead: {wrong:?}");
     mesh.down()

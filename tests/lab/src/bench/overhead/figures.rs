@@ -14,6 +14,7 @@ use crate::report::{Report, list};
 const LEGEND: &str = "means of all agents; in the state dead, of the observers of the dead node, from its verdict on. \
     cpu_percent: of one processor, with the kernel's work for the agent's packets on the virtual link, also that of the receiver; \
     in the state idle, it is measured before the counters of system calls start; \
+    bare_cpu_percent: of a loop that only sleeps and sends one datagram in each slot, measured just before; \
     rss_mib: with the pages of the program, which all agents of a machine share; anon_mib: without them; \
     kib_s and packets_s: IP packets with their headers, as eth0 counts them, and ARP; \
     syscalls_s: by counters of perf(1) at sys_enter; wakeups_s: voluntary switches in /proc";
@@ -51,6 +52,9 @@ struct Row {
     measured: usize,
     /// Of the agent that needs most.
     cpu_percent_max: f64,
+    /// Of a [bare sender](super::bare_sender).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bare_cpu_percent: Option<f64>,
     #[serde(flatten)]
     mean: AgentCost,
 }
@@ -80,7 +84,7 @@ impl AgentCost {
 }
 
 impl Row {
-    fn new(n: u8, state: State, costs: &[AgentCost]) -> Self {
+    fn new(n: u8, state: State, costs: &[AgentCost], bare_cpu_percent: Option<f64>) -> Self {
         let mean = |of: fn(&AgentCost) -> f64| {
             let sum: f64 = costs.iter().map(of).sum();
             round(sum / costs.len() as f64)
@@ -90,6 +94,7 @@ impl Row {
             state,
             measured: costs.len(),
             cpu_percent_max: round(costs.iter().map(|cost| cost.cpu_percent).fold(0.0, f64::max)),
+            bare_cpu_percent: bare_cpu_percent.map(round),
             mean: AgentCost {
                 cpu_percent: mean(|cost| cost.cpu_percent),
                 rss_mib: mean(|cost| cost.rss_mib),
@@ -106,10 +111,13 @@ impl Row {
 
     fn line(&self) -> String {
         format!(
-            "{:>5}  {:<5} {:>6.2} {:>6.1} {:>6.1} {:>7.1} {:>7.1} {:>7.0} {:>7.0} {:>9.0} {:>9.0}",
+            "{:>5}  {:<5} {:>6.2} {:>7} {:>6.1} {:>6.1} {:>7.1} {:>7.1} {:>7.0} {:>7.0} {:>9.0} {:>9.0}",
             self.n,
             if self.state == State::Idle { "idle" } else { "dead" },
             self.mean.cpu_percent,
+            self.bare_cpu_percent
+                .map(|share| format!("{share:.2}"))
+                .unwrap_or_default(),
             self.mean.rss_mib,
             self.mean.anon_mib,
             self.mean.tx_kib_s,
@@ -131,9 +139,9 @@ impl Figures {
         }
     }
 
-    /// Adds the costs of these agents.
-    pub(super) fn add(&mut self, n: u8, state: State, costs: &[AgentCost]) {
-        self.rows.push(Row::new(n, state, costs));
+    /// Adds the costs of these agents, and those of a bare sender if it ran.
+    pub(super) fn add(&mut self, n: u8, state: State, costs: &[AgentCost], bare_cpu_percent: Option<f64>) {
+        self.rows.push(Row::new(n, state, costs, bare_cpu_percent));
     }
 
     /// Writes the document.
@@ -146,7 +154,8 @@ impl Figures {
 
     /// Prints the table.
     pub(super) fn print(&self) -> Result<()> {
-        let head = "nodes  state  cpu %    rss   anon  tx KiB  rx KiB      tx      rx  syscalls  wake-ups";
+        let head =
+            "nodes  state  cpu %  bare %    rss   anon  tx KiB  rx KiB      tx      rx  syscalls  wake-ups";
         let rows = self.rows.iter().map(|row| format!("{}\n", row.line()));
         let text: String = std::iter::once(format!("{head}\n")).chain(rows).collect();
         write!(std::io::stdout(), "{text}").context("writing to the terminal")
@@ -171,7 +180,7 @@ mod tests {
             ..AgentCost::default()
         };
         let mut figures = Figures::new(20);
-        figures.add(9, State::Idle, &[cost(0.2, 100.0), cost(0.4, 200.0)]);
+        figures.add(9, State::Idle, &[cost(0.2, 100.0), cost(0.4, 200.0)], Some(0.1));
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("overhead.json");
         figures.write(&path).unwrap();
@@ -184,7 +193,7 @@ mod tests {
             [of("cpu_percent"), of("cpu_percent_max"), of("syscalls_s")],
             [0.3, 0.4, 150.0]
         );
-        for name in ["rss_mib", "tx_kib_s", "rx_kib_s"] {
+        for name in ["rss_mib", "tx_kib_s", "rx_kib_s", "bare_cpu_percent"] {
             assert!(row[name].is_number(), "{name}");
         }
     }
