@@ -123,10 +123,10 @@ impl Hooks {
 
     /// Checks all hooks and repairs lost ones. This costs some tens of microseconds for each interface,
     /// unless another process holds the kernel's lock. `has_event` says whether something may have changed. If nothing
-    /// has, and each program sees packets, a full check once a second is enough.
+    /// has, and each program sees packets, at most one check a second is a full one.
     ///
-    /// Returns whether the next check must come soon. A single TC hook that works needs none. Without it, the probes
-    /// reach the socket or stop, and the real-time thread reports both. A second hook or program could hide such a loss.
+    /// Returns whether the next check must come soon. A single TC hook that works needs none. If it is lost, the
+    /// probes reach the socket or stop, and the real-time thread reports both. A second hook or program could hide this.
     pub fn check_hooks(&mut self, has_event: bool) -> bool {
         let is_full = has_event
             || self.by_interface.is_empty()

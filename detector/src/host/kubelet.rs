@@ -1,5 +1,5 @@
 //! IO: asks the kubelet and kube-proxy for their health by HTTP, once a second. A rule decides from several
-//! polls whether the service is down.
+//! polls whether the service is down. A host without kube-proxy is asked for it less often.
 //!
 //! Each service has a task of its own, so a poll that hangs does not delay a goodbye. All polls of a service use one
 //! connection. If the connection-tracking table is full, the kernel drops the packets of new connections, also on this
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_proxy_that_was_never_up_is_polled_seldom() {
+    fn only_an_absent_proxy_is_polled_seldom() {
         for (mut rule, never_up) in [
             (PollRule::default(), INTERVAL),
             (PollRule::of_kube_proxy(), ABSENT_INTERVAL),
