@@ -1,5 +1,5 @@
 //! Asks the kernel about interfaces, filters and routes, and listens to their changes (IO, rtnetlink(7)). Also changes
-//! its packet filter ([`nftables`]) and its tracked connections ([`conntrack`]).
+//! its packet filter ([`nftables`]), its tracked connections ([`conntrack`]) and its TCP sockets ([`sockets`]).
 //!
 //! This is no general netlink library. Each request fits into one datagram, and so does its answer, except
 //! for lists.
@@ -9,6 +9,7 @@ pub(crate) mod link;
 pub mod monitor;
 pub(crate) mod nftables;
 pub(crate) mod route;
+pub(crate) mod sockets;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -95,7 +96,11 @@ impl Netlink {
             for (kind, sequence, body) in messages(datagram) {
                 match kind {
                     _ if sequence != wanted => {}
-                    NLMSG_DONE => return Ok(items),
+                    // A list that fails after its start has the error in its last message.
+                    NLMSG_DONE => {
+                        let error = error_of(body).filter(|error| error.raw_os_error() != Some(0));
+                        return error.map_or(Ok(items), Err);
+                    }
                     NLMSG_ERROR => return Err(error_of(body).unwrap_or_else(invalid_answer)),
                     _ if kind == item => items.extend(read(body)),
                     _ => {}

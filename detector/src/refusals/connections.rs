@@ -1,10 +1,15 @@
-//! IO: lets the kernel forget connections of Services to dead pods. It then chooses a living pod for their next packet.
-//! This pod does not know the connection, and resets it.
+//! IO: ends the connections to dead pods for which the reset of the packet filter is not enough.
 //!
-//! The packet filter resets them, too. But if it also sees the packets of bridges (`br_netfilter`), its reset does not
-//! reach a client behind a bridge: the kernel does not put the address of the Service back into it.
+//! **Sockets of the host** are closed, because a reset only answers a packet. A client that waits for an answer sends
+//! none, and an idle connection fails only with its next request. An API server keeps up to 25 idle connections to a
+//! webhook and does not repeat a failed call, so each of them would cost one admission.
+//!
+//! **Connections of Services** are forgotten by the kernel. It then chooses a living pod for their next packet. This pod
+//! does not know the connection, and resets it. The packet filter resets them, too. But if it also sees the packets of
+//! bridges (`br_netfilter`), its reset does not reach a client behind a bridge: the kernel does not put the address of
+//! the Service back into it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 use std::{fs, io};
@@ -27,16 +32,28 @@ const RETRY: Duration = Duration::from_secs(10);
 /// `AF_INET` and `AF_INET6`.
 const FAMILIES: [u8; 2] = [2, 10];
 
-/// The connections that the kernel must forget.
+/// The connections to dead pods that must end.
 #[derive(Debug, Default)]
-pub(super) struct ForgottenConnections {
+pub(super) struct DeadConnections {
     /// When to forget those to each address. In the scope `New`, the server has not answered yet.
     pending: BTreeMap<IpAddr, (Instant, RefusalScope)>,
+    /// The last logged reason why sockets cannot be closed.
+    logged: Option<io::ErrorKind>,
 }
 
-impl ForgottenConnections {
-    /// Adds the connections to addresses that are newly refused.
+impl DeadConnections {
+    /// Adds the connections to addresses that are newly refused. In the scope `All`, the host's sockets close at once.
     pub(super) fn add(&mut self, refused: RefusedAddresses, now: Instant) {
+        let ended = refused.iter().filter(|(_, scope)| **scope == RefusalScope::All);
+        if let Err(error) = close_sockets(&ended.map(|(address, _)| *address).collect())
+            && self.logged.replace(error.kind()) != Some(error.kind())
+        {
+            tracing::warn!(
+                %error,
+                "cannot close this host's sockets to dead pods, so each ends only with its next packet (it needs \
+                 CAP_NET_ADMIN, the kernel module tcp_diag and CONFIG_INET_DIAG_DESTROY)"
+            );
+        }
         let sees_bridges = sees_bridges();
         for (address, scope) in refused {
             match scope {
@@ -72,6 +89,21 @@ impl ForgottenConnections {
                 .extend(again.map(|(address, scope)| (address, (now + RETRY, scope))));
         }
     }
+}
+
+/// Closes the TCP sockets of this network namespace that are connected to these addresses.
+fn close_sockets(ended: &BTreeSet<IpAddr>) -> io::Result<()> {
+    if ended.is_empty() {
+        return Ok(());
+    }
+    let mut netlink = Netlink::open_sock_diag()?;
+    let mut result = Ok(());
+    for family in FAMILIES {
+        for socket in netlink.sockets(family, |socket| ended.contains(&socket.peer))? {
+            result = result.and(netlink.close_socket(&socket));
+        }
+    }
+    result
 }
 
 /// Forgets all that it can. Returns the first error.

@@ -16,7 +16,7 @@ use detector_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use self::connections::ForgottenConnections;
+use self::connections::DeadConnections;
 use crate::netlink::Netlink;
 use crate::{clock, thread};
 
@@ -114,7 +114,7 @@ impl RefusalThread {
                     refusals: Refusals::default(),
                     node_addresses: nodes,
                     has_table: true,
-                    connections: ForgottenConnections::default(),
+                    connections: DeadConnections::default(),
                     status: sender,
                 };
                 refusal_loop.run(&inbox);
@@ -177,7 +177,7 @@ struct RefusalLoop {
     node_addresses: watch::Receiver<Vec<IpAddr>>,
     /// Whether there may be a table, also one of an earlier agent.
     has_table: bool,
-    connections: ForgottenConnections,
+    connections: DeadConnections,
     status: watch::Sender<RefusalStatus>,
 }
 

@@ -5,10 +5,12 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector::refusals::RefusalTable;
-use detector_core::message::refusal_list::RefusalScope;
+use detector::refusals::{RefusalChoice, RefusalTable, RefusalThread};
+use detector_core::identity::{IncidentId, MemberId};
+use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
 use detector_core::refusals::RefusedAddresses;
 use detector_lab::netns::{Namespace, add_address};
+use detector_lab::skip::skipped;
 use detector_lab::wait::until;
 
 /// A refusal arrives within a round trip. A packet without an answer would take longer than this.
@@ -180,5 +182,126 @@ fn dead_addresses_are_refused_until_they_are_heard_again() -> Result<()> {
         table.replace(&RefusedAddresses::new())?;
         ensure!(table.remaining()?.is_none(), "the table must be gone");
     }
+    Ok(())
+}
+
+/// Fails if the kernel cannot close sockets. It asks `ss`, so that a defect of the agent cannot skip a test.
+fn check_socket_destroy() -> Result<()> {
+    let host = Namespace::create("destroy")?;
+    let listener = host.enter(|| TcpListener::bind(("127.0.0.1", PORT)))??;
+    let connection = connect(&host, listener.local_addr()?)??;
+    host.exec(&[
+        "ss",
+        "--kill",
+        "--tcp",
+        "dst",
+        &listener.local_addr()?.to_string(),
+    ])?;
+    ensure!(connection.take_error()?.is_some(), "ss --kill closes no socket");
+    Ok(())
+}
+
+/// Sends a steward's list to the agent's thread.
+fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)]) -> Result<()> {
+    let addresses = addresses.iter().map(|&(address, scope)| {
+        let address = address.parse()?;
+        Ok(RefusedAddress { address, scope })
+    });
+    let addresses = addresses.collect::<Result<Vec<_>>>()?;
+    for list in RefusalList::split(MemberId(2), IncidentId(1), &addresses) {
+        agent.handle_list(MemberId(1), detector::clock::now(), list);
+    }
+    Ok(())
+}
+
+/// Opens a connection. Returns the ends of the client and of the server.
+fn open(from: &Namespace, to: &str, listener: &TcpListener) -> Result<(TcpStream, TcpStream)> {
+    let to = SocketAddr::new(to.parse()?, PORT);
+    let client = from.enter(|| TcpStream::connect_timeout(&to, LIMIT))??;
+    Ok((client, listener.accept()?.0))
+}
+
+/// Waits for data without sending a packet. Returns the kind of the error that ends the wait.
+fn await_error(mut connection: &TcpStream) -> Result<Option<ErrorKind>> {
+    connection.set_read_timeout(Some(LIMIT))?;
+    Ok(connection.read(&mut [0]).err().map(|error| error.kind()))
+}
+
+#[test]
+fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
+    if let Err(why) = check_socket_destroy() {
+        let test = "sockets_of_the_host_to_a_dead_pod_are_closed";
+        return skipped(test, "SOCK_DESTROY", &format!("{why:#}"));
+    }
+    let hosts = Hosts::create()?;
+    let [[dead4, host4, living4, _], [dead6, _, living6, _]] = FAMILIES;
+    let paused = "10.9.2.3";
+    add_address(&hosts.server, "eth0", &format!("{paused}/24"))?;
+    let listen = |host: &Namespace| anyhow::Ok(host.enter(|| TcpListener::bind(("::", PORT)))??);
+    let (server, router, client) = (
+        listen(&hosts.server)?,
+        listen(&hosts.router)?,
+        listen(&hosts.client)?,
+    );
+
+    let mut idle = Vec::new();
+    let mut waiting = Vec::new();
+    for to in [dead4, dead6, &format!("::ffff:{dead4}")] {
+        idle.push(open(&hosts.router, to, &server)?);
+        let (mut caller, mut called) = open(&hosts.router, to, &server)?;
+        caller.write_all(b"?")?;
+        called.read_exact(&mut [0])?;
+        // The first part of the answer acknowledges the request, so the caller has nothing to repeat.
+        called.write_all(b"!")?;
+        caller.read_exact(&mut [0])?;
+        waiting.push((caller, called));
+    }
+    let (_caller, accepted) = open(&hosts.server, host4, &router)?;
+    let staying = [
+        open(&hosts.router, living4, &client)?,
+        open(&hosts.router, living6, &client)?,
+        open(&hosts.router, &format!("::ffff:{living4}"), &client)?,
+        open(&hosts.router, paused, &server)?,
+        // This socket is in another network namespace.
+        open(&hosts.client, dead4, &server)?,
+    ];
+    hosts.set_server(false)?;
+
+    let agent = hosts.router.enter(|| RefusalThread::start(RefusalChoice::On))??;
+    let list = |scope| [(dead4, scope), (dead6, scope), (paused, RefusalScope::New)];
+    send_list(&agent, &list(RefusalScope::New))?;
+    until("new connections are refused", LIMIT, || {
+        Ok(agent.status().refused == 3)
+    })?;
+    std::thread::scope(|scope| {
+        let readers = waiting
+            .iter()
+            .map(|(caller, _)| scope.spawn(|| await_error(caller)));
+        let readers: Vec<_> = readers.collect();
+        send_list(&agent, &list(RefusalScope::All))?;
+        for reader in readers {
+            let error = reader.join().ok().context("a reader panicked")??;
+            ensure!(
+                error == Some(ErrorKind::ConnectionAborted),
+                "a waiting client got {error:?}"
+            );
+        }
+        Ok(())
+    })?;
+    for connection in idle.iter().map(|(caller, _)| caller).chain([&accepted]) {
+        let error = await_error(connection)?;
+        ensure!(
+            error == Some(ErrorKind::ConnectionAborted),
+            "{connection:?} got {error:?}"
+        );
+    }
+
+    // The thread takes this list only after it has closed all sockets.
+    send_list(&agent, &[])?;
+    until("the refusals end", LIMIT, || Ok(agent.status().refused == 0))?;
+    for (connection, _) in &staying {
+        ensure!(connection.take_error()?.is_none(), "{connection:?} must stay");
+    }
+    open(&hosts.client, host4, &router).context("the listener must stay")?;
     Ok(())
 }

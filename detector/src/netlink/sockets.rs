@@ -1,0 +1,79 @@
+//! Lists and closes the TCP sockets of a network namespace (IO, sock_diag(7)).
+
+use std::io;
+use std::net::IpAddr;
+
+use rustix::net::netlink::SOCK_DIAG;
+
+use super::nftables::address_of;
+use super::{NLM_F_ACK, Netlink};
+
+/// `SOCK_DIAG_BY_FAMILY` and `SOCK_DESTROY`.
+const LIST: u16 = 20;
+const DESTROY: u16 = 21;
+
+/// `AF_INET`, `AF_INET6` and `IPPROTO_TCP`.
+const IPV4: u8 = 2;
+const IPV6: u8 = 10;
+const TCP: u8 = 6;
+
+/// The states that are listed: `TCP_ESTABLISHED` and `TCP_SYN_SENT`. The others listen, or are already closing.
+const OPEN: u32 = (1 << 1) | (1 << 2);
+
+/// `inet_diag_sockid`: both ports, both addresses, the interface and the cookie. The kernel never reuses a cookie, so a
+/// later socket with the same addresses is safe.
+type SocketId = [u8; 48];
+
+/// A TCP socket that has a peer.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Socket {
+    /// The address of the peer. An IPv4-mapped address is given as IPv4.
+    pub(crate) peer: IpAddr,
+    family: u8,
+    id: SocketId,
+}
+
+impl Netlink {
+    /// Opens sock_diag in the network namespace of the calling thread.
+    pub(crate) fn open_sock_diag() -> io::Result<Self> {
+        Self::open_protocol(Some(SOCK_DIAG))
+    }
+
+    /// Lists the wanted sockets of this family that are connected or connecting.
+    pub(crate) fn sockets(
+        &mut self,
+        family: u8,
+        is_wanted: impl Fn(&Socket) -> bool,
+    ) -> io::Result<Vec<Socket>> {
+        let read = |message: &[u8]| socket(message).filter(&is_wanted);
+        self.request_list((LIST, LIST), &request(family, &[0; _]), read)
+    }
+
+    /// Closes a socket. Its owner wakes up and gets `ECONNABORTED`.
+    pub(crate) fn close_socket(&mut self, socket: &Socket) -> io::Result<()> {
+        self.send(DESTROY, NLM_F_ACK, &request(socket.family, &socket.id))?;
+        match self.await_acknowledgement(self.sequence, self.sequence) {
+            // It has ended meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            result => result,
+        }
+    }
+}
+
+/// Builds an `inet_diag_req_v2`.
+fn request(family: u8, id: &SocketId) -> Vec<u8> {
+    [[family, TCP, 0, 0].as_slice(), &OPEN.to_ne_bytes(), id].concat()
+}
+
+/// Reads an `inet_diag_msg`.
+fn socket(message: &[u8]) -> Option<Socket> {
+    let (&[family, ..], rest) = message.split_first_chunk::<4>()?;
+    let id: SocketId = *rest.first_chunk()?;
+    let length = match family {
+        IPV4 => 4,
+        IPV6 => 16,
+        _ => return None,
+    };
+    let peer = address_of(id.get(20..20 + length)?)?.to_canonical();
+    Some(Socket { peer, family, id })
+}
