@@ -132,7 +132,7 @@ pub enum Step {
         /// Number of tries.
         tries: u32,
     },
-    /// The write has failed and is not tried again.
+    /// The write has failed. The remediation may decide it again later.
     Failed {
         /// The kind of write.
         write: WriteKind,
@@ -163,6 +163,14 @@ pub enum Step {
         ended: usize,
         /// Whether the agents are told (`enforce`), or it is only recorded (`observe`).
         enforced: bool,
+    },
+    /// A remediation or a recovery has made no progress for a while, or it goes on again.
+    Stalled {
+        /// The kind of write that does not succeed.
+        write: WriteKind,
+        /// The object and the last error. None: the stall is over.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reason: Option<String>,
     },
     /// The host was heard again. Writes that were not sent yet are dropped.
     Revoked,
@@ -217,4 +225,6 @@ pub enum WriteKind {
     Condition,
     /// A Kubernetes Event.
     Event,
+    /// One Lease loses its holder, so that another candidate takes it.
+    Lease,
 }

@@ -40,6 +40,7 @@ pub mod steward;
 pub mod verdict;
 
 // From a verdict to calls of the API.
+pub mod leases;
 pub mod remediation;
 
 // What users see from outside.

@@ -127,7 +127,8 @@ pub enum Cause {
 }
 
 impl Cause {
-    const ALL: [Self; 9] = [
+    /// All causes.
+    pub const ALL: [Self; 9] = [
         Self::Agent,
         Self::Kubelet,
         Self::Runtime,
@@ -315,6 +316,23 @@ pub enum Hold {
     Ledger,
     /// The host cannot be told from another one.
     SharedIdentity,
+}
+
+impl Hold {
+    /// All holds.
+    pub const ALL: [Self; 11] = [
+        Self::Storm,
+        Self::Minority,
+        Self::LateTick,
+        Self::TooFewObservers,
+        Self::Answered,
+        Self::Budget,
+        Self::ControlPlane,
+        Self::OptedOut,
+        Self::OwnNode,
+        Self::Ledger,
+        Self::SharedIdentity,
+    ];
 }
 
 /// An event from the judge to the remediation.

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use tracing_subscriber::filter::Targets;
 
@@ -19,8 +18,8 @@ use crate::kube::conditions::ConditionNames;
 use crate::refusals::RefusalChoice;
 use crate::softirq::fix::SoftirqMode;
 use detector_core::profile::Profile;
-use detector_core::remediation::Mode;
 use detector_core::remediation::scope::{Labels, Scope};
+use detector_core::remediation::{Mode, Settings};
 
 const fn option(name: &'static str, role: Role, default: &'static str, help: &'static str) -> OptionSpec {
     OptionSpec {
@@ -313,14 +312,8 @@ pub struct StewardConfig {
     pub steward_port: u16,
     /// Address at which agents reach this steward. `None` means the address of its Node.
     pub address: Option<IpAddr>,
-    /// Whether the steward sends the writes of a remediation, or only records them.
-    pub mode: Mode,
-    /// The nodes and namespaces that belong to the remediation.
-    pub scope: Scope,
-    /// Whether pods are moved back to a node that has lost them.
-    pub rebalances: bool,
-    /// When existing connections to the pods of a dead host end. `None` means that no connections are refused.
-    pub end_connections_after: Option<Duration>,
+    /// Options of the remediation.
+    pub remediation: Settings,
 }
 
 const ECHOES: [(&str, EchoChoice); 4] = [
@@ -447,9 +440,9 @@ impl StewardConfig {
         let common = Common::validate(raw, "steward")?;
         let is_static = matches!(common.roster, RosterConfig::File(_));
         let refusals = refusals(raw)?;
-        Ok(Self {
-            steward_port: raw.get("steward-port", parse::port)?,
-            address: raw.get("address", |text| optional(text, parse::ip_address))?,
+        let steward_port = raw.get("steward-port", parse::port)?;
+        let address = raw.get("address", |text| optional(text, parse::ip_address))?;
+        let remediation = Settings {
             mode: raw.get("mode", |text| {
                 let mode = one_of(text, &MODES)?;
                 if is_static && mode == Mode::Enforce {
@@ -463,7 +456,13 @@ impl StewardConfig {
             rebalances: raw.get("rebalance", |text| one_of(text, &SWITCH))?,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
+            release_leases: Vec::new(),
+        };
+        Ok(Self {
             common,
+            steward_port,
+            address,
+            remediation,
         })
     }
 }

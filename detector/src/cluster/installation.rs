@@ -8,7 +8,7 @@ use crate::kube::view::Meta;
 use detector_core::names;
 use detector_core::node_incident::PATH;
 use detector_core::remediation::api::http::config_map;
-use detector_core::remediation::verdicts;
+use detector_core::remediation::stores::verdicts;
 
 /// The part of the system that a workload runs. It is the value of the label `app.kubernetes.io/component`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

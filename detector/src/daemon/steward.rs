@@ -23,7 +23,7 @@ use detector_core::identity::MemberId;
 use detector_core::incident::IncidentRecord;
 use detector_core::keys::HostKey;
 use detector_core::remediation::api::{ApiEvent, Command, Outcome};
-use detector_core::remediation::{Config, Mode, Remediator};
+use detector_core::remediation::{Mode, Remediator};
 use detector_core::roster::{Roster, RosterRevision, StewardEntry};
 use detector_core::steward::{Steward, StewardRoster};
 use detector_core::verdict::JudgeRequest;
@@ -100,10 +100,7 @@ async fn steward(config: StewardConfig) -> anyhow::Result<()> {
     let identity = StewardIdentity {
         entry,
         has_fixed_address: config.address.is_some(),
-        mode: config.mode,
-        scope: config.scope,
-        rebalances: config.rebalances,
-        end_connections_after: config.end_connections_after,
+        settings: config.remediation.clone(),
         profile: common.profile,
     };
     let (input_sender, inputs) = mpsc::channel(MAILBOX);
@@ -133,7 +130,7 @@ async fn steward(config: StewardConfig) -> anyhow::Result<()> {
     tracing::info!(
         node = %common.node_name,
         id = %own,
-        mode = ?config.mode,
+        mode = ?config.remediation.mode,
         port = config.steward_port,
         "steward started"
     );
@@ -165,7 +162,7 @@ async fn steward(config: StewardConfig) -> anyhow::Result<()> {
                         continue;
                     }
                     let json = serde_json::to_string(&Status {
-                        mode: config.mode,
+                        mode: config.remediation.mode,
                         names: &names.borrow(),
                         snapshot: &snapshot,
                     })?;
@@ -277,16 +274,7 @@ async fn observe(
     mut inputs: mpsc::Receiver<StewardInput>,
     mut output: impl StewardOutput,
 ) -> anyhow::Result<()> {
-    let config = Config {
-        own: identity.entry.id,
-        own_node: identity.entry.node,
-        mode: Mode::Observe,
-        profile: identity.profile,
-        rebalances: false,
-        end_connections_after: None,
-        seed: clock::random()?,
-    };
-    let mut remediator = Remediator::new(config, clock::wall());
+    let mut remediator = Remediator::new(identity.config()?, clock::wall());
     loop {
         tokio::select! {
             input = inputs.recv() => match input {

@@ -144,6 +144,14 @@ impl Server {
         })
     }
 
+    /// The same API server, with connections of its own.
+    ///
+    /// # Errors
+    /// Certificates or credentials cannot be used any more.
+    pub fn with_own_connections(&self) -> Result<Self, ConnectError> {
+        Self::new(self.config.clone())
+    }
+
     /// Its address.
     #[must_use]
     pub fn address(&self) -> String {

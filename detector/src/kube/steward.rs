@@ -28,7 +28,8 @@ use detector_core::names;
 use detector_core::profile::Profile;
 use detector_core::remediation::api::{ApiEvent, Command};
 use detector_core::remediation::scope::Scope;
-use detector_core::remediation::{Config, Mode, Remediator, ledger, verdicts};
+use detector_core::remediation::stores::verdicts;
+use detector_core::remediation::{Config, Mode, Remediator, Settings, ledger};
 use detector_core::roster::shard::{MEMBERS, STEWARDS};
 use detector_core::roster::shared_identity::SharedIdentities;
 use detector_core::roster::{Roster, RosterRevision, StewardEntry};
@@ -82,16 +83,26 @@ pub struct StewardIdentity {
     pub entry: StewardEntry,
     /// Whether an option sets the address in this entry. Otherwise, it follows the Node.
     pub has_fixed_address: bool,
-    /// Whether the writes of a remediation are sent, or only recorded.
-    pub mode: Mode,
-    /// The nodes and namespaces that belong to the remediation.
-    pub scope: Scope,
-    /// Whether pods are moved back to a node that has lost them.
-    pub rebalances: bool,
-    /// When existing connections to the pods of a dead host end. None: no connections are refused.
-    pub end_connections_after: Option<Duration>,
+    /// Options of the remediation.
+    pub settings: Settings,
     /// Profile with the times of a remediation, such as the time until the confirmation.
     pub profile: Profile,
+}
+
+impl StewardIdentity {
+    /// The configuration of its remediation.
+    ///
+    /// # Errors
+    /// The kernel has no random numbers yet.
+    pub fn config(&self) -> std::io::Result<Config> {
+        Ok(Config {
+            own: self.entry.id,
+            own_node: self.entry.node.clone(),
+            profile: self.profile,
+            settings: self.settings.clone(),
+            seed: clock::random()?,
+        })
+    }
 }
 
 /// Runs until `inputs` is closed.
@@ -107,30 +118,22 @@ pub async fn run(
     let (update_sender, mut updates) = mpsc::channel(CHANNEL);
     let (answer_sender, mut answers) = mpsc::channel(CHANNEL);
     let instance = format!("{}/{}", identity.entry.node, identity.entry.id);
-    let config = Config {
-        own: identity.entry.id,
-        own_node: identity.entry.node.clone(),
-        mode: identity.mode,
-        profile: identity.profile,
-        rebalances: identity.rebalances,
-        end_connections_after: identity.end_connections_after,
-        seed: clock::random()?,
-    };
+    let config = identity.config()?;
     let own_node = config.own_node.clone();
     let remediator = Remediator::new(config, clock::wall());
     let verdicts = remediator.verdicts().clone();
     let mut steward = RemediationLoop {
         remediator,
         identities: SharedIdentities::default(),
-        publisher: Publisher::new(identity.entry, identity.has_fixed_address, identity.mode),
+        publisher: Publisher::new(identity.entry, identity.has_fixed_address, identity.settings.mode),
         writer: Writer::new(
             Arc::clone(&servers),
             verdicts,
             instance,
-            identity.scope.clone(),
+            identity.settings.scope.clone(),
             answer_sender,
         ),
-        scope: identity.scope,
+        scope: identity.settings.scope,
         servers: Arc::clone(&servers),
         updates: update_sender.clone(),
         members: Arc::default(),
@@ -139,7 +142,7 @@ pub async fn run(
         status_map: Arc::default(),
         drills: DrillRequests::default(),
         own_node,
-        mode: identity.mode,
+        mode: identity.settings.mode,
     };
     let warm = tokio::spawn(Arc::clone(&servers).keep_warm());
     let watches = watch_all(&servers, &update_sender);

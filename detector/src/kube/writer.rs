@@ -24,7 +24,7 @@ use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::remediation::api::http::build_request;
 use detector_core::remediation::api::{ApiEvent, Call, Outcome, Request};
 use detector_core::remediation::scope::Scope;
-use detector_core::remediation::verdicts::Verdicts;
+use detector_core::remediation::stores::verdicts::Verdicts;
 use detector_core::time::{Instant, nanos};
 
 /// Maximum number of tries of one call. With their pauses, they take about five seconds in all, or three times as long

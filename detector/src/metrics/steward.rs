@@ -6,7 +6,7 @@ use std::time::Duration;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::incident::{IncidentRecord, Step, WriteKind};
 use detector_core::remediation::api::Outcome;
-use detector_core::remediation::budget;
+use detector_core::remediation::ledger::budget;
 use detector_core::roster::Roster;
 use detector_core::verdict::{Evidence, Hold, Verdict};
 use prometheus_client::metrics::counter::Counter;
@@ -207,6 +207,7 @@ impl StewardMetrics {
             | Step::Spared { .. }
             | Step::Connections { .. }
             | Step::Revoked
+            | Step::Stalled { .. }
             | Step::Returned
             | Step::Closed => {}
         }

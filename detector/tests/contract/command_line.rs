@@ -217,7 +217,7 @@ fn steward_keeps_its_defaults() {
     let config = steward(&[]);
     assert_common_defaults(&config.common, "/run/node-failure-detector/steward.sock");
     assert_eq!((config.steward_port, config.address), (274, None));
-    assert_eq!(config.mode, Mode::Observe);
+    assert_eq!(config.remediation.mode, Mode::Observe);
 }
 
 /// Window, interval of probes, and time until the confirmation, in ms.
@@ -259,7 +259,7 @@ fn options_accept_each_documented_value() {
     assert_eq!(agent(&["--kube-proxy-healthz=off"]).kube_proxy_healthz, None);
     assert_eq!(agent(&["--network-agents="]).health.network_agents, [""; 0]);
 
-    let mode = |value| steward(&["--mode", value]).mode;
+    let mode = |value| steward(&["--mode", value]).remediation.mode;
     assert_eq!(["observe", "enforce"].map(mode), [Mode::Observe, Mode::Enforce]);
     let address = steward(&["--address=fd00::7"]).address;
     assert_eq!(address, Some([0xfd00, 0, 0, 0, 0, 0, 0, 7].into()));

@@ -18,7 +18,8 @@ use detector_core::remediation::api::http::{Http, build_request};
 use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, Node, Owner, Pod, PodRef};
 use detector_core::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, Request};
 use detector_core::remediation::scope::Scope;
-use detector_core::remediation::{Config, Mode, Remediator, ledger, verdicts};
+use detector_core::remediation::stores::verdicts;
+use detector_core::remediation::{Config, Remediator, Settings, ledger};
 use detector_core::roster::{Member, PublicKey, Roster, StewardEntry, shard};
 use detector_core::time::{Instant, Wall};
 use detector_core::verdict::{Cause, Causes, Evidence, JudgeEvent, JudgeRequest, Verdict};
@@ -217,10 +218,8 @@ impl Cluster {
         let config = Config {
             own: steward.id,
             own_node: steward.node.clone(),
-            mode: Mode::Observe,
             profile: Profile::LAN,
-            rebalances: false,
-            end_connections_after: None,
+            settings: Settings::default(),
             seed: 1,
         };
         let mut node = Node {

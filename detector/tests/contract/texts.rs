@@ -12,7 +12,7 @@ use detector_core::incident::{IncidentRecord as IncidentEntry, SCHEMA as INCIDEN
 use detector_core::keys::HostKey;
 use detector_core::keys::record::KeyRecord;
 use detector_core::remediation::ledger::{self, Ledger, LedgerEntry, Progress};
-use detector_core::remediation::verdicts;
+use detector_core::remediation::stores::verdicts;
 use detector_core::roster::shard::{self, Shards, decode_copy, encode_copy, encode_members, encode_stewards};
 use detector_core::roster::{Member, PublicKey, Roster, StewardEntry, file};
 

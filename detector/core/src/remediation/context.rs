@@ -1,60 +1,31 @@
 //! `Context` holds everything that the parts of the remediation share: settings, the roster, stores of API
 //! objects, calls in flight, and the output. Each part gets it with each call. No part keeps a copy.
+//!
+//! In a dry run, a write is only recorded and counts as done at once, so the remediation continues as if it were real.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
-use std::time::Duration;
-
-use serde::{Deserialize, Serialize};
 
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{IncidentRecord, SCHEMA, Step};
-use crate::profile::{OBSERVERS, Profile};
+use crate::profile::OBSERVERS;
+use crate::remediation::api::http::reachable_condition;
 use crate::remediation::api::objects::{EventObject, Node, OwnTaint, Owner, Taint};
 use crate::remediation::api::{Call, Command, Outcome, Precondition, Request, RequestId, RequiredVerdict};
-use crate::remediation::budget::ClusterSize;
-use crate::remediation::endpoints::SliceIndex;
 use crate::remediation::ledger::Progress;
-use crate::remediation::ledger_store::LedgerStore;
-use crate::remediation::nodes::Nodes;
-use crate::remediation::owners::Owners;
+use crate::remediation::ledger::budget::ClusterSize;
+use crate::remediation::ledger::store::LedgerStore;
 use crate::remediation::policy::hold_of_node;
 use crate::remediation::purpose::Purpose;
 use crate::remediation::schedule;
-use crate::remediation::verdicts::Verdicts;
+use crate::remediation::settings::{Config, Mode};
+use crate::remediation::stores::nodes::Nodes;
+use crate::remediation::stores::owners::Owners;
+use crate::remediation::stores::slices::SliceIndex;
+use crate::remediation::stores::verdicts::Verdicts;
 use crate::roster::{Member, Roster, StewardEntry};
 use crate::time::{Instant, Wall};
 use crate::verdict::{Hold, JudgeRequest};
-
-/// Whether a steward writes its decisions to Kubernetes, or only records them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Mode {
-    /// The steward only records its decisions.
-    Observe,
-    /// The steward writes its decisions to Kubernetes.
-    Enforce,
-}
-
-/// Settings that do not change while the process runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Config {
-    /// Id of this steward.
-    pub own: MemberId,
-    /// Name of the Node that this steward runs on. This steward never acts on it, because that host is alive.
-    pub own_node: String,
-    /// Whether this steward writes its decisions.
-    pub mode: Mode,
-    /// Sets when the confirmation starts.
-    pub profile: Profile,
-    /// Whether pods are moved back to a node that has lost them.
-    pub rebalances: bool,
-    /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
-    /// refuse no connections at all.
-    pub end_connections_after: Option<Duration>,
-    /// Random seed of the nonces.
-    pub seed: u64,
-}
 
 /// One suspicion and all that follows, and the node that it is about. Each call and each record belongs to
 /// one.
@@ -461,6 +432,78 @@ impl Context {
         value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (value ^ (value >> 31)).max(1)
+    }
+
+    /// Whether writes are only recorded: in mode `observe`, and during a pause.
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.config.settings.mode == Mode::Observe || self.verdicts.is_paused()
+    }
+
+    /// Whether writes about this node are only recorded: in a dry run, and if an option limits the remediation to other
+    /// nodes. What a steward has already written is undone in any case.
+    pub(super) fn is_dry_run_on(&self, subject: MemberId) -> bool {
+        let is_observed = self.nodes.get(subject).is_some_and(|node| {
+            let is_tainted = [OwnTaint::Dead, OwnTaint::Degraded]
+                .iter()
+                .any(|own| node.own_taint(*own).is_some());
+            node.is_observed && !is_tainted
+        });
+        self.is_dry_run() || (is_observed && !self.ledger.has_written(subject))
+    }
+
+    /// Whether an option leaves out this node, but something that a steward has written about it is still there. Stewards
+    /// undo it, and add nothing.
+    pub(super) fn is_left_out(&self, subject: MemberId) -> bool {
+        let node = self.nodes.get(subject);
+        node.is_some_and(|node| node.is_observed) && !self.is_dry_run_on(subject)
+    }
+
+    /// The members with results of a dry run whose writes are real by now, as another steward has written about them.
+    pub(super) fn ended_dry_runs(&self) -> BTreeSet<MemberId> {
+        let members = self.nodes.members_in_dry_run();
+        let members = members.chain(self.ledger.members_in_dry_run());
+        members.filter(|&subject| !self.is_dry_run_on(subject)).collect()
+    }
+
+    /// Takes the writes that a dry run has only recorded.
+    pub(super) fn take_dry_run_writes(&mut self) -> Vec<(RequestId, Call)> {
+        std::mem::take(&mut self.dry_run_writes)
+    }
+
+    /// Ends a write of a dry run, as if the API server had done it. From now on, the stores show its result.
+    /// The ledger has its own method for this: [`crate::remediation::ledger::store::LedgerStore::handle_dry_run`].
+    pub(super) fn end_dry_run_write(&mut self, id: RequestId, call: &Call) -> Option<PendingCall> {
+        let pending = self.pending.remove(&id)?;
+        let subject = pending.incident.subject;
+        match &pending.purpose {
+            Purpose::AddTaint(own) => self.nodes.note_dry_run_taint(subject, *own, true),
+            Purpose::RemoveTaint(own) => self.nodes.note_dry_run_taint(subject, *own, false),
+            Purpose::Condition(verdict) => {
+                let (reason, _) = reachable_condition(*verdict);
+                self.nodes.note_dry_run_condition(subject, reason);
+            }
+            Purpose::PatchSlice(slice) => {
+                if let Call::Slice { positions, .. } = call {
+                    self.slices.note_dry_run(slice, positions);
+                }
+            }
+            _ => {}
+        }
+        Some(pending)
+    }
+
+    /// Drops the results of a dry run about one node. The labels of the node, or the options, have changed.
+    pub(super) fn forget_dry_run_on(&mut self, subject: MemberId) {
+        self.nodes.forget_dry_run_on(subject);
+        self.slices.forget_dry_run();
+        self.ledger.forget_dry_run_on(subject);
+    }
+
+    /// Drops all results of a dry run.
+    pub(super) fn forget_dry_run(&mut self) {
+        self.nodes.forget_dry_run();
+        self.slices.forget_dry_run();
+        self.ledger.forget_dry_run();
     }
 }
 

@@ -9,22 +9,24 @@
 //!
 //! Reversible writes come first, deletes last:
 //!
-//! 1. Enter the Node in the ledger ([`claim`]). The API server refuses the write if the ledger has changed.
-//! 2. Set the taint and the endpoints to not ready ([`node_remediation`]), and let agents refuse connections
-//!    ([`refusals`]), all at the same time.
-//! 3. Hand the pods over to their Deployments ([`pods`]), so that their ReplicaSets create replacements. Then mark them.
-//! 4. After the confirmation, delete the pods that cannot be handed over.
-//! 5. List the pods again, as Kubernetes assigns some of them late.
+//! 1. Enter the Node in the [`ledger`]. The API server refuses the write if the ledger has changed.
+//! 2. Set the taint and the endpoints to not ready, and let agents refuse connections, all at the same time ([`node`]).
+//! 3. Hand the [`pods`] over to their Deployments, so that their ReplicaSets create replacements.
+//! 4. Mark the pods.
+//! 5. After the confirmation, delete the pods that cannot be handed over.
+//! 6. List the pods again, as Kubernetes assigns some of them late.
 //!
-//! When the node is heard again, its recovery removes the taint and the ledger entry ([`recovery`]). Then its pods
-//! return to their ReplicaSets ([`handovers`]).
+//! When the node is heard again, its [`node::recovery`] removes the taint and the ledger entry. Then its pods
+//! return to their ReplicaSets ([`pods::handovers`]).
 //!
-//! Each part owns its state, and gets the [`context`] that all parts share. Imports go one way:
+//! | Module | Subject |
+//! |---|---|
+//! | [`node`] | The work on one node, and the writes about Nodes and endpoints |
+//! | [`pods`] | The writes about pods |
+//! | [`ledger`] | Which steward works on which node, and the budget |
+//! | [`stores`] | What the watches, the reads and the judge have shown |
 //!
-//! ```text
-//!  Remediator ─▶ remediations ─▶ node_remediation ─▶ claim, pods, recovery ─▶ failed_node ─┐
-//!       └─▶ conditions, degraded, handovers, stuck_pods ───────────────────────────────────┴▶ context
-//! ```
+//! Each part owns its state, and gets the [`context`] that all parts share.
 //!
 //! A steward may be killed after any write. The result is never worse than Kubernetes without the detector:
 //!
@@ -32,65 +34,47 @@
 //! - The next steward continues where the ledger stands still.
 //! - A steward that starts later finds our taint on the Node, even if the ledger has no entry.
 //!
-//! Four tasks need no ledger entry: the Node's condition ([`conditions`]), the taint of a degraded node that can start
-//! no pod ([`degraded`]), the return of pods ([`handovers`], [`rebalance`]), and the search for pods that do not end
-//! ([`stuck_pods`]).
+//! Four tasks need no ledger entry: the Node's condition ([`node::conditions`]), the taint of a degraded node that can start
+//! no pod ([`node::degraded`]), the return of pods ([`pods::handovers`], [`pods::rebalance`]), and the search for pods that do not end
+//! ([`pods::stuck`]).
 //!
 //! In mode `observe`, each write comes out as [`Command::DryRun`]. It then counts as done at once.
 
-mod claim;
-mod conditions;
 mod confirmation;
 mod context;
-mod degraded;
-mod dry_run;
-mod endpoints;
-mod failed_node;
-mod handover_steps;
-mod handovers;
-mod ledger_calls;
-mod ledger_store;
-mod node_remediation;
-mod nodes;
-mod owners;
-mod pod_facts;
-mod pod_writes;
+mod node;
 mod pods;
 mod purpose;
-mod rebalance;
-mod recovery;
-mod refusals;
-mod remediations;
-mod reported_members;
-mod stuck_pods;
+mod settings;
 
 pub mod api;
-pub mod budget;
 pub mod ledger;
 pub mod node_plan;
 pub mod policy;
 pub mod schedule;
 pub mod scope;
-pub mod verdicts;
+pub mod stores;
 
 #[cfg(test)]
 mod tests;
 
 use crate::identity::{BootId, MemberId};
-use crate::incident::Step;
-use crate::remediation::api::objects::{Node, OwnTaint, is_older};
-use crate::remediation::api::{Answer, ApiEvent, Command, Outcome, RequestId};
-use crate::remediation::conditions::Conditions;
-pub use crate::remediation::context::{Config, Mode};
+use crate::incident::{Step, WriteKind};
+use crate::remediation::api::objects::{EndpointSlice, Node, OwnTaint, is_older};
+use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, RequestId};
 use crate::remediation::context::{Context, Incident, PendingCall};
-use crate::remediation::degraded::DegradedNodes;
-use crate::remediation::handovers::Handovers;
+use crate::remediation::ledger::budget;
+use crate::remediation::ledger::store::{LedgerCall, LedgerNews};
+use crate::remediation::node::conditions::Conditions;
+use crate::remediation::node::degraded::DegradedNodes;
+use crate::remediation::node::remediations::Remediations;
+use crate::remediation::node::reported_members::ReportedMembers;
+use crate::remediation::pods::handovers::Handovers;
+use crate::remediation::pods::rebalance::Rebalancer;
+use crate::remediation::pods::stuck::StuckPods;
 use crate::remediation::purpose::Purpose;
-use crate::remediation::rebalance::Rebalancer;
-use crate::remediation::remediations::Remediations;
-use crate::remediation::reported_members::ReportedMembers;
-use crate::remediation::stuck_pods::StuckPods;
-use crate::remediation::verdicts::Verdicts;
+pub use crate::remediation::settings::{Config, Mode, Settings};
+use crate::remediation::stores::verdicts::{self, Verdicts};
 use crate::roster::Roster;
 use crate::time::{Instant, Wall};
 use crate::verdict::{JudgeEvent, JudgeRequest};
@@ -154,6 +138,11 @@ impl Remediator {
     pub fn budget_used(&self) -> usize {
         let entries = self.context.ledger.entries().iter();
         entries.filter(|entry| budget::needs_death_budget(entry)).count()
+    }
+
+    /// The EndpointSlices that have an endpoint on this node.
+    pub fn slices_on(&self, node: &str) -> impl Iterator<Item = &EndpointSlice> {
+        self.context.slices.on(node)
     }
 
     /// Handles a change of members or stewards.
@@ -431,7 +420,7 @@ impl Remediator {
         match purpose {
             Purpose::Ledger(call) => {
                 // In mode `observe`, no steward creates the ConfigMap.
-                let is_optional = context.config.mode == Mode::Observe;
+                let is_optional = context.config.settings.mode == Mode::Observe;
                 let now = context.now;
                 let ledger = &mut context.ledger;
                 let news = ledger.handle_answer(call, tries, outcome, is_optional, now);
@@ -464,5 +453,104 @@ impl Remediator {
                     .handle_answer(id, incident.subject, purpose, outcome, context);
             }
         }
+    }
+
+    fn read_ledger(&mut self) {
+        if self.context.ledger.start_reading(self.context.now) {
+            let purpose = Purpose::Ledger(LedgerCall::Read);
+            self.context
+                .send(&Incident::none(), None, Call::ReadLedger, purpose);
+        }
+    }
+
+    /// Writes the queued changes of the ledger, if no write is in flight.
+    fn write_ledger(&mut self) {
+        self.observe_entries();
+        let context = &mut self.context;
+        let is_dry_run = context.is_dry_run();
+        let (call, refused) = context
+            .ledger
+            .start_writing(&context.size, is_dry_run, context.now);
+        for subject in refused {
+            self.remediations.handle_full_budget(subject, &mut self.context);
+        }
+        let Some(call) = call else {
+            return;
+        };
+        for subject in self.context.ledger.members_in_flight() {
+            self.record_entry(subject, !is_dry_run);
+        }
+        let purpose = Purpose::Ledger(LedgerCall::Write);
+        self.context.send(&Incident::none(), None, call, purpose);
+    }
+
+    /// Handles the entries of nodes that are only observed, while others are written.
+    fn observe_entries(&mut self) {
+        if self.context.is_dry_run() {
+            return;
+        }
+        for subject in self.context.ledger.members_queued() {
+            if self.context.is_dry_run_on(subject) {
+                self.record_entry(subject, false);
+                let news = self.context.ledger.observe(subject);
+                self.handle_ledger_news(news);
+            }
+        }
+    }
+
+    fn record_entry(&mut self, subject: MemberId, enforced: bool) {
+        let step = Step::Decided {
+            write: WriteKind::Ledger,
+            object: String::from("ledger"),
+            enforced,
+        };
+        let incident = self.incident_of(subject);
+        self.context.record(&incident, step, self.context.now);
+    }
+
+    fn handle_ledger_news(&mut self, news: LedgerNews) {
+        if let Some(alarm) = news.alarm {
+            self.context.alarm(alarm);
+        }
+        for (subject, step) in news.steps {
+            let incident = self.incident_of(subject);
+            self.context.record(&incident, step, self.context.now);
+        }
+        if news.is_new {
+            for subject in self.context.ended_dry_runs() {
+                self.start_again(subject);
+            }
+            for entry in self.context.ledger.entries() {
+                self.remediations
+                    .adopt(entry.incident, entry.subject, entry.boot, &self.context);
+            }
+            self.touch_all();
+        }
+        for entry in news.written {
+            if let Some(remediation) = self.remediations.touch(entry.subject) {
+                remediation.handle_written_entry(&entry, &self.context);
+            }
+        }
+    }
+
+    /// Answers each write of a dry run as if it had succeeded. Returns whether there was one.
+    fn answer_dry_run(&mut self) -> bool {
+        let writes = self.context.take_dry_run_writes();
+        let has_written = !writes.is_empty();
+        if has_written {
+            self.reported_members.check_again();
+        }
+        for (id, call) in writes {
+            let Some(pending) = self.context.end_dry_run_write(id, &call) else {
+                continue;
+            };
+            if let Purpose::Ledger(_) = pending.purpose {
+                let news = self.context.ledger.handle_dry_run();
+                self.handle_ledger_news(news);
+            } else {
+                self.route(id, pending, 1, Outcome::Done(Answer::Nothing));
+            }
+        }
+        has_written
     }
 }

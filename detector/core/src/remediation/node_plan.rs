@@ -11,11 +11,11 @@ use crate::identity::{BootId, IncidentId, MemberId};
 use crate::profile::Profile;
 use crate::remediation::api::objects::{Node, Pod};
 use crate::remediation::api::{Answer, Call, Command, Outcome, Request, RequestId};
-use crate::remediation::context::{Config, Context, Incident, Mode};
-use crate::remediation::owners::PodOwner;
-use crate::remediation::pod_facts::PodFacts;
-use crate::remediation::policy::{self, PodAction};
+use crate::remediation::context::{Context, Incident};
+use crate::remediation::pods::facts::PodFacts;
+use crate::remediation::policy::{self, DeleteReason, PodAction};
 use crate::remediation::purpose::Purpose;
+use crate::remediation::{Config, Settings};
 use crate::time::{Instant, Wall};
 use crate::verdict::Hold;
 
@@ -96,10 +96,8 @@ impl NodePlan {
         let config = Config {
             own: MemberId(0),
             own_node: String::new(),
-            mode: Mode::Observe,
             profile: Profile::LAN,
-            rebalances: false,
-            end_connections_after: None,
+            settings: Settings::default(),
             seed: 0,
         };
         let wall = Wall {
@@ -243,16 +241,18 @@ impl NodePlan {
             (PlannedAction::Stay, why.to_owned())
         } else {
             match self.facts.decide(pod, &self.context.owners, self.context.now)? {
-                (PodAction::Delete, Some(deployment)) => {
+                PodAction::HandOver(deployment) => {
                     let why = format!(
                         "handed over to Deployment {}, and replaced at once",
                         deployment.name
                     );
                     (PlannedAction::Move, why)
                 }
-                (PodAction::Delete, None) => (PlannedAction::Delete, self.why_deleted(pod)),
-                (PodAction::Spare(reason), _) => (PlannedAction::Stay, reason.to_owned()),
-                (PodAction::Ignore(reason), _) => (PlannedAction::Ignore, reason.to_owned()),
+                PodAction::Delete(reason) => (PlannedAction::Delete, why_deleted(pod, &reason)),
+                PodAction::Stay(reason) if reason.is_marked() => {
+                    (PlannedAction::Stay, reason.text().to_owned())
+                }
+                PodAction::Stay(reason) => (PlannedAction::Ignore, reason.text().to_owned()),
             }
         };
         if let Some((kind, name)) = self.unreadable_object(pod) {
@@ -263,27 +263,6 @@ impl NodePlan {
             action,
             why,
         })
-    }
-
-    /// Why a pod is deleted and not handed over.
-    fn why_deleted(&self, pod: &Pod) -> String {
-        let owner = pod.owner.clone().unwrap_or_default();
-        let known = self
-            .context
-            .owners
-            .get(&pod.id.namespace, &owner, self.context.now);
-        let reason = match known {
-            Some(PodOwner::Known(set, Some(_))) => format!(
-                "Deployment {} allows no new pod beside the old one",
-                set.owner.unwrap_or_default().name
-            ),
-            Some(PodOwner::Gone) => "its ReplicaSet or Deployment does not exist any more".to_owned(),
-            Some(PodOwner::Unreadable) => "its ReplicaSet or Deployment could not be read".to_owned(),
-            Some(PodOwner::Known(_, None)) | None => {
-                format!("{} {} belongs to no Deployment", owner.kind, owner.name)
-            }
-        };
-        format!("deleted after a confirmation, and not handed over: {reason}")
     }
 
     /// The first object that decides about this pod and could not be read: its kind and name.
@@ -310,14 +289,25 @@ impl NodePlan {
             }
         }
         // The owner only decides about pods that may be deleted otherwise.
-        let (action, _) = self.facts.action_without_owner(pod)?;
+        let (reason, _) = self.facts.reason_without_owner(pod)?;
         let owner = pod.owner.as_ref().filter(|owner| owner.is_replica_set())?;
-        if action != PodAction::Delete {
+        if reason.is_some() {
             return None;
         }
         find(DecidingKind::ReplicaSet, namespace, &owner.name)
             .or_else(|| find(DecidingKind::Deployment, namespace, &owner.name))
     }
+}
+
+fn why_deleted(pod: &Pod, reason: &DeleteReason) -> String {
+    let owner = pod.owner.clone().unwrap_or_default();
+    let reason = match reason {
+        DeleteReason::NoSurge(name) => format!("Deployment {name} allows no new pod beside the old one"),
+        DeleteReason::NoDeployment => format!("{} {} belongs to no Deployment", owner.kind, owner.name),
+        DeleteReason::OwnerGone => "its ReplicaSet or Deployment does not exist any more".to_owned(),
+        DeleteReason::OwnerUnreadable => "its ReplicaSet or Deployment could not be read".to_owned(),
+    };
+    format!("deleted after a confirmation, and not handed over: {reason}")
 }
 
 fn why_left_alone(node: &Node) -> Option<&'static str> {

@@ -3,6 +3,7 @@
 
 use crate::names;
 use crate::remediation::api::objects::{Deployment, Node, Owner, Pod, ReplicaSet, Toleration};
+pub use crate::remediation::pods::action::{DeleteReason, PodAction, StayReason};
 use crate::remediation::scope::is_reserved;
 use crate::verdict::Hold;
 
@@ -15,17 +16,6 @@ pub enum VolumeAccess {
     Shared,
     /// Only one node can use one of them, or its claim could not be read.
     Exclusive,
-}
-
-/// The remediation's action on a pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PodAction {
-    /// Mark the pod. Then hand it over to its Deployment, or delete it after the confirmation.
-    Delete,
-    /// Mark the pod and leave it to Kubernetes, for this reason.
-    Spare(&'static str),
-    /// Do not even mark the pod, for this reason.
-    Ignore(&'static str),
 }
 
 /// Whether the namespace of a pod allows remediation.
@@ -62,14 +52,14 @@ fn tolerates_our_taint(toleration: &Toleration) -> bool {
 }
 
 /// Why the pods of this owner are not deleted.
-fn spared_owner(owner: Option<&Owner>) -> &'static str {
+fn spared_owner(owner: Option<&Owner>) -> StayReason {
     match owner.map(|owner| owner.kind.as_str()) {
-        None => "no controller: nobody would replace it",
-        Some("StatefulSet") => "StatefulSet: it may still run under its name",
-        Some("Job") => "Job: it may fail if its pod is deleted",
-        Some("DaemonSet") => "DaemonSet: it belongs to the node",
-        Some("Node") => "static: it belongs to the node",
-        Some(_) => "other controller: only pods of a ReplicaSet or ReplicationController are deleted",
+        None => StayReason::NoController,
+        Some("StatefulSet") => StayReason::StatefulSet,
+        Some("Job") => StayReason::Job,
+        Some("DaemonSet") => StayReason::DaemonSet,
+        Some("Node") => StayReason::OwnedByNode,
+        Some(_) => StayReason::OtherController,
     }
 }
 
@@ -79,64 +69,62 @@ pub const fn has_replacement(pod: &Pod) -> bool {
     pod.handover.is_some() && !pod.opted_out
 }
 
-/// Decides what to do with a pod of a dead node. `access` only counts if the pod has claims.
+/// Why a pod of a dead node stays, whatever its ReplicaSet says. None: it may be replaced. `access` only counts if the pod has claims.
 #[must_use]
-pub fn pod_action(pod: &Pod, namespace: NamespacePolicy, access: VolumeAccess) -> PodAction {
+pub fn stay_reason(pod: &Pod, namespace: NamespacePolicy, access: VolumeAccess) -> Option<StayReason> {
     if pod.opted_out {
-        return PodAction::Ignore("opted out by its annotation");
+        return Some(StayReason::OptedOut);
     }
     match namespace {
-        NamespacePolicy::OptedOut => return PodAction::Ignore("opted out by its namespace"),
+        NamespacePolicy::OptedOut => return Some(StayReason::NamespaceOptedOut),
         NamespacePolicy::Observed => {
-            return PodAction::Ignore("its namespace is not in --enforce-namespaces");
+            return Some(StayReason::NamespaceObserved);
         }
-        NamespacePolicy::Unreadable => return PodAction::Ignore("its namespace could not be read"),
+        NamespacePolicy::Unreadable => return Some(StayReason::NamespaceUnreadable),
         NamespacePolicy::Open => {}
     }
     if pod.finished {
-        return PodAction::Ignore("has finished");
+        return Some(StayReason::Finished);
     }
     if pod.terminating {
-        return PodAction::Spare("is terminating already");
+        return Some(StayReason::Terminating);
     }
     if pod.is_static {
-        return PodAction::Spare("static or mirror: it belongs to the node");
+        return Some(StayReason::Mirror);
     }
     if !pod.owner.as_ref().is_some_and(is_allowed) {
-        return PodAction::Spare(spared_owner(pod.owner.as_ref()));
+        return Some(spared_owner(pod.owner.as_ref()));
     }
     if pod.shared_volume {
-        return PodAction::Spare("has a volume, other than a claim, that a second node can write to");
+        return Some(StayReason::SharedVolume);
     }
     if !pod.claims.is_empty() && access == VolumeAccess::Exclusive {
-        return PodAction::Spare("has a claim that only one node can use, or that could not be read");
+        return Some(StayReason::ExclusiveClaim);
     }
     if pod.tolerations.iter().any(tolerates_our_taint) {
-        return PodAction::Spare("tolerates our taint: its replacement would return to this node");
+        return Some(StayReason::ToleratesTaint);
     }
-    PodAction::Delete
+    None
 }
 
 /// Whether the claims of a pod must be read. This is only needed if they decide about the pod.
 #[must_use]
 pub fn needs_claims(pod: &Pod, namespace: NamespacePolicy) -> bool {
-    !pod.claims.is_empty() && pod_action(pod, namespace, VolumeAccess::Shared) == PodAction::Delete
+    !pod.claims.is_empty() && stay_reason(pod, namespace, VolumeAccess::Shared).is_none()
 }
 
 /// Why a pod stays because of its volumes. None: it may be moved. The old pod may still run, and two databases on one
 /// volume destroy it. A pod that has no twin may be such a database. An annotation decides otherwise. `set`: its
 /// ReplicaSet, if it could be read.
 #[must_use]
-pub fn held_by_volume(pod: &Pod, set: Option<&ReplicaSet>, access: VolumeAccess) -> Option<&'static str> {
+pub fn held_by_volume(pod: &Pod, set: Option<&ReplicaSet>, access: VolumeAccess) -> Option<StayReason> {
     let of_set = || set.and_then(|set| set.moves_with_volumes);
     match (pod.moves_with_volumes.or_else(of_set), set) {
-        (Some(false), _) => Some("its annotation forbids the move, because of a volume"),
+        (Some(false), _) => Some(StayReason::MoveForbidden),
         (Some(true), _) => None,
         _ if access != VolumeAccess::Shared => None,
-        (None, None) => Some("can write to a persistent volume, and may be the only pod of its owner"),
-        (None, Some(set)) if set.replicas < 2 => {
-            Some("can write to a persistent volume, and its owner wants only one pod")
-        }
+        (None, None) => Some(StayReason::PerhapsOnlyWriter),
+        (None, Some(set)) if set.replicas < 2 => Some(StayReason::OnlyWriter),
         (None, Some(_)) => None,
     }
 }
@@ -255,25 +243,21 @@ mod tests {
             ("example.org/v1", "ReplicaSet", false),
             ("apps/v1", "replicaset", false),
         ] {
-            let fate = pod_action(
+            let fate = stay_reason(
                 &owned(api_version, kind),
                 NamespacePolicy::Open,
                 VolumeAccess::Exclusive,
             );
-            assert_eq!(
-                fate == PodAction::Delete,
-                deleted,
-                "{api_version} {kind}: {fate:?}"
-            );
+            assert_eq!(fate.is_none(), deleted, "{api_version} {kind}: {fate:?}");
             assert!(
-                !matches!(fate, PodAction::Ignore(_)),
+                fate.is_none_or(StayReason::is_marked),
                 "{kind}: its pods are still marked"
             );
         }
         let orphan = Pod::default();
         assert!(matches!(
-            pod_action(&orphan, NamespacePolicy::Open, VolumeAccess::Shared),
-            PodAction::Spare(_)
+            stay_reason(&orphan, NamespacePolicy::Open, VolumeAccess::Shared),
+            Some(reason) if reason.is_marked()
         ));
     }
 
@@ -283,21 +267,21 @@ mod tests {
         let with = |change: fn(&mut Pod)| {
             let mut pod = base.clone();
             change(&mut pod);
-            pod_action(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive)
+            stay_reason(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive)
         };
-        assert_eq!(with(|_| ()), PodAction::Delete);
-        assert!(matches!(with(|pod| pod.is_static = true), PodAction::Spare(_)));
-        assert!(matches!(with(|pod| pod.terminating = true), PodAction::Spare(_)));
+        assert_eq!(with(|_| ()), None);
+        assert!(matches!(with(|pod| pod.is_static = true), Some(reason) if reason.is_marked()));
+        assert!(matches!(with(|pod| pod.terminating = true), Some(reason) if reason.is_marked()));
         assert!(matches!(
             with(|pod| pod.claims = vec!["data".into()]),
-            PodAction::Spare(_)
+            Some(reason) if reason.is_marked()
         ));
         assert!(matches!(
             with(|pod| pod.shared_volume = true),
-            PodAction::Spare(_)
+            Some(reason) if reason.is_marked()
         ));
-        assert!(matches!(with(|pod| pod.opted_out = true), PodAction::Ignore(_)));
-        assert!(matches!(with(|pod| pod.finished = true), PodAction::Ignore(_)));
+        assert!(matches!(with(|pod| pod.opted_out = true), Some(reason) if !reason.is_marked()));
+        assert!(matches!(with(|pod| pod.finished = true), Some(reason) if !reason.is_marked()));
     }
 
     #[test]
@@ -305,8 +289,8 @@ mod tests {
         let mut pod = owned("apps/v1", "ReplicaSet");
         pod.claims = vec!["data".into()];
         assert_eq!(
-            pod_action(&pod, NamespacePolicy::Open, VolumeAccess::Shared),
-            PodAction::Delete
+            stay_reason(&pod, NamespacePolicy::Open, VolumeAccess::Shared),
+            None
         );
         assert!(needs_claims(&pod, NamespacePolicy::Open));
         pod.owner = owned("apps/v1", "StatefulSet").owner;
@@ -374,9 +358,9 @@ mod tests {
             (NamespacePolicy::Observed, false),
             (NamespacePolicy::Unreadable, false),
         ] {
-            let fate = pod_action(&pod, namespace, VolumeAccess::Exclusive);
-            assert_eq!(fate == PodAction::Delete, deleted);
-            assert_eq!(matches!(fate, PodAction::Ignore(_)), !deleted);
+            let fate = stay_reason(&pod, namespace, VolumeAccess::Exclusive);
+            assert_eq!(fate.is_none(), deleted);
+            assert_eq!(fate.is_some_and(|reason| !reason.is_marked()), !deleted);
         }
     }
 
@@ -398,7 +382,7 @@ mod tests {
             let mut pod = owned("apps/v1", "ReplicaSet");
             pod.tolerations = vec![toleration.clone()];
             assert_eq!(
-                pod_action(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive) != PodAction::Delete,
+                stay_reason(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive).is_some(),
                 spared,
                 "{toleration:?}"
             );

@@ -2,9 +2,9 @@
 
 use crate::incident::WriteKind;
 use crate::remediation::api::objects::{OwnTaint, Owner, PodRef};
-use crate::remediation::endpoints::SliceKey;
-use crate::remediation::ledger_store::LedgerCall;
-use crate::remediation::owners::SetKey;
+use crate::remediation::ledger::store::LedgerCall;
+use crate::remediation::stores::owners::SetKey;
+use crate::remediation::stores::slices::SliceKey;
 use crate::verdict::Verdict;
 
 /// Why a call was sent. Texts are UIDs of pods, unless the name says something else.

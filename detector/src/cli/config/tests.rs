@@ -24,7 +24,7 @@ fn default_options_are_valid() {
     );
     let steward = StewardConfig::validate(&raw(Role::Steward, &[])).unwrap();
     assert_eq!(
-        (steward.mode, steward.steward_port, steward.address),
+        (steward.remediation.mode, steward.steward_port, steward.address),
         (Mode::Observe, 274, None)
     );
     assert!(matches!(

@@ -3,6 +3,7 @@
 use detector_core::incident::ObserverVote;
 use detector_core::message::Ability;
 use detector_core::profile::MIN_LOSSES;
+use detector_core::remediation::policy::StayReason;
 use detector_core::verdict::Hold;
 
 /// A reason, and its cure. Both are whole sentences.
@@ -79,105 +80,83 @@ pub(super) fn explain_hold(hold: Hold) -> Advice {
 const POWER_OFF: &str = "Make sure that the machine is off. Then delete its Node, or set the taint \
     node.kubernetes.io/out-of-service=nodeshutdown:NoExecute on it.";
 
-/// The start of each reason for which the remediation spares a pod, in [`detector_core::remediation::policy`], with its
-/// explanation.
-const SPARED: [(&str, &str, &str); 17] = [
-    (
-        "no controller",
-        "The pod has no controller, so nobody would replace it.",
-        "Create it by a Deployment.",
-    ),
-    (
-        "StatefulSet",
-        "The pod belongs to a StatefulSet. If the host is only cut off, the pod still runs, and a second one with the same name \
+/// Explains why a pod stayed. `text` is the reason in the incident.
+pub(super) fn explain_spared(text: &str) -> Advice {
+    let Some(reason) = StayReason::from_text(text) else {
+        return Advice::new(
+            format!("The steward's reason: {text}."),
+            "See the section \"Pods stay on the dead host\" in deploy/troubleshooting.md.",
+        );
+    };
+    let (why, cure) = match reason {
+        StayReason::NoController => (
+            "The pod has no controller, so nobody would replace it.",
+            "Create it by a Deployment.",
+        ),
+        StayReason::StatefulSet => (
+            "The pod belongs to a StatefulSet. If the host is only cut off, the pod still runs, and a second one with the same name \
          can damage its data.",
-        POWER_OFF,
-    ),
-    (
-        "Job",
-        "The pod belongs to a Job, which may fail if its pod is deleted.",
-        "Nothing to do: Kubernetes replaces the pod later.",
-    ),
-    (
-        "DaemonSet",
-        "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",
-        "Nothing to do.",
-    ),
-    (
-        "static",
-        "The kubelet of this host starts the pod from a file. It has no use elsewhere.",
-        "Nothing to do.",
-    ),
-    (
-        "other controller",
-        "The pod belongs to a controller of an unknown kind. Perhaps two of its pods must not run at once.",
-        "Nothing to do: Kubernetes evicts the pod later.",
-    ),
-    (
-        "opted out",
-        "The pod or its namespace has opted out.",
-        "If you want it to be moved, remove the annotation node-failure-detector.io/remediation.",
-    ),
-    (
-        "its namespace is not in --enforce-namespaces",
-        "The stewards may only move pods of some namespaces, and the namespace of this pod is not one of them.",
-        "Give the namespace one of the labels in this option of the stewards.",
-    ),
-    (
-        "its namespace could not be read",
-        "The steward could not read the namespace of the pod, so perhaps it has opted out.",
-        "Compare the ClusterRole of the stewards with deploy/base/rbac.yaml.",
-    ),
-    ("has finished", "The pod had finished its work.", "Nothing to do."),
-    (
-        "is terminating",
-        "The pod was being deleted already. Only its own kubelet can confirm the end.",
-        "Nothing to do for a Deployment, as its new pod does not wait for this.",
-    ),
-    (
-        "has a volume",
-        "The pod can write to a network volume that a second host can write to as well. Two writers can damage it.",
-        POWER_OFF,
-    ),
-    (
-        "has a claim",
-        "The pod has a volume that only one host can use, or its claim could not be read.",
-        POWER_OFF,
-    ),
-    (
-        "tolerates our taint",
-        "The pod tolerates the taint that keeps pods off dead nodes, so its replacement could start on the dead host again.",
-        "Let it tolerate only the taints that it needs, not all of them.",
-    ),
-    (
-        "its annotation forbids",
-        "The annotation node-failure-detector.io/move-with-volumes forbids to move this pod with its volume.",
-        "Set it to true if two of these pods at once do no harm.",
-    ),
-    (
-        "can write to a persistent volume",
-        "The pod is the only one of its owner, and it can write to a volume. It may be a database that still runs.",
-        "If two of them at once do no harm, set the annotation node-failure-detector.io/move-with-volumes to true.",
-    ),
-    (
-        "is ready again",
-        "The kubelet of the host reported the pod as ready again, so the host lives.",
-        "Nothing to do.",
-    ),
-];
-
-/// Explains why a pod stayed. `reason` is the text in the incident.
-pub(super) fn explain_spared(reason: &str) -> Advice {
-    let known = SPARED.iter().find(|(start, ..)| reason.starts_with(start));
-    known.map_or_else(
-        || {
-            Advice::new(
-                format!("The steward's reason: {reason}."),
-                "See the section \"Pods stay on the dead host\" in deploy/troubleshooting.md.",
-            )
-        },
-        |(_, why, cure)| Advice::new(*why, *cure),
-    )
+            POWER_OFF,
+        ),
+        StayReason::Job => (
+            "The pod belongs to a Job, which may fail if its pod is deleted.",
+            "Nothing to do: Kubernetes replaces the pod later.",
+        ),
+        StayReason::DaemonSet => (
+            "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",
+            "Nothing to do.",
+        ),
+        StayReason::Mirror | StayReason::OwnedByNode => (
+            "The kubelet of this host starts the pod from a file. It has no use elsewhere.",
+            "Nothing to do.",
+        ),
+        StayReason::OtherController => (
+            "The pod belongs to a controller of an unknown kind. Perhaps two of its pods must not run at once.",
+            "Nothing to do: Kubernetes evicts the pod later.",
+        ),
+        StayReason::OptedOut | StayReason::NamespaceOptedOut => (
+            "The pod or its namespace has opted out.",
+            "If you want it to be moved, remove the annotation node-failure-detector.io/remediation.",
+        ),
+        StayReason::NamespaceObserved => (
+            "The stewards may only move pods of some namespaces, and the namespace of this pod is not one of them.",
+            "Give the namespace one of the labels in this option of the stewards.",
+        ),
+        StayReason::NamespaceUnreadable => (
+            "The steward could not read the namespace of the pod, so perhaps it has opted out.",
+            "Compare the ClusterRole of the stewards with deploy/base/rbac.yaml.",
+        ),
+        StayReason::Finished => ("The pod had finished its work.", "Nothing to do."),
+        StayReason::Terminating => (
+            "The pod was being deleted already. Only its own kubelet can confirm the end.",
+            "Nothing to do for a Deployment, as its new pod does not wait for this.",
+        ),
+        StayReason::SharedVolume => (
+            "The pod can write to a network volume that a second host can write to as well. Two writers can damage it.",
+            POWER_OFF,
+        ),
+        StayReason::ExclusiveClaim => (
+            "The pod has a volume that only one host can use, or its claim could not be read.",
+            POWER_OFF,
+        ),
+        StayReason::ToleratesTaint => (
+            "The pod tolerates the taint that keeps pods off dead nodes, so its replacement could start on the dead host again.",
+            "Let it tolerate only the taints that it needs, not all of them.",
+        ),
+        StayReason::MoveForbidden => (
+            "The annotation node-failure-detector.io/move-with-volumes forbids to move this pod with its volume.",
+            "Set it to true if two of these pods at once do no harm.",
+        ),
+        StayReason::PerhapsOnlyWriter | StayReason::OnlyWriter => (
+            "The pod is the only one of its owner, and it can write to a volume. It may be a database that still runs.",
+            "If two of them at once do no harm, set the annotation node-failure-detector.io/move-with-volumes to true.",
+        ),
+        StayReason::ReadyAgain => (
+            "The kubelet of the host reported the pod as ready again, so the host lives.",
+            "Nothing to do.",
+        ),
+    };
+    Advice::new(why, cure)
 }
 
 /// Says whether the silence that an observer reported counts for the verdict, or why not.
@@ -199,103 +178,16 @@ pub(super) fn explain_vote(vote: &ObserverVote) -> &'static str {
 
 #[cfg(test)]
 mod tests {
-    use detector_core::remediation::api::objects::{Owner, Pod, ReplicaSet, Toleration};
-    use detector_core::remediation::policy::{
-        NamespacePolicy, PodAction, VolumeAccess, held_by_volume, pod_action,
-    };
-
     use super::*;
-
-    fn owned(kind: &str) -> Pod {
-        let owner = Owner {
-            api_version: "apps/v1".to_owned(),
-            kind: kind.to_owned(),
-            ..Owner::default()
-        };
-        Pod {
-            owner: Some(owner),
-            ..Pod::default()
-        }
-    }
-
-    /// One pod for each reason that the remediation has.
-    fn reasons() -> Vec<&'static str> {
-        let web = || owned("ReplicaSet");
-        let everything = Toleration {
-            operator: Some("Exists".to_owned()),
-            ..Toleration::default()
-        };
-        let kinds = ["StatefulSet", "Job", "DaemonSet", "Node", "Strange"].map(owned);
-        let others = [
-            Pod::default(),
-            Pod {
-                opted_out: true,
-                ..web()
-            },
-            Pod {
-                finished: true,
-                ..web()
-            },
-            Pod {
-                terminating: true,
-                ..web()
-            },
-            Pod {
-                is_static: true,
-                ..web()
-            },
-            Pod {
-                shared_volume: true,
-                ..web()
-            },
-            Pod {
-                claims: vec!["data".to_owned()],
-                ..web()
-            },
-            Pod {
-                tolerations: vec![everything],
-                ..web()
-            },
-        ];
-        let pods = kinds.iter().chain(&others);
-        let mut actions: Vec<_> = pods
-            .map(|pod| pod_action(pod, NamespacePolicy::Open, VolumeAccess::Exclusive))
-            .collect();
-        for namespace in [
-            NamespacePolicy::OptedOut,
-            NamespacePolicy::Observed,
-            NamespacePolicy::Unreadable,
-        ] {
-            actions.push(pod_action(&web(), namespace, VolumeAccess::ReadOnly));
-        }
-        let mut reasons: Vec<_> = actions
-            .into_iter()
-            .filter_map(|action| match action {
-                PodAction::Spare(reason) | PodAction::Ignore(reason) => Some(reason),
-                PodAction::Delete => None,
-            })
-            .collect();
-        let single = ReplicaSet {
-            replicas: 1,
-            ..ReplicaSet::default()
-        };
-        let forbidden = Pod {
-            moves_with_volumes: Some(false),
-            ..web()
-        };
-        reasons.extend(held_by_volume(&web(), None, VolumeAccess::Shared));
-        reasons.extend(held_by_volume(&web(), Some(&single), VolumeAccess::Shared));
-        reasons.extend(held_by_volume(&forbidden, None, VolumeAccess::Shared));
-        reasons
-    }
 
     #[test]
     fn each_reason_of_the_remediation_has_an_explanation() {
-        let reasons = reasons();
-        assert_eq!(reasons.len(), 19, "{reasons:?}");
-        for reason in reasons {
-            let advice = explain_spared(reason);
-            assert!(!advice.why.contains(reason), "{reason:?} is not in the table");
+        for reason in StayReason::ALL {
+            assert_eq!(StayReason::from_text(reason.text()), Some(reason));
+            assert!(
+                !explain_spared(reason.text()).why.contains(reason.text()),
+                "{reason:?}"
+            );
         }
         assert!(explain_spared("new reason").why.contains("new reason"));
     }

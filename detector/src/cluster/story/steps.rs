@@ -189,6 +189,10 @@ fn sentence(step: &Step, report: &NodeIncident, answer: Option<(&&TimelineStep, 
             )
         }
         Step::Revoked => "The host was heard again, so the stewards stopped.".to_owned(),
+        Step::Stalled {
+            reason: Some(reason), ..
+        } => format!("The steward made no progress: {reason}."),
+        Step::Stalled { reason: None, .. } => "The steward was no longer blocked.".to_owned(),
         Step::Returned => "The host has recovered. It may get new pods again.".to_owned(),
         Step::Closed => "Nothing was left to do.".to_owned(),
     }
@@ -238,6 +242,7 @@ fn write_words(write: WriteKind, object: &str) -> String {
         WriteKind::Delete => format!("delete {object}"),
         WriteKind::GiveBack => format!("give {object} back to its ReplicaSet"),
         WriteKind::Untaint => "allow new pods on the node again (remove the taint)".to_owned(),
+        WriteKind::Lease => format!("release the Lease {object}"),
         WriteKind::Evict => format!("evict {object}, so that it returns to this node"),
         WriteKind::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
         WriteKind::DegradedUntaint => {

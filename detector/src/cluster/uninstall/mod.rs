@@ -20,7 +20,7 @@ use super::{confirm, print, print_error, yes};
 use crate::kube::give_back;
 use detector_core::names;
 use detector_core::remediation::api::http::{MERGE, config_map, patch};
-use detector_core::remediation::verdicts::PAUSED;
+use detector_core::remediation::stores::verdicts::PAUSED;
 use nodes::{is_ready, name, opted_out};
 
 pub(super) fn command() -> Command {

@@ -20,11 +20,13 @@ macro_rules! object {
     };
 }
 
+mod lease;
 mod node;
 mod pod;
 mod slice;
 mod workload;
 
+pub use lease::LeaseView;
 pub use node::NodeView;
 pub use pod::PodView;
 pub(super) use pod::milliseconds;

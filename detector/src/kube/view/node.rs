@@ -76,6 +76,7 @@ impl NodeView {
         };
         Node {
             name: self.metadata.name.clone(),
+            hostname: self.hostname(),
             uid: self.metadata.uid.clone(),
             resource_version: self.metadata.resource_version.clone(),
             taints: self.spec.taints.clone(),
@@ -90,6 +91,16 @@ impl NodeView {
             is_lost: condition("Ready").is_some_and(|ready| ready.status == "Unknown"),
             has_key: self.key().is_some(),
         }
+    }
+
+    fn hostname(&self) -> Option<String> {
+        let mut addresses = self.status.addresses.iter();
+        Some(
+            addresses
+                .find(|address| address.r#type == "Hostname")?
+                .address
+                .clone(),
+        )
     }
 
     /// The key of the agent. An invalid key counts as no key.

@@ -7,7 +7,7 @@ use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{Profile, WRITE_TIMEOUT};
 use detector_core::remediation::api::objects::PodRef;
 use detector_core::remediation::api::{Answer, Precondition, RequestId, RequiredVerdict};
-use detector_core::remediation::{Config, Mode, Remediator};
+use detector_core::remediation::{Config, Mode, Remediator, Settings};
 use detector_core::time::Instant;
 use detector_core::verdict::{Causes, Evidence, JudgeEvent, Verdict};
 
@@ -70,10 +70,11 @@ fn bench_with(double: FakeApiServer) -> Bench {
     let config = Config {
         own: MemberId(1),
         own_node: "n".into(),
-        mode: Mode::Enforce,
         profile: Profile::LAN,
-        rebalances: false,
-        end_connections_after: None,
+        settings: Settings {
+            mode: Mode::Enforce,
+            ..Settings::default()
+        },
         seed: 1,
     };
     let mut remediator = Remediator::new(config, clock::wall());

@@ -5,8 +5,8 @@ use std::ops::Range;
 use detector_core::identity::BootId;
 use detector_core::profile::{OBSERVERS, quorum};
 use detector_core::remediation::api::objects::OwnTaint;
-use detector_core::remediation::budget;
 use detector_core::remediation::ledger::Ledger;
+use detector_core::remediation::ledger::budget;
 use detector_core::verdict::Evidence;
 
 use super::{Cluster, MS};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use detector_common::packet::health;
 use detector_core::agent::Agent;
-use detector_core::remediation::{Config, Mode, Remediator};
+use detector_core::remediation::{Config, Mode, Remediator, Settings};
 use detector_core::steward::{Steward, StewardRoster};
 use detector_core::time::{Instant, Wall};
 
@@ -65,10 +65,12 @@ impl Cluster {
         let config = Config {
             own: self.stewards[steward].id,
             own_node: members::name(self.stewards[steward].host),
-            mode: Mode::Enforce,
             profile: self.setup.profile,
-            rebalances: false,
-            end_connections_after: Some(Duration::from_secs(10)),
+            settings: Settings {
+                mode: Mode::Enforce,
+                end_connections_after: Some(Duration::from_secs(10)),
+                ..Settings::default()
+            },
             seed: self.rng.word(),
         };
         let wall = Wall {

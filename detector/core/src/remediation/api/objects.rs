@@ -104,6 +104,8 @@ impl Taint {
 pub struct Node {
     /// Name of the Node.
     pub name: String,
+    /// Its address of the type `Hostname`. In clouds, it often differs from the name.
+    pub hostname: Option<String>,
     /// UID of the Node. A Node that was deleted and created again has another one.
     pub uid: String,
     /// Version of this state.
@@ -128,6 +130,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// The names that a process on this host may have as the holder of a Lease.
+    pub fn host_names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.name.as_str()).chain(self.hostname.as_deref())
+    }
+
     /// Returns this taint of ours, if the Node has it.
     #[must_use]
     pub fn own_taint(&self, own: OwnTaint) -> Option<&Taint> {

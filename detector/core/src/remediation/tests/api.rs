@@ -10,8 +10,8 @@ use crate::profile::CONFIRMATION_VALID;
 use crate::remediation::api::http::reachable_condition;
 use crate::remediation::api::objects::{Node, OwnTaint, PodRef, Taint};
 use crate::remediation::api::{Answer, ApiEvent, Call, CostChange, LedgerObject, Outcome, PodChange};
-use crate::remediation::budget;
 use crate::remediation::ledger::Ledger;
+use crate::remediation::ledger::budget;
 use crate::verdict::Verdict;
 
 impl RemediationHarness {

@@ -12,7 +12,7 @@ use crate::remediation::api::objects::{
 };
 use crate::remediation::api::{Answer, ApiEvent, Call, Command, LedgerObject, Outcome, PodChange, Request};
 use crate::remediation::ledger::{self, Ledger};
-use crate::remediation::{Config, Mode, Remediator};
+use crate::remediation::{Config, Mode, Remediator, Settings};
 use crate::roster::{Member, PublicKey, Roster, StewardEntry};
 use crate::time::{Instant, Wall};
 use crate::verdict::{JudgeEvent, JudgeRequest};
@@ -232,10 +232,13 @@ impl RemediationHarness {
         let config = Config {
             own: MemberId(n as u64 + 1),
             own_node: format!("n{}", self.nodes.len().saturating_sub(1 + n)),
-            mode: self.mode,
             profile: Profile::LAN,
-            rebalances: self.rebalances,
-            end_connections_after: Some(Duration::from_secs(10)),
+            settings: Settings {
+                mode: self.mode,
+                rebalances: self.rebalances,
+                end_connections_after: Some(Duration::from_secs(10)),
+                ..Settings::default()
+            },
             seed: n as u64,
         };
         let wall = Wall {

@@ -9,9 +9,9 @@ use crate::incident::Step;
 use crate::profile::{FLAP_MEMORY, RETURN_HOLD_MAX_FACTOR, RETURN_ROUNDS};
 use crate::remediation::api::objects::OwnTaint;
 use crate::remediation::context::Context;
-use crate::remediation::failed_node::FailedNode;
-use crate::remediation::ledger_store::LedgerChange;
-use crate::remediation::pod_facts::PodFacts;
+use crate::remediation::ledger::store::LedgerChange;
+use crate::remediation::node::failed_node::FailedNode;
+use crate::remediation::pods::facts::PodFacts;
 use crate::remediation::schedule;
 use crate::time::Instant;
 
@@ -21,11 +21,11 @@ const CHECK_ENDPOINTS_AFTER: Duration = Duration::from_secs(12);
 
 /// The deaths of each member within [`FLAP_MEMORY`].
 #[derive(Debug, Default)]
-pub(super) struct Deaths(BTreeMap<MemberId, Vec<Instant>>);
+pub(crate) struct Deaths(BTreeMap<MemberId, Vec<Instant>>);
 
 impl Deaths {
     /// Notes one more death.
-    pub(super) fn note(&mut self, subject: MemberId, at: Instant) {
+    pub(crate) fn note(&mut self, subject: MemberId, at: Instant) {
         let deaths = self.0.entry(subject).or_default();
         deaths.retain(|&death| at.since(death) < FLAP_MEMORY);
         // The factor has reached its maximum long before.
@@ -35,13 +35,13 @@ impl Deaths {
     }
 
     /// Number of healthy rounds that a recovery needs now.
-    pub(super) fn needed_rounds(&self, subject: MemberId, now: Instant) -> u32 {
+    pub(crate) fn needed_rounds(&self, subject: MemberId, now: Instant) -> u32 {
         let deaths = self.0.get(&subject).into_iter().flatten();
         needed_rounds(deaths.filter(|&&death| now.since(death) < FLAP_MEMORY).count())
     }
 
     /// Removes the members that do not exist any more.
-    pub(super) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
+    pub(crate) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
         self.0.retain(|&subject, _| is_known(subject));
     }
 }
@@ -55,7 +55,7 @@ fn needed_rounds(deaths: usize) -> u32 {
 
 /// The recovery of one node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Recovery {
+pub(crate) struct Recovery {
     /// When the last healthy round came that the recovery needs.
     recovered_at: Option<Instant>,
     /// When the endpoints are checked. Set when the taint has been removed.
@@ -65,22 +65,22 @@ pub(super) struct Recovery {
 impl Recovery {
     /// Handles a sign of life, or a verdict without remediation. The healthy rounds are counted from the
     /// beginning.
-    pub(super) const fn start(&mut self) {
+    pub(crate) const fn start(&mut self) {
         self.recovered_at = None;
     }
 
     /// Handles enough healthy rounds.
-    pub(super) fn handle_healthy_rounds(&mut self, at: Instant) {
+    pub(crate) fn handle_healthy_rounds(&mut self, at: Instant) {
         self.recovered_at.get_or_insert(at);
     }
 
     /// Whether nothing is left to check.
-    pub(super) const fn is_over(&self) -> bool {
+    pub(crate) const fn is_over(&self) -> bool {
         self.check_endpoints_at.is_none()
     }
 
     /// Does the next step: it removes the taint, then the ledger entry, and later checks the endpoints.
-    pub(super) fn step(&mut self, node: &mut FailedNode, pods: &mut PodFacts, context: &mut Context) {
+    pub(crate) fn step(&mut self, node: &mut FailedNode, pods: &mut PodFacts, context: &mut Context) {
         let subject = node.incident.subject;
         let is_gone = context.is_gone(subject);
         let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at)) else {
@@ -106,7 +106,7 @@ impl Recovery {
     }
 
     /// Handles the removal of the taint.
-    pub(super) fn handle_removed_taint(&mut self, node: &FailedNode, context: &mut Context) {
+    pub(crate) fn handle_removed_taint(&mut self, node: &FailedNode, context: &mut Context) {
         self.check_endpoints_at = Some(context.now + CHECK_ENDPOINTS_AFTER);
         context.record(&node.incident, Step::Returned, context.now);
         let note = String::from("its observers hear it again: the taint is removed");
@@ -142,7 +142,7 @@ impl Recovery {
     }
 
     /// When the recovery continues.
-    pub(super) fn deadline(&self, context: &Context) -> Instant {
+    pub(crate) fn deadline(&self, context: &Context) -> Instant {
         let turn = self.recovered_at.map(|at| schedule::turn_at(at, context.rank));
         let times = [turn, self.check_endpoints_at].into_iter().flatten();
         times.map(|at| context.timer(at)).min().unwrap_or(Instant::NEVER)

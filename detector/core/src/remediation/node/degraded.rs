@@ -17,8 +17,8 @@ use crate::incident::Step;
 use crate::profile::{DEGRADED_TAINT_AFTER, DEGRADED_UNTAINT_AFTER};
 use crate::remediation::api::Outcome;
 use crate::remediation::api::objects::OwnTaint;
-use crate::remediation::budget::DegradedLimit;
 use crate::remediation::context::{Context, Incident};
+use crate::remediation::ledger::budget::DegradedLimit;
 use crate::remediation::policy::describe_hold;
 use crate::remediation::schedule::{RETRY, SLOW_TURN};
 use crate::time::Instant;
@@ -98,27 +98,27 @@ impl DegradedNode {
 
 /// All nodes that can start no pod, or that have our taint for this.
 #[derive(Debug, Default)]
-pub(super) struct DegradedNodes(BTreeMap<MemberId, DegradedNode>);
+pub(crate) struct DegradedNodes(BTreeMap<MemberId, DegradedNode>);
 
 impl DegradedNodes {
     /// Removes a Node that was deleted.
-    pub(super) fn remove(&mut self, subject: MemberId) {
+    pub(crate) fn remove(&mut self, subject: MemberId) {
         self.0.remove(&subject);
     }
 
     /// Removes the members that do not exist any more.
-    pub(super) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
+    pub(crate) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
         self.0.retain(|&subject, _| is_known(subject));
     }
 
     /// When the next taint is set or removed.
-    pub(super) fn deadline(&self, rank: u32) -> Instant {
+    pub(crate) fn deadline(&self, rank: u32) -> Instant {
         let due = self.0.values().map(|degraded| degraded.due(rank));
         due.min().unwrap_or(Instant::NEVER)
     }
 
     /// Handles a new verdict about a node.
-    pub(super) fn handle_verdict(&mut self, subject: MemberId, event: &JudgeEvent, context: &mut Context) {
+    pub(crate) fn handle_verdict(&mut self, subject: MemberId, event: &JudgeEvent, context: &mut Context) {
         let starts_no_pod = |nodes: &Self| {
             let degraded = nodes.0.get(&subject);
             degraded
@@ -149,7 +149,7 @@ impl DegradedNodes {
     }
 
     /// Notes whether a node can start pods, and whether its Node has the taint.
-    pub(super) fn check(&mut self, subject: MemberId, context: &mut Context) {
+    pub(crate) fn check(&mut self, subject: MemberId, context: &mut Context) {
         if !context.members.contains_key(&subject) {
             return;
         }
@@ -200,7 +200,7 @@ impl DegradedNodes {
     }
 
     /// Sets and removes the taints that are due.
-    pub(super) fn write_taints(&mut self, context: &mut Context) {
+    pub(crate) fn write_taints(&mut self, context: &mut Context) {
         let due = self.0.iter();
         let due = due.filter(|(_, degraded)| degraded.due(context.rank) <= context.now);
         let due: Vec<MemberId> = due.map(|(&subject, _)| subject).collect();
@@ -254,7 +254,7 @@ impl DegradedNodes {
 
     /// Handles the answer to a write of the taint. If somebody else has changed the Node, the watch shows the
     /// new state.
-    pub(super) fn handle_answer(&mut self, incident: &Incident, outcome: &Outcome, context: &mut Context) {
+    pub(crate) fn handle_answer(&mut self, incident: &Incident, outcome: &Outcome, context: &mut Context) {
         let subject = incident.subject;
         let Some(degraded) = self.0.get_mut(&subject) else {
             return;

@@ -32,7 +32,7 @@ const EVENT_INTERVAL: Duration = Duration::from_mins(30);
 
 /// State of the search.
 #[derive(Debug, Default)]
-pub(super) struct StuckPods {
+pub(crate) struct StuckPods {
     searched_at: Instant,
     /// Pods with an ending endpoint at the last search, each as name of its node and UID.
     ending: BTreeSet<(String, String)>,
@@ -43,12 +43,12 @@ pub(super) struct StuckPods {
 
 impl StuckPods {
     /// When the next search starts.
-    pub(super) fn due(&self) -> Instant {
+    pub(crate) fn due(&self) -> Instant {
         self.searched_at + SEARCH_INTERVAL
     }
 
     /// Lists the pods of the nodes on which a pod was ending at the last search and still is.
-    pub(super) fn search(&mut self, context: &mut Context) {
+    pub(crate) fn search(&mut self, context: &mut Context) {
         let now = context.now;
         if now < self.due() {
             return;
@@ -80,7 +80,7 @@ impl StuckPods {
     }
 
     /// Handles the answer to a list request.
-    pub(super) fn handle_list(&mut self, incident: &Incident, outcome: Outcome, context: &mut Context) {
+    pub(crate) fn handle_list(&mut self, incident: &Incident, outcome: Outcome, context: &mut Context) {
         let Outcome::Done(Answer::Pods(pods)) = outcome else {
             return;
         };

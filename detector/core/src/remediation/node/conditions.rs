@@ -66,11 +66,11 @@ fn is_outdated(subject: MemberId, verdict: Verdict, context: &Context) -> bool {
 
 /// All conditions that are to be written.
 #[derive(Debug, Default)]
-pub(super) struct Conditions(BTreeMap<MemberId, ConditionUpdate>);
+pub(crate) struct Conditions(BTreeMap<MemberId, ConditionUpdate>);
 
 impl Conditions {
     /// Compares the verdict with the Node's condition, and queues a write if they differ.
-    pub(super) fn check(&mut self, subject: MemberId, context: &Context) {
+    pub(crate) fn check(&mut self, subject: MemberId, context: &Context) {
         let Some((_, verdict)) = context.verdicts.get(subject) else {
             return;
         };
@@ -92,30 +92,30 @@ impl Conditions {
     }
 
     /// Removes what is queued for this member.
-    pub(super) fn remove(&mut self, subject: MemberId) {
+    pub(crate) fn remove(&mut self, subject: MemberId) {
         self.0.remove(&subject);
     }
 
     /// Removes the members that do not exist any more.
-    pub(super) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
+    pub(crate) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
         self.0.retain(|&subject, _| is_known(subject));
     }
 
     /// When the next condition is written.
-    pub(super) fn deadline(&self, rank: u32) -> Instant {
+    pub(crate) fn deadline(&self, rank: u32) -> Instant {
         let due = self.0.values().map(|update| update.due(rank));
         due.min().unwrap_or(Instant::NEVER)
     }
 
     /// The members whose conditions are due.
-    pub(super) fn due(&self, context: &Context) -> Vec<MemberId> {
+    pub(crate) fn due(&self, context: &Context) -> Vec<MemberId> {
         let due = self.0.iter();
         let due = due.filter(|(_, update)| context.now >= update.due(context.rank));
         due.map(|(&subject, _)| subject).collect()
     }
 
     /// Writes the condition of one node.
-    pub(super) fn write(&mut self, incident: &Incident, context: &mut Context) {
+    pub(crate) fn write(&mut self, incident: &Incident, context: &mut Context) {
         let subject = incident.subject;
         let Some(update) = self.0.get_mut(&subject) else {
             return;
@@ -138,7 +138,7 @@ impl Conditions {
     }
 
     /// Handles the answer to a write of the condition.
-    pub(super) fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         incident: &Incident,
         verdict: Verdict,

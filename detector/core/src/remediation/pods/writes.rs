@@ -7,7 +7,7 @@ use crate::remediation::purpose::Purpose;
 use crate::time::Instant;
 
 /// Sets a pod to not ready, and marks it for a disruption.
-pub(super) fn mark(
+pub(crate) fn mark(
     pod: PodRef,
     standing: RequiredVerdict,
     purpose: Purpose,
@@ -21,7 +21,7 @@ pub(super) fn mark(
 
 /// Hands a pod over to its Deployment. This needs no confirmation, as it can be undone. Its ReplicaSet then
 /// creates a replacement at once.
-pub(super) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, context: &mut Context) {
+pub(crate) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, context: &mut Context) {
     let handover = Handover {
         owner: pod.owner.clone().unwrap_or_default(),
         boot: incident.boot,
@@ -38,7 +38,7 @@ pub(super) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, conte
 
 /// Deletes a marked pod. `resource_version` is the one that the mark created. A confirmation allows this until
 /// `not_after`.
-pub(super) fn delete(
+pub(crate) fn delete(
     pod: &Pod,
     resource_version: String,
     not_after: Instant,

@@ -17,9 +17,9 @@ use crate::incident::Step;
 use crate::message::refusal_list::{RENEWAL, RefusalScope, RefusedAddress, is_private};
 use crate::remediation::api::objects::{EndpointSlice, Pod};
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::endpoints::reused_in;
-use crate::remediation::failed_node::FailedNode;
+use crate::remediation::node::failed_node::FailedNode;
 use crate::remediation::pods::NodePods;
+use crate::remediation::stores::slices::reused_in;
 use crate::time::Instant;
 use crate::verdict::JudgeRequest;
 
@@ -47,7 +47,7 @@ struct ToldList {
 
 /// The pods of one dead node with addresses of their own.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NodeRefusals {
+pub(crate) struct NodeRefusals {
     /// By UID.
     pods: BTreeMap<String, DeadPod>,
     /// UID of the pod of each address.
@@ -57,7 +57,7 @@ pub(super) struct NodeRefusals {
 
 impl NodeRefusals {
     /// Keeps only what the agents must be told when the host is back.
-    pub(super) fn for_next_boot(self) -> Self {
+    pub(crate) fn for_next_boot(self) -> Self {
         Self {
             told: self.told,
             ..Self::default()
@@ -65,8 +65,8 @@ impl NodeRefusals {
     }
 
     /// Handles a list of the pods. It leaves out addresses that other pods use by now.
-    pub(super) fn handle_list(&mut self, pods: &[Pod], context: &Context) {
-        if context.config.end_connections_after.is_none() {
+    pub(crate) fn handle_list(&mut self, pods: &[Pod], context: &Context) {
+        if context.config.settings.end_connections_after.is_none() {
             return;
         }
         self.addresses.clear();
@@ -87,22 +87,22 @@ impl NodeRefusals {
     }
 
     /// Handles that this pod (UID) was handed over, perhaps by another steward.
-    pub(super) fn note_handover(&mut self, uid: &str) {
+    pub(crate) fn note_handover(&mut self, uid: &str) {
         if let Some(pod) = self.pods.get_mut(uid) {
             pod.is_replaced = true;
         }
     }
 
     /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now.
-    pub(super) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
+    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
         let reused = reused_in(slice, &self.addresses);
         self.addresses.retain(|address, _| !reused.contains(address));
         !reused.is_empty()
     }
 
     /// Tells the agents at which addresses they refuse connections, if this has changed or must be repeated.
-    pub(super) fn update(&mut self, node: &FailedNode, pods: &NodePods, context: &mut Context) {
-        let Some(end_after) = context.config.end_connections_after else {
+    pub(crate) fn update(&mut self, node: &FailedNode, pods: &NodePods, context: &mut Context) {
+        let Some(end_after) = context.config.settings.end_connections_after else {
             return;
         };
         let silence = context.now.since(node.failed_at);
@@ -131,7 +131,7 @@ impl NodeRefusals {
     }
 
     /// Tells the agents that they refuse no connections any more, if they do.
-    pub(super) fn end(&mut self, incident: &Incident, context: &mut Context) {
+    pub(crate) fn end(&mut self, incident: &Incident, context: &mut Context) {
         self.tell_agents(Vec::new(), incident, context);
     }
 
@@ -173,8 +173,9 @@ impl NodeRefusals {
     }
 
     /// When the agents must be told something next.
-    pub(super) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
-        let (Some(told), Some(end_after)) = (&self.told, context.config.end_connections_after) else {
+    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
+        let (Some(told), Some(end_after)) = (&self.told, context.config.settings.end_connections_after)
+        else {
             return Instant::NEVER;
         };
         let times = [

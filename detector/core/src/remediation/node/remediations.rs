@@ -7,11 +7,11 @@ use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{ObserverVote, Step};
 use crate::remediation::api::objects::{EndpointSlice, Pod};
 use crate::remediation::api::{Outcome, RequestId};
-use crate::remediation::budget;
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::node_remediation::NodeRemediation;
+use crate::remediation::ledger::budget;
+use crate::remediation::node::NodeRemediation;
+use crate::remediation::node::recovery::Deaths;
 use crate::remediation::purpose::Purpose;
-use crate::remediation::recovery::Deaths;
 use crate::time::{Instant, nanos};
 use crate::verdict::{JudgeEvent, ObserverReport, Verdict};
 
@@ -20,7 +20,7 @@ const MAX_STEPS: usize = 32;
 
 /// The remediations of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Remediations {
+pub(crate) struct Remediations {
     by_member: BTreeMap<MemberId, NodeRemediation>,
     /// The members to check again.
     dirty: BTreeSet<MemberId>,
@@ -29,7 +29,7 @@ pub(super) struct Remediations {
 
 impl Remediations {
     /// The incident of a member. Without a remediation, it has no number.
-    pub(super) fn incident_of(&self, subject: MemberId, context: &Context) -> Incident {
+    pub(crate) fn incident_of(&self, subject: MemberId, context: &Context) -> Incident {
         let remediation = self.by_member.get(&subject);
         remediation.map_or_else(
             || context.incident(IncidentId(0), subject, BootId(0)),
@@ -38,7 +38,7 @@ impl Remediations {
     }
 
     /// The members that are suspected or worse.
-    pub(super) fn suspected(&self) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = MemberId> {
         let suspected = self.by_member.iter().filter(|(_, remediation)| {
             let verdict = remediation.node.verdict;
             verdict.is_none_or(|verdict| verdict >= Verdict::Partial)
@@ -48,42 +48,42 @@ impl Remediations {
 
     /// Whether there is a remediation of this member.
     #[cfg(test)]
-    pub(super) fn contains(&self, subject: MemberId) -> bool {
+    pub(crate) fn contains(&self, subject: MemberId) -> bool {
         self.by_member.contains_key(&subject)
     }
 
     /// When the next remediation must be checked.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         let deadlines = self.by_member.values();
         let deadlines = deadlines.map(|remediation| remediation.deadline);
         deadlines.min().unwrap_or(Instant::NEVER)
     }
 
     /// Schedules the remediation of a member to be checked, and returns it for a change.
-    pub(super) fn touch(&mut self, subject: MemberId) -> Option<&mut NodeRemediation> {
+    pub(crate) fn touch(&mut self, subject: MemberId) -> Option<&mut NodeRemediation> {
         self.dirty.insert(subject);
         self.by_member.get_mut(&subject)
     }
 
     /// Schedules the remediations that are due.
-    pub(super) fn touch_due(&mut self, now: Instant) {
+    pub(crate) fn touch_due(&mut self, now: Instant) {
         let due = self.by_member.iter();
         let due = due.filter(|(_, remediation)| remediation.deadline <= now);
         self.dirty.extend(due.map(|(&subject, _)| subject));
     }
 
     /// Schedules all remediations.
-    pub(super) fn touch_all(&mut self) {
+    pub(crate) fn touch_all(&mut self) {
         self.dirty.extend(self.by_member.keys());
     }
 
     /// Whether no remediation is scheduled.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.dirty.is_empty()
     }
 
     /// Continues the scheduled remediations as far as possible.
-    pub(super) fn advance(&mut self, context: &mut Context) {
+    pub(crate) fn advance(&mut self, context: &mut Context) {
         for subject in std::mem::take(&mut self.dirty) {
             let Some(remediation) = self.by_member.get_mut(&subject) else {
                 continue;
@@ -102,7 +102,7 @@ impl Remediations {
     }
 
     /// Stores the new state of an EndpointSlice. Another pod may use the address of a dead one now.
-    pub(super) fn handle_slice(&mut self, slice: EndpointSlice, context: &mut Context) {
+    pub(crate) fn handle_slice(&mut self, slice: EndpointSlice, context: &mut Context) {
         for (&subject, remediation) in &mut self.by_member {
             if remediation.refusals.handle_slice(&slice) {
                 self.dirty.insert(subject);
@@ -112,7 +112,7 @@ impl Remediations {
     }
 
     /// Handles that a pod was handed over, perhaps by another steward.
-    pub(super) fn note_handover(&mut self, pod: &Pod) {
+    pub(crate) fn note_handover(&mut self, pod: &Pod) {
         let mut remediations = self.by_member.iter_mut();
         let of_node = remediations.find(|(_, remediation)| remediation.node.incident.node == pod.node);
         if let Some((subject, remediation)) = of_node {
@@ -122,19 +122,19 @@ impl Remediations {
     }
 
     /// Removes the deaths of members that do not exist any more.
-    pub(super) fn keep_deaths(&mut self, is_known: impl Fn(MemberId) -> bool) {
+    pub(crate) fn keep_deaths(&mut self, is_known: impl Fn(MemberId) -> bool) {
         self.deaths.keep(is_known);
     }
 
     /// Starts the remediation of a member again from the beginning.
-    pub(super) fn restart(&mut self, subject: MemberId, context: &Context) {
+    pub(crate) fn restart(&mut self, subject: MemberId, context: &Context) {
         if let Some(remediation) = self.touch(subject) {
             remediation.restart(context.now, context);
         }
     }
 
     /// Starts all remediations again from the beginning.
-    pub(super) fn restart_all(&mut self, context: &Context) {
+    pub(crate) fn restart_all(&mut self, context: &Context) {
         for remediation in self.by_member.values_mut() {
             remediation.restart(context.now, context);
         }
@@ -152,7 +152,7 @@ impl Remediations {
 
     /// Adopts a remediation that an earlier steward has left, and that no verdict of this steward has
     /// started. An earlier verdict counts only for the recovery.
-    pub(super) fn adopt(&mut self, id: IncidentId, subject: MemberId, boot: BootId, context: &Context) {
+    pub(crate) fn adopt(&mut self, id: IncidentId, subject: MemberId, boot: BootId, context: &Context) {
         if !self.by_member.contains_key(&subject) {
             self.start(id, subject, boot, context.now, context);
             let verdict = context.verdicts.get(subject).map(|(_, verdict)| verdict);
@@ -164,7 +164,7 @@ impl Remediations {
     }
 
     /// Number of requests for lists of pods that are in flight.
-    pub(super) fn count_open_lists(&self) -> usize {
+    pub(crate) fn count_open_lists(&self) -> usize {
         let remediations = self.by_member.values();
         remediations
             .filter(|remediation| remediation.is_listing_pods())
@@ -173,7 +173,7 @@ impl Remediations {
 
     /// Handles a suspicion: half of the evidence for `Dead` is there. The steward now reads what a
     /// remediation needs.
-    pub(super) fn handle_suspected(
+    pub(crate) fn handle_suspected(
         &mut self,
         id: IncidentId,
         subject: MemberId,
@@ -201,7 +201,7 @@ impl Remediations {
     }
 
     /// Handles a new verdict about a node.
-    pub(super) fn handle_verdict(&mut self, event: &JudgeEvent, context: &mut Context) {
+    pub(crate) fn handle_verdict(&mut self, event: &JudgeEvent, context: &mut Context) {
         let JudgeEvent::Changed {
             subject,
             boot,
@@ -265,7 +265,7 @@ impl Remediations {
     }
 
     /// Handles the answer to a call of one remediation. The answer to a call of an earlier start is dropped.
-    pub(super) fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         id: RequestId,
         subject: MemberId,
@@ -281,14 +281,14 @@ impl Remediations {
     }
 
     /// Handles that the budget has no place for this member. The next change of the ledger may free one.
-    pub(super) fn handle_full_budget(&mut self, subject: MemberId, context: &mut Context) {
+    pub(crate) fn handle_full_budget(&mut self, subject: MemberId, context: &mut Context) {
         if let Some(remediation) = self.by_member.get_mut(&subject) {
             remediation.handle_full_budget(context);
         }
     }
 
     /// Handles so many healthy rounds in a row.
-    pub(super) fn handle_healthy_rounds(&mut self, subject: MemberId, rounds: u32, at: Instant) {
+    pub(crate) fn handle_healthy_rounds(&mut self, subject: MemberId, rounds: u32, at: Instant) {
         let needed_rounds = self.deaths.needed_rounds(subject, at);
         if let Some(remediation) = self.touch(subject)
             && rounds >= needed_rounds

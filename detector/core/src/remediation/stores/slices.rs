@@ -1,20 +1,17 @@
-//! The EndpointSlices, and the patches that set the endpoints of a node to not ready.
+//! The EndpointSlices of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::profile::SLICE_CHECKS;
-use crate::remediation::api::Call;
 use crate::remediation::api::objects::{Endpoint, EndpointSlice};
-use crate::time::Instant;
 
 /// Namespace and name of an EndpointSlice.
-pub(super) type SliceKey = (String, String);
+pub(crate) type SliceKey = (String, String);
 
 /// Index of EndpointSlices by node. The watch keeps it current, so remediation starts without a LIST request.
 /// It has all EndpointSlices of the EndpointSlice controller.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SliceIndex {
+pub(crate) struct SliceIndex {
     slices: BTreeMap<SliceKey, EndpointSlice>,
     nodes: BTreeMap<String, BTreeSet<SliceKey>>,
     /// Positions that a dry run has set to not ready. They count until the EndpointSlice changes.
@@ -23,7 +20,7 @@ pub(super) struct SliceIndex {
 
 impl SliceIndex {
     /// Stores the new state of an EndpointSlice.
-    pub(super) fn insert(&mut self, slice: EndpointSlice) {
+    pub(crate) fn insert(&mut self, slice: EndpointSlice) {
         let key = (slice.namespace.clone(), slice.name.clone());
         self.forget(&key);
         for endpoint in slice.endpoints.iter().flatten() {
@@ -36,7 +33,7 @@ impl SliceIndex {
     }
 
     /// Notes that a dry run has set these positions to not ready.
-    pub(super) fn note_dry_run(&mut self, slice: &SliceKey, positions: &[usize]) {
+    pub(crate) fn note_dry_run(&mut self, slice: &SliceKey, positions: &[usize]) {
         self.dry_run_positions
             .entry(slice.clone())
             .or_default()
@@ -44,12 +41,12 @@ impl SliceIndex {
     }
 
     /// Drops the results of a dry run.
-    pub(super) fn forget_dry_run(&mut self) {
+    pub(crate) fn forget_dry_run(&mut self) {
         self.dry_run_positions.clear();
     }
 
     /// Removes an EndpointSlice that was deleted.
-    pub(super) fn remove(&mut self, namespace: &str, name: &str) {
+    pub(crate) fn remove(&mut self, namespace: &str, name: &str) {
         self.forget(&(namespace.to_owned(), name.to_owned()));
     }
 
@@ -68,9 +65,15 @@ impl SliceIndex {
         }
     }
 
+    /// The EndpointSlices with an endpoint on this node.
+    pub(crate) fn on<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a EndpointSlice> + use<'a> {
+        let keys = self.nodes.get(node).into_iter().flatten();
+        keys.filter_map(|key| self.slices.get(key))
+    }
+
     /// The EndpointSlices with ready endpoints of this node, and the positions of these endpoints. Endpoints
     /// of the pods (UIDs) in `except` are left out.
-    fn ready_on<'a>(
+    pub(crate) fn ready_on<'a>(
         &'a self,
         node: &'a str,
         except: &'a BTreeSet<String>,
@@ -86,12 +89,8 @@ impl SliceIndex {
     }
 
     /// UIDs of the pods on this node that have an endpoint which is not ready.
-    pub(super) fn unready_pods(&self, node: &str) -> BTreeSet<String> {
-        self.nodes
-            .get(node)
-            .into_iter()
-            .flatten()
-            .filter_map(|key| self.slices.get(key))
+    pub(crate) fn unready_pods(&self, node: &str) -> BTreeSet<String> {
+        self.on(node)
             .flat_map(|slice| slice.endpoints.iter().flatten())
             .filter(|endpoint| endpoint.node == node && !endpoint.ready)
             .filter_map(|endpoint| endpoint.pod.clone())
@@ -99,7 +98,7 @@ impl SliceIndex {
     }
 
     /// Those of these addresses that an endpoint of another pod has. `pods` has the UID of the pod of each address.
-    pub(super) fn reused(&self, pods: &BTreeMap<IpAddr, String>) -> BTreeSet<IpAddr> {
+    pub(crate) fn reused(&self, pods: &BTreeMap<IpAddr, String>) -> BTreeSet<IpAddr> {
         self.slices
             .values()
             .flat_map(|slice| reused_in(slice, pods))
@@ -107,7 +106,7 @@ impl SliceIndex {
     }
 
     /// Pods that are being deleted and still exist, each as name of its node and UID.
-    pub(super) fn ending(&self) -> impl Iterator<Item = (String, String)> {
+    pub(crate) fn ending(&self) -> impl Iterator<Item = (String, String)> {
         let endpoints = self
             .slices
             .values()
@@ -118,7 +117,7 @@ impl SliceIndex {
 }
 
 /// The same for one EndpointSlice.
-pub(super) fn reused_in(slice: &EndpointSlice, pods: &BTreeMap<IpAddr, String>) -> BTreeSet<IpAddr> {
+pub(crate) fn reused_in(slice: &EndpointSlice, pods: &BTreeMap<IpAddr, String>) -> BTreeSet<IpAddr> {
     let is_reused = |endpoint: &Endpoint, address: &IpAddr| {
         let owner = pods.get(address);
         owner.is_some_and(|uid| endpoint.pod.as_ref().is_some_and(|pod| pod != uid))
@@ -142,68 +141,6 @@ fn ready_positions(slice: &EndpointSlice, node: &str, except: &BTreeSet<String>)
         .filter(|(_, endpoint)| endpoint.as_ref().is_some_and(is_due))
         .map(|(position, _)| position)
         .collect()
-}
-
-/// The patches for one node in remediation.
-#[derive(Clone, Debug, Default)]
-pub(super) struct EndpointPatches {
-    /// When the endpoints were first patched, and the index of their next check in [`SLICE_CHECKS`].
-    checks: Option<(Instant, usize)>,
-    in_flight: BTreeSet<SliceKey>,
-}
-
-impl EndpointPatches {
-    /// Starts the patches and their checks.
-    pub(super) const fn start(&mut self, now: Instant) {
-        self.checks = Some((now, 0));
-    }
-
-    /// When the endpoints are patched again, as their controller restores them while the pods are ready.
-    pub(super) fn check_due(&self) -> Instant {
-        let next_check = self
-            .checks
-            .and_then(|(since, next)| SLICE_CHECKS.get(next).map(|&wait| since + wait));
-        next_check.unwrap_or(Instant::NEVER)
-    }
-
-    /// Returns whether a check is due. It is then done.
-    pub(super) fn take_check(&mut self, now: Instant) -> bool {
-        let is_due = self.check_due() <= now;
-        if let Some((_, next)) = self.checks.as_mut().filter(|_| is_due) {
-            *next += 1;
-        }
-        is_due
-    }
-
-    /// Returns one patch for each EndpointSlice with ready endpoints of this node, if none is in flight. The
-    /// endpoints of the pods (UIDs) in `except` stay ready.
-    pub(super) fn patch(
-        &mut self,
-        slices: &SliceIndex,
-        node: &str,
-        except: &BTreeSet<String>,
-    ) -> Vec<(SliceKey, Call)> {
-        let mut patches = Vec::new();
-        for (slice, positions) in slices.ready_on(node, except) {
-            let (namespace, name) = (slice.namespace.clone(), slice.name.clone());
-            let key = (namespace.clone(), name.clone());
-            if self.in_flight.insert(key.clone()) {
-                let call = Call::Slice {
-                    namespace,
-                    name,
-                    node: node.to_owned(),
-                    positions,
-                };
-                patches.push((key, call));
-            }
-        }
-        patches
-    }
-
-    /// Handles the end of a patch.
-    pub(super) fn handle_answer(&mut self, slice: &SliceKey) {
-        self.in_flight.remove(slice);
-    }
 }
 
 #[cfg(test)]

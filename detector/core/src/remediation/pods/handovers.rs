@@ -14,11 +14,13 @@ use crate::remediation::api::objects::{EventObject, Owner, Pod};
 use crate::remediation::api::{Answer, Call, Outcome, PodChange, RequiredVerdict};
 use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::handover_steps::{NextStep, NodeState, is_outdated, next_after_recovery, state_of};
-use crate::remediation::owners::PodOwner;
-use crate::remediation::pod_writes;
+use crate::remediation::pods::handover_steps::{
+    NextStep, NodeState, is_outdated, next_after_recovery, state_of,
+};
+use crate::remediation::pods::writes;
 use crate::remediation::purpose::{HandoverCall, Purpose};
 use crate::remediation::schedule::{CONFIRMATION_GIVEN_UP, RETRY, SLOW_TURN};
+use crate::remediation::stores::owners::PodOwner;
 use crate::time::Instant;
 use crate::verdict::Verdict;
 
@@ -66,7 +68,7 @@ struct NodeHandovers {
 
 /// All pods with our label, by the name of their node.
 #[derive(Debug, Default)]
-pub(super) struct Handovers {
+pub(crate) struct Handovers {
     by_node: BTreeMap<String, NodeHandovers>,
     /// The nodes to check again.
     dirty: BTreeSet<String>,
@@ -78,7 +80,7 @@ pub(super) struct Handovers {
 
 impl Handovers {
     /// Handles a new state of a pod.
-    pub(super) fn handle_pod(&mut self, pod: Pod) {
+    pub(crate) fn handle_pod(&mut self, pod: Pod) {
         if pod.handover.is_none() && !pod.is_kept() {
             // Somebody else has set the label.
             self.handle_pod_gone(&pod.node, &pod.id.uid);
@@ -90,7 +92,7 @@ impl Handovers {
     }
 
     /// Handles that a pod was deleted or has lost our label.
-    pub(super) fn handle_pod_gone(&mut self, name: &str, uid: &str) {
+    pub(crate) fn handle_pod_gone(&mut self, name: &str, uid: &str) {
         if let Some(node) = self.by_node.get_mut(name) {
             node.pods.remove(uid);
             if node.pods.is_empty() {
@@ -100,7 +102,7 @@ impl Handovers {
     }
 
     /// When the pods must be checked again.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         if self.by_node.is_empty() {
             Instant::NEVER
         } else {
@@ -109,7 +111,7 @@ impl Handovers {
     }
 
     /// Does what is due.
-    pub(super) fn advance(&mut self, context: &mut Context) {
+    pub(crate) fn advance(&mut self, context: &mut Context) {
         let mut dirty = std::mem::take(&mut self.dirty);
         if context.now >= self.deadline() {
             self.check_at = context.now + CHECK_INTERVAL;
@@ -144,7 +146,7 @@ impl Handovers {
     }
 
     /// Handles the result of a confirmation that ended at `at`.
-    pub(super) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
+    pub(crate) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
         for (name, node) in &mut self.by_node {
             let confirmation = node.confirmation.as_mut();
             if confirmation.is_some_and(|confirmation| confirmation.handle_result(nonce, is_dead, at, now)) {
@@ -155,7 +157,7 @@ impl Handovers {
     }
 
     /// Handles the answer to a call.
-    pub(super) fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         incident: &Incident,
         call: HandoverCall,
@@ -373,7 +375,7 @@ impl NodeHandovers {
             if !self.marked.contains_key(uid) {
                 self.in_flight.insert(uid.clone());
                 let purpose = Purpose::EndHandover(HandoverCall::Mark(uid.clone()));
-                pod_writes::mark(pod.id.clone(), RequiredVerdict::Dead, purpose, &incident, context);
+                writes::mark(pod.id.clone(), RequiredVerdict::Dead, purpose, &incident, context);
             }
         }
         if !self.in_flight.is_empty() {
@@ -395,7 +397,7 @@ impl NodeHandovers {
             };
             self.in_flight.insert(uid.clone());
             let purpose = Purpose::EndHandover(HandoverCall::Delete(uid));
-            pod_writes::delete(&pod, version, not_after, purpose, &incident, context);
+            writes::delete(&pod, version, not_after, purpose, &incident, context);
         }
     }
 

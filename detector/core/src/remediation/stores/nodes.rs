@@ -15,7 +15,7 @@ struct DryRun {
 
 /// All Nodes.
 #[derive(Debug, Default)]
-pub(super) struct Nodes {
+pub(crate) struct Nodes {
     seen: BTreeMap<MemberId, Node>,
     dry_run: BTreeMap<MemberId, DryRun>,
     /// Members whose Node is being read. If a new state arrives before the answer, the member is removed.
@@ -26,12 +26,12 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// The Node of a member, without the writes of a dry run.
-    pub(super) fn get(&self, subject: MemberId) -> Option<&Node> {
+    pub(crate) fn get(&self, subject: MemberId) -> Option<&Node> {
         self.seen.get(&subject)
     }
 
     /// The member whose Node has this name.
-    pub(super) fn find(&self, name: &str) -> Option<MemberId> {
+    pub(crate) fn find(&self, name: &str) -> Option<MemberId> {
         let mut nodes = self.iter();
         nodes
             .find(|(_, node)| node.name == name)
@@ -39,49 +39,49 @@ impl Nodes {
     }
 
     /// All Nodes, without the writes of a dry run.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (MemberId, &Node)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (MemberId, &Node)> {
         self.seen.iter().map(|(&subject, node)| (subject, node))
     }
 
     /// The members that have a Node.
-    pub(super) fn members(&self) -> Vec<MemberId> {
+    pub(crate) fn members(&self) -> Vec<MemberId> {
         self.seen.keys().copied().collect()
     }
 
     /// Notes that a request for this Node is sent.
-    pub(super) fn start_reading(&mut self, subject: MemberId) {
+    pub(crate) fn start_reading(&mut self, subject: MemberId) {
         self.reading.insert(subject);
     }
 
     /// Handles the arrival of an answer about this Node. It is newer than the known state, if that was known before the
     /// request. It has a lower version only if the API server was restored from a backup.
-    pub(super) fn end_reading(&mut self, subject: MemberId) {
+    pub(crate) fn end_reading(&mut self, subject: MemberId) {
         if self.reading.remove(&subject) {
             self.any_version.insert(subject);
         }
     }
 
     /// Handles that the API server was restored from a backup: new states have lower versions than the known ones.
-    pub(super) fn handle_restored_api(&mut self) {
+    pub(crate) fn handle_restored_api(&mut self) {
         self.any_version = self.seen.keys().copied().collect();
     }
 
     /// Whether a newer state of this Node is known.
-    pub(super) fn is_outdated(&self, subject: MemberId, node: &Node) -> bool {
+    pub(crate) fn is_outdated(&self, subject: MemberId, node: &Node) -> bool {
         let known = self.get(subject);
         known.is_some_and(|known| is_older(&node.resource_version, &known.resource_version))
             && !self.any_version.contains(&subject)
     }
 
     /// Stores the new state of a Node.
-    pub(super) fn insert(&mut self, subject: MemberId, node: Node) {
+    pub(crate) fn insert(&mut self, subject: MemberId, node: Node) {
         self.reading.remove(&subject);
         self.any_version.remove(&subject);
         self.seen.insert(subject, node);
     }
 
     /// Removes a Node that was deleted.
-    pub(super) fn remove(&mut self, subject: MemberId) {
+    pub(crate) fn remove(&mut self, subject: MemberId) {
         self.seen.remove(&subject);
         self.dry_run.remove(&subject);
         self.reading.remove(&subject);
@@ -89,7 +89,7 @@ impl Nodes {
     }
 
     /// Whether the Node has this taint of ours. In a dry run: whether it would have it.
-    pub(super) fn has_taint(&self, subject: MemberId, own: OwnTaint) -> bool {
+    pub(crate) fn has_taint(&self, subject: MemberId, own: OwnTaint) -> bool {
         let dry_run = self.dry_run.get(&subject).and_then(|written| match own {
             OwnTaint::Dead => written.dead,
             OwnTaint::Degraded => written.degraded,
@@ -101,13 +101,13 @@ impl Nodes {
     }
 
     /// Reason of the Node's condition `Reachable`. In a dry run: the reason that it would have.
-    pub(super) fn reachable(&self, subject: MemberId) -> Option<&str> {
+    pub(crate) fn reachable(&self, subject: MemberId) -> Option<&str> {
         let dry_run = self.dry_run.get(&subject).and_then(|written| written.reachable);
         dry_run.or_else(|| self.get(subject)?.reachable.as_deref())
     }
 
     /// Notes that a dry run has added or removed this taint of ours.
-    pub(super) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, has_taint: bool) {
+    pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, has_taint: bool) {
         let written = self.dry_run.entry(subject).or_default();
         match own {
             OwnTaint::Dead => written.dead = Some(has_taint),
@@ -116,22 +116,22 @@ impl Nodes {
     }
 
     /// Notes that a dry run has written the condition `Reachable` with this reason.
-    pub(super) fn note_dry_run_condition(&mut self, subject: MemberId, reason: &'static str) {
+    pub(crate) fn note_dry_run_condition(&mut self, subject: MemberId, reason: &'static str) {
         self.dry_run.entry(subject).or_default().reachable = Some(reason);
     }
 
     /// The members to whose Nodes a dry run would have written.
-    pub(super) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
         self.dry_run.keys().copied()
     }
 
     /// Drops the writes of a dry run to this Node.
-    pub(super) fn forget_dry_run_on(&mut self, subject: MemberId) {
+    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
         self.dry_run.remove(&subject);
     }
 
     /// Drops the writes of a dry run.
-    pub(super) fn forget_dry_run(&mut self) {
+    pub(crate) fn forget_dry_run(&mut self) {
         self.dry_run.clear();
     }
 }

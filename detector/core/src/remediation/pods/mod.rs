@@ -5,27 +5,35 @@
 //! No replacement pod waits for a mark. After each mark, the ReplicaSet controller updates a status, and creates no pod
 //! meanwhile.
 
+pub(super) mod action;
+pub(super) mod facts;
+mod handover_steps;
+pub(super) mod handovers;
+pub(super) mod rebalance;
+pub(super) mod stuck;
+mod writes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::incident::Step;
 use crate::profile::LATE_PODS;
 use crate::remediation::api::objects::{EventObject, Owner, Pod, PodRef};
 use crate::remediation::api::{Answer, Outcome, RequiredVerdict};
-use crate::remediation::budget;
 use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::Context;
-use crate::remediation::failed_node::FailedNode;
 use crate::remediation::ledger::Progress;
-use crate::remediation::pod_facts::PodFacts;
-use crate::remediation::pod_writes;
+use crate::remediation::ledger::budget;
+use crate::remediation::node::failed_node::FailedNode;
+use crate::remediation::pods::action::StayReason;
+use crate::remediation::pods::facts::PodFacts;
 use crate::remediation::purpose::Purpose;
 use crate::remediation::schedule::{CONFIRMATION_GIVEN_UP, MARK_VALID};
 use crate::time::Instant;
 
 /// The pods of one node, and this steward's work on them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NodePods {
-    pub(super) facts: PodFacts,
+pub(crate) struct NodePods {
+    pub(crate) facts: PodFacts,
     /// UIDs of the pods that are known to have opted out. Their endpoints are left alone.
     opted_out: BTreeSet<String>,
     /// UIDs of the pods that this steward has marked.
@@ -38,24 +46,24 @@ pub(super) struct NodePods {
     /// UIDs of the pods for which nothing is left to do.
     finished: BTreeSet<String>,
     /// UIDs of the pods that have a replacement, or get one.
-    pub(super) replaced: BTreeSet<String>,
+    pub(crate) replaced: BTreeSet<String>,
     /// Number of pods handed over so far.
     handed_over: usize,
     /// Number of pods deleted so far.
     deleted: usize,
     /// Number of pods spared so far, by reason.
-    spared: BTreeMap<&'static str, usize>,
+    spared: BTreeMap<StayReason, usize>,
 }
 
 impl NodePods {
     /// UIDs of the pods that are known to have opted out, now or in an earlier list.
-    pub(super) fn update_opted_out(&mut self) -> &BTreeSet<String> {
+    pub(crate) fn update_opted_out(&mut self) -> &BTreeSet<String> {
         self.opted_out.extend(self.facts.opted_out());
         &self.opted_out
     }
 
     /// Marks the pods of a deaf node. Otherwise Kubernetes would set their endpoints to ready again after a second.
-    pub(super) fn mark_deaf_pods(&mut self, node: &FailedNode, context: &mut Context) {
+    pub(crate) fn mark_deaf_pods(&mut self, node: &FailedNode, context: &mut Context) {
         if self.are_deaf_pods_marked {
             return;
         }
@@ -75,13 +83,16 @@ impl NodePods {
     }
 
     /// Some of these marks have failed.
-    pub(super) const fn mark_deaf_pods_again(&mut self) {
+    pub(crate) const fn mark_deaf_pods_again(&mut self) {
         self.are_deaf_pods_marked = false;
     }
 
     /// Reason and text of the Event about the first round.
     fn summary(&self) -> (&'static str, String) {
-        let spared = self.spared.iter().map(|(why, pods)| format!("{pods}: {why}"));
+        let spared = self
+            .spared
+            .iter()
+            .map(|(why, pods)| format!("{pods}: {}", why.text()));
         let spared: Vec<String> = spared.collect();
         let reason = if self.handed_over > 0 && self.deleted == 0 {
             "PodsHandedOver"
@@ -103,7 +114,7 @@ impl NodePods {
 fn send_marks(pods: Vec<Pod>, standing: RequiredVerdict, node: &FailedNode, context: &mut Context) {
     for pod in pods {
         let purpose = Purpose::Mark(pod.id.uid.clone());
-        pod_writes::mark(pod.id, standing, purpose, &node.incident, context);
+        writes::mark(pod.id, standing, purpose, &node.incident, context);
     }
 }
 
@@ -128,7 +139,7 @@ enum PodStage {
 
 /// One round over the pods of a node.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct PodRound {
+pub(crate) struct PodRound {
     /// Number of earlier rounds.
     number: usize,
     /// When the deletes of the first round were done. In the first round: when it began.
@@ -164,27 +175,27 @@ impl PodRound {
     }
 
     /// Starts the first round.
-    pub(super) const fn first(now: Instant) -> Self {
+    pub(crate) const fn first(now: Instant) -> Self {
         Self::new(0, now, PodStage::Reading)
     }
 
     /// For a node whose pods are left to Kubernetes.
-    pub(super) const fn finished(now: Instant) -> Self {
+    pub(crate) const fn finished(now: Instant) -> Self {
         Self::new(0, now, PodStage::Finished)
     }
 
     /// Whether no round follows.
-    pub(super) fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.stage == PodStage::Finished
     }
 
     /// Whether there is nothing to do before the confirmation.
-    pub(super) const fn is_waiting(&self) -> bool {
+    pub(crate) const fn is_waiting(&self) -> bool {
         matches!(&self.stage, PodStage::Confirming(confirmation) if confirmation.is_waiting())
     }
 
     /// When the next step is due. Other steps follow an answer.
-    pub(super) const fn deadline(&self) -> Instant {
+    pub(crate) const fn deadline(&self) -> Instant {
         match &self.stage {
             PodStage::BeforeList(until) => *until,
             PodStage::Confirming(confirmation) => confirmation.deadline(),
@@ -197,7 +208,7 @@ impl PodRound {
     }
 
     /// Does the next step. Returns whether another step may follow at once.
-    pub(super) fn step(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) -> bool {
+    pub(crate) fn step(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) -> bool {
         match &mut self.stage {
             PodStage::BeforeList(until) => {
                 let is_due = context.now >= *until;
@@ -281,7 +292,7 @@ impl PodRound {
             *pods.spared.entry(why).or_default() += 1;
             let step = Step::Spared {
                 pod: pod.to_string(),
-                reason: why.to_owned(),
+                reason: why.text().to_owned(),
             };
             pods.finished.insert(pod.uid);
             context.record(&node.incident, step, context.now);
@@ -291,7 +302,7 @@ impl PodRound {
             if pods.without_answer.contains(&uid) {
                 self.pods_to_delete.insert(uid, pod);
             } else {
-                pod_writes::hand_over(&pod, deployment.clone(), &node.incident, context);
+                writes::hand_over(&pod, deployment.clone(), &node.incident, context);
                 self.pods_to_hand_over.insert(uid, (pod, deployment));
             }
         }
@@ -330,7 +341,7 @@ impl PodRound {
     }
 
     /// Handles the answer to a call of this round.
-    pub(super) fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         purpose: &Purpose,
         outcome: Outcome,
@@ -352,7 +363,7 @@ impl PodRound {
     }
 
     /// Handles the result of a confirmation that ended at `at`.
-    pub(super) fn handle_confirmation(
+    pub(crate) fn handle_confirmation(
         &mut self,
         nonce: u64,
         is_dead: bool,
@@ -397,7 +408,7 @@ impl PodRound {
         for pod in self.pods_to_delete.values() {
             let purpose = Purpose::Delete(pod.id.uid.clone());
             let version = pod.resource_version.clone();
-            pod_writes::delete(pod, version, not_after, purpose, &node.incident, context);
+            writes::delete(pod, version, not_after, purpose, &node.incident, context);
         }
     }
 

@@ -2,6 +2,10 @@
 //! anything else, and the API server refuses the write if the ledger has changed. So budget, takeover order and
 //! the one steward for each node are decided here, even if the stewards have different rosters.
 
+pub mod budget;
+pub(super) mod ownership;
+pub(super) mod store;
+
 use serde::{Deserialize, Serialize};
 
 use crate::identity::{BootId, IncidentId, MemberId};

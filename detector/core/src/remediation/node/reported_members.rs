@@ -9,7 +9,7 @@ use crate::verdict::JudgeRequest;
 
 /// The lists of members that the judge got last.
 #[derive(Debug, Default)]
-pub(super) struct ReportedMembers {
+pub(crate) struct ReportedMembers {
     in_remediation: Option<Vec<MemberId>>,
     lost: Vec<MemberId>,
     /// Whether nothing can have changed since then.
@@ -18,7 +18,7 @@ pub(super) struct ReportedMembers {
 
 impl ReportedMembers {
     /// The members in remediation may have changed.
-    pub(super) const fn check_again(&mut self) {
+    pub(crate) const fn check_again(&mut self) {
         self.is_current = false;
     }
 
@@ -28,7 +28,7 @@ impl ReportedMembers {
     /// - Lost members are no observers any more. Otherwise, two of them in a cluster of five would hide the next death.
     ///   A member is lost when its remediation is complete and Kubernetes does not hear its kubelet either. So both
     ///   ways to the host are dead. A part of the cluster that only the mesh has cut off is never lost.
-    pub(super) fn report(&mut self, context: &mut Context) {
+    pub(crate) fn report(&mut self, context: &mut Context) {
         if std::mem::replace(&mut self.is_current, true) {
             return;
         }

@@ -16,40 +16,40 @@ use crate::verdict::Verdict;
 
 /// A node that is suspected, in remediation or in recovery.
 #[derive(Clone, Debug)]
-pub(super) struct FailedNode {
+pub(crate) struct FailedNode {
     /// The incident that began with the suspicion, and the boot that it is about.
-    pub(super) incident: Incident,
+    pub(crate) incident: Incident,
     /// None: the node is only suspected, or was found in the ledger or by its taint.
-    pub(super) verdict: Option<Verdict>,
+    pub(crate) verdict: Option<Verdict>,
     /// Whether this boot has needed remediation before.
-    pub(super) was_in_remediation: bool,
+    pub(crate) was_in_remediation: bool,
     /// Time of the verdict that needs remediation. Before it: when the node was suspected or found.
-    pub(super) failed_at: Instant,
+    pub(crate) failed_at: Instant,
     /// Wall clock of the verdict, in ms since the epoch.
-    pub(super) failed_ms: u64,
+    pub(crate) failed_ms: u64,
     /// When this steward first saw our taint for this death on the Node.
-    pub(super) tainted_at: Option<Instant>,
+    pub(crate) tainted_at: Option<Instant>,
     /// Since when no confirmation has found the node dead. None: the last one did, or there was none.
-    pub(super) unconfirmed_since: Option<Instant>,
+    pub(crate) unconfirmed_since: Option<Instant>,
     /// Goodbye of this boot, and when this steward learned of it.
-    pub(super) goodbye: Option<(GoodbyeReason, Instant)>,
+    pub(crate) goodbye: Option<(GoodbyeReason, Instant)>,
     /// Longest silence from which this boot came back.
-    pub(super) longest_silence: Duration,
+    pub(crate) longest_silence: Duration,
     /// When the node was last heard again.
-    pub(super) heard_again_at: Instant,
+    pub(crate) heard_again_at: Instant,
     /// How far this steward itself has come.
-    pub(super) progress: Progress,
+    pub(crate) progress: Progress,
     /// Whether a write of the Node's taints or a read of the Node is in flight.
-    pub(super) is_busy: bool,
+    pub(crate) is_busy: bool,
     /// No try starts before this time.
-    pub(super) retry_at: Instant,
+    pub(crate) retry_at: Instant,
     /// Number of conflicts since the last write of the taints that succeeded.
     conflicts: u32,
 }
 
 impl FailedNode {
     /// Creates the state for a suspicion, or for a node that was found in the ledger or by its taint.
-    pub(super) const fn new(incident: Incident, at: Instant) -> Self {
+    pub(crate) const fn new(incident: Incident, at: Instant) -> Self {
         Self {
             incident,
             verdict: None,
@@ -69,22 +69,22 @@ impl FailedNode {
     }
 
     /// Whether the verdict needs remediation.
-    pub(super) fn needs_remediation(&self) -> bool {
+    pub(crate) fn needs_remediation(&self) -> bool {
         self.verdict.is_some_and(Verdict::needs_remediation)
     }
 
     /// Whether the verdict is `Dead`.
-    pub(super) fn is_dead(&self) -> bool {
+    pub(crate) fn is_dead(&self) -> bool {
         self.verdict == Some(Verdict::Dead)
     }
 
     /// Whether the host announced a reboot.
-    pub(super) fn is_rebooting(&self) -> bool {
+    pub(crate) fn is_rebooting(&self) -> bool {
         schedule::reboot_grace_end(self.goodbye).is_some()
     }
 
     /// Forgets what this steward has done for the node. The verdict stays. `at` counts as its time.
-    pub(super) fn restart(&mut self, at: Instant) {
+    pub(crate) fn restart(&mut self, at: Instant) {
         if at != self.failed_at {
             (self.tainted_at, self.unconfirmed_since) = (None, None);
         }
@@ -94,7 +94,7 @@ impl FailedNode {
     }
 
     /// When the confirmation before the first deletes starts.
-    pub(super) fn confirmation_due(&self, profile: &Profile) -> Instant {
+    pub(crate) fn confirmation_due(&self, profile: &Profile) -> Instant {
         schedule::confirmation_due(
             profile,
             self.failed_at,
@@ -106,7 +106,7 @@ impl FailedNode {
 
     /// Notes when this steward first sees the taint of this death, whichever steward wrote it. The API server
     /// has answered since then at the latest.
-    pub(super) fn note_taint(&mut self, context: &Context) {
+    pub(crate) fn note_taint(&mut self, context: &Context) {
         if self.tainted_at.is_some() || !self.needs_remediation() {
             return;
         }
@@ -125,26 +125,26 @@ impl FailedNode {
     }
 
     /// Handles a conflict of a write of the taints: somebody has changed the Node, perhaps the host to say that it lives.
-    pub(super) fn handle_conflict(&mut self, context: &mut Context) {
+    pub(crate) fn handle_conflict(&mut self, context: &mut Context) {
         self.conflicts = self.conflicts.saturating_add(1);
         self.retry_at = context.now + schedule::conflict_wait(self.conflicts);
         self.read(context);
     }
 
     /// Handles a write of the taints that succeeded.
-    pub(super) const fn handle_written_taints(&mut self) {
+    pub(crate) const fn handle_written_taints(&mut self) {
         self.conflicts = 0;
     }
 
     /// Reads the Node.
-    pub(super) fn read(&mut self, context: &mut Context) {
+    pub(crate) fn read(&mut self, context: &mut Context) {
         self.is_busy = true;
         let name = self.incident.node.clone();
         context.send(&self.incident, None, Call::ReadNode { name }, Purpose::ReadNode);
     }
 
     /// Handles the answer to this read. The new state of the Node is already stored.
-    pub(super) fn handle_read(&mut self, outcome: &Outcome, now: Instant) {
+    pub(crate) fn handle_read(&mut self, outcome: &Outcome, now: Instant) {
         self.is_busy = false;
         if !matches!(outcome, Outcome::Done(_)) {
             self.retry_at = now + RETRY;

@@ -50,7 +50,7 @@ struct Balancing {
 
 /// The pods that nodes have lost, and the work on them.
 #[derive(Debug, Default)]
-pub(super) struct Rebalancer {
+pub(crate) struct Rebalancer {
     /// By node and UID, and when the last one was lost.
     lost: BTreeMap<String, (Instant, BTreeMap<String, PodSet>)>,
     current: Option<Balancing>,
@@ -59,8 +59,8 @@ pub(super) struct Rebalancer {
 
 impl Rebalancer {
     /// Notes a pod that was handed over and is now deleted.
-    pub(super) fn note(&mut self, pod: &Pod, context: &Context) {
-        let is_lost = pod.terminating && context.config.rebalances;
+    pub(crate) fn note(&mut self, pod: &Pod, context: &Context) {
+        let is_lost = pod.terminating && context.config.settings.rebalances;
         if let Some(handover) = pod.handover.as_ref().filter(|_| is_lost) {
             let set = PodSet {
                 namespace: pod.id.namespace.clone(),
@@ -73,7 +73,7 @@ impl Rebalancer {
     }
 
     /// When the next step is due.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         if self.lost.is_empty() {
             Instant::NEVER
         } else {
@@ -82,7 +82,7 @@ impl Rebalancer {
     }
 
     /// Lists the pods of the current set, if that is due.
-    pub(super) fn advance(&mut self, context: &mut Context) {
+    pub(crate) fn advance(&mut self, context: &mut Context) {
         if context.now < self.deadline() {
             return;
         }
@@ -135,7 +135,7 @@ impl Rebalancer {
     }
 
     /// Handles the answer to a list or an eviction.
-    pub(super) fn handle_answer(&mut self, outcome: &Outcome, context: &mut Context) {
+    pub(crate) fn handle_answer(&mut self, outcome: &Outcome, context: &mut Context) {
         let Some(current) = &mut self.current else {
             return;
         };

@@ -66,7 +66,7 @@ impl Verdicts {
     }
 
     /// Stores a new verdict.
-    pub(super) fn note(&self, event: &JudgeEvent) {
+    pub(crate) fn note(&self, event: &JudgeEvent) {
         if let JudgeEvent::Changed {
             subject,
             boot,
@@ -81,7 +81,7 @@ impl Verdicts {
 
     /// The host says through the API server that this boot lives. A verdict of `Deaf`, `Leaving` or `Dead`
     /// then becomes `Partial`, until the judge sends another one.
-    pub(super) fn says_alive(&self, subject: MemberId, boot: BootId) {
+    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId) {
         if let Some((judged_boot, verdict, _)) = self.table().by_member.get_mut(&subject)
             && *judged_boot == boot
         {
@@ -90,29 +90,29 @@ impl Verdicts {
     }
 
     /// Stores the state of the pause switch. Returns whether it has changed.
-    pub(super) fn set_paused(&self, is_paused: bool) -> bool {
+    pub(crate) fn set_paused(&self, is_paused: bool) -> bool {
         std::mem::replace(&mut self.table().is_paused, is_paused) != is_paused
     }
 
     /// Whether the pause switch stops the writes, or has not been read yet.
-    pub(super) fn is_paused(&self) -> bool {
+    pub(crate) fn is_paused(&self) -> bool {
         self.table().is_paused
     }
 
     /// Removes the verdicts about members that do not exist any more.
-    pub(super) fn keep(&self, is_known: impl Fn(MemberId) -> bool) {
+    pub(crate) fn keep(&self, is_known: impl Fn(MemberId) -> bool) {
         self.table().by_member.retain(|&subject, _| is_known(subject));
     }
 
     /// The verdict about a member, and the boot it is about.
-    pub(super) fn get(&self, subject: MemberId) -> Option<(BootId, Verdict)> {
+    pub(crate) fn get(&self, subject: MemberId) -> Option<(BootId, Verdict)> {
         let table = self.table();
         let (boot, verdict, _) = table.by_member.get(&subject)?;
         Some((*boot, *verdict))
     }
 
     /// Why a member is `Degraded`.
-    pub(super) fn causes(&self, subject: MemberId) -> Causes {
+    pub(crate) fn causes(&self, subject: MemberId) -> Causes {
         let table = self.table();
         table
             .by_member
@@ -122,7 +122,7 @@ impl Verdicts {
 
     /// Whether no pod can start on this member. None: nobody knows, or the member needs remediation, which is
     /// more important.
-    pub(super) fn starts_no_pod(&self, subject: MemberId) -> Option<bool> {
+    pub(crate) fn starts_no_pod(&self, subject: MemberId) -> Option<bool> {
         let table = self.table();
         let (_, verdict, causes) = table.by_member.get(&subject)?;
         starts_no_pod(*verdict, *causes)

@@ -1,22 +1,31 @@
 //! The remediation of one node. The taint and the endpoints come first, as they are easy to undo. The pods
 //! follow when the node is `Dead`.
 
+pub(super) mod conditions;
+pub(super) mod degraded;
+mod endpoints;
+pub(super) mod failed_node;
+pub(super) mod recovery;
+mod refusals;
+pub(super) mod remediations;
+pub(super) mod reported_members;
+
 use std::time::Duration;
 
 use crate::identity::BootId;
 use crate::incident::Step;
 use crate::remediation::api::objects::OwnTaint;
 use crate::remediation::api::{Outcome, RequestId, RequiredVerdict};
-use crate::remediation::budget;
-use crate::remediation::claim::Claim;
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::endpoints::EndpointPatches;
-use crate::remediation::failed_node::FailedNode;
+use crate::remediation::ledger::budget;
+use crate::remediation::ledger::ownership::Ownership;
 use crate::remediation::ledger::{LedgerEntry, Progress};
+use crate::remediation::node::endpoints::EndpointPatches;
+use crate::remediation::node::failed_node::FailedNode;
+use crate::remediation::node::recovery::Recovery;
+use crate::remediation::node::refusals::NodeRefusals;
 use crate::remediation::pods::{NodePods, PodRound};
 use crate::remediation::purpose::Purpose;
-use crate::remediation::recovery::Recovery;
-use crate::remediation::refusals::NodeRefusals;
 use crate::remediation::schedule::RETRY;
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent, Verdict};
@@ -40,26 +49,26 @@ enum Phase {
 
 /// One node that is suspected, in remediation or in recovery, and this steward's work on it.
 #[derive(Clone, Debug)]
-pub(super) struct NodeRemediation {
-    pub(super) node: FailedNode,
-    claim: Claim,
+pub(crate) struct NodeRemediation {
+    pub(crate) node: FailedNode,
+    ownership: Ownership,
     phase: Phase,
     endpoints: EndpointPatches,
     pods: NodePods,
-    pub(super) refusals: NodeRefusals,
+    pub(crate) refusals: NodeRefusals,
     recovery: Recovery,
     /// Answers to calls up to this one belong to an earlier start, and are dropped.
     last_old_call: RequestId,
     /// When this node must be checked again.
-    pub(super) deadline: Instant,
+    pub(crate) deadline: Instant,
 }
 
 impl NodeRemediation {
     /// Creates the remediation for a suspicion, or for a node that was found in the ledger or by its taint.
-    pub(super) fn new(incident: Incident, at: Instant, context: &Context) -> Self {
+    pub(crate) fn new(incident: Incident, at: Instant, context: &Context) -> Self {
         Self {
             node: FailedNode::new(incident, at),
-            claim: Claim::default(),
+            ownership: Ownership::default(),
             phase: Phase::Watching,
             endpoints: EndpointPatches::default(),
             pods: NodePods::default(),
@@ -72,17 +81,17 @@ impl NodeRemediation {
 
     /// Continues the remediation of an earlier boot. A verdict that needs no remediation is kept: the
     /// recovery needs one, and perhaps no new verdict follows.
-    pub(super) fn continue_from(&mut self, old: Self) {
-        self.claim = old.claim.for_next_boot();
+    pub(crate) fn continue_from(&mut self, old: Self) {
+        self.ownership = old.ownership.for_next_boot();
         self.node.verdict = old.node.verdict.filter(|verdict| !verdict.needs_remediation());
         self.node.heard_again_at = old.node.heard_again_at;
         self.refusals = old.refusals.for_next_boot();
     }
 
     /// Starts again from the beginning. Answers to pending calls are dropped, and everything is read again.
-    pub(super) fn restart(&mut self, at: Instant, context: &Context) {
+    pub(crate) fn restart(&mut self, at: Instant, context: &Context) {
         self.node.restart(at);
-        self.claim.is_own = false;
+        self.ownership.is_own = false;
         self.phase = Phase::Watching;
         self.endpoints = EndpointPatches::default();
         self.pods = NodePods::default();
@@ -91,7 +100,7 @@ impl NodeRemediation {
     }
 
     /// Reads the Node and its pods, so that no read delays the first write after the verdict.
-    pub(super) fn prefetch(&mut self, context: &mut Context) {
+    pub(crate) fn prefetch(&mut self, context: &mut Context) {
         if !self.pods.facts.has_list() {
             self.node.read(context);
             self.pods.facts.list(&self.node.incident, context);
@@ -99,12 +108,12 @@ impl NodeRemediation {
     }
 
     /// Whether a request for a list of the pods is in flight.
-    pub(super) const fn is_listing_pods(&self) -> bool {
+    pub(crate) const fn is_listing_pods(&self) -> bool {
         self.pods.facts.is_listing()
     }
 
     /// Handles a new verdict.
-    pub(super) fn handle_verdict(&mut self, event: &JudgeEvent, context: &Context) {
+    pub(crate) fn handle_verdict(&mut self, event: &JudgeEvent, context: &Context) {
         let JudgeEvent::Changed {
             incident,
             verdict,
@@ -152,7 +161,7 @@ impl NodeRemediation {
     }
 
     /// Handles the annotation `alive` for this boot: the host says that it lives.
-    pub(super) fn handle_alive(&mut self, boot: BootId, context: &mut Context) {
+    pub(crate) fn handle_alive(&mut self, boot: BootId, context: &mut Context) {
         if self.node.incident.boot == boot && self.node.needs_remediation() {
             self.node.verdict = Some(Verdict::Partial);
             self.node.heard_again_at = context.now;
@@ -162,14 +171,14 @@ impl NodeRemediation {
     }
 
     /// Handles so many healthy rounds that a recovery may begin.
-    pub(super) fn handle_healthy_rounds(&mut self, at: Instant) {
+    pub(crate) fn handle_healthy_rounds(&mut self, at: Instant) {
         if !self.node.needs_remediation() {
             self.recovery.handle_healthy_rounds(at);
         }
     }
 
     /// Handles the result of a confirmation that ended at `at`.
-    pub(super) fn handle_confirmation(
+    pub(crate) fn handle_confirmation(
         &mut self,
         boot: BootId,
         nonce: u64,
@@ -186,24 +195,24 @@ impl NodeRemediation {
     }
 
     /// Handles that the ledger has this entry, which this steward has written.
-    pub(super) fn handle_written_entry(&mut self, entry: &LedgerEntry, context: &Context) {
+    pub(crate) fn handle_written_entry(&mut self, entry: &LedgerEntry, context: &Context) {
         if entry.boot == self.node.incident.boot && entry.steward == context.config.own {
-            self.claim.is_own = true;
+            self.ownership.is_own = true;
         }
     }
 
     /// Handles that the budget has no place for this node.
-    pub(super) fn handle_full_budget(&mut self, context: &mut Context) {
-        self.claim.set_hold(Some(Hold::Budget), &self.node, context);
+    pub(crate) fn handle_full_budget(&mut self, context: &mut Context) {
+        self.ownership.set_hold(Some(Hold::Budget), &self.node, context);
     }
 
     /// Whether this call belongs to the current start.
-    pub(super) fn has_sent(&self, id: RequestId) -> bool {
+    pub(crate) fn has_sent(&self, id: RequestId) -> bool {
         id > self.last_old_call
     }
 
     /// Handles the answer to a call of the current start.
-    pub(super) fn handle_answer(&mut self, purpose: Purpose, outcome: Outcome, context: &mut Context) {
+    pub(crate) fn handle_answer(&mut self, purpose: Purpose, outcome: Outcome, context: &mut Context) {
         let facts = &mut self.pods.facts;
         match purpose {
             Purpose::AddTaint(_) => self.handle_added_taint(&outcome, context),
@@ -261,18 +270,18 @@ impl NodeRemediation {
     }
 
     /// Does the next step. Returns whether another step may follow at once.
-    pub(super) fn step(&mut self, context: &mut Context) -> bool {
+    pub(crate) fn step(&mut self, context: &mut Context) -> bool {
         let (subject, boot) = (self.node.incident.subject, self.node.incident.boot);
-        self.claim.note_entry(&mut self.node, context);
+        self.ownership.note_entry(&mut self.node, context);
         self.node.note_taint(context);
         let is_gone = context.is_gone(subject);
         if self.node.verdict.is_none() && !is_gone {
-            self.claim.release_budget(&self.node, context);
+            self.ownership.release_budget(&self.node, context);
             return false;
         }
         if !self.node.needs_remediation() || is_gone {
             self.refusals.end(&self.node.incident, context);
-            if context.now >= self.node.retry_at && !self.claim.revoke(&self.node, context) {
+            if context.now >= self.node.retry_at && !self.ownership.revoke(&self.node, context) {
                 let facts = &mut self.pods.facts;
                 self.recovery.step(&mut self.node, facts, context);
             }
@@ -280,11 +289,11 @@ impl NodeRemediation {
         }
         let hold = context.hold_of(subject);
         if hold.is_some() || context.nodes.get(subject).is_none() {
-            self.claim.set_hold(hold, &self.node, context);
+            self.ownership.set_hold(hold, &self.node, context);
             self.refusals.end(&self.node.incident, context);
             // These reasons apply to all stewards, not only to this one.
             if matches!(hold, Some(Hold::OptedOut | Hold::ControlPlane)) {
-                self.claim.release_budget(&self.node, context);
+                self.ownership.release_budget(&self.node, context);
             }
             return false;
         }
@@ -300,16 +309,16 @@ impl NodeRemediation {
                     // Another steward has taken over from this one.
                     self.restart(self.node.failed_at, context);
                 }
-                if self.claim.take_over(&entry, &self.node, context) {
+                if self.ownership.take_over(&entry, &self.node, context) {
                     // The list from the time of the suspicion may be old by now.
                     self.pods.facts.take_list();
                 }
                 false
             }
-            Some(entry) if self.claim.is_own => self.work(&entry, context),
+            Some(entry) if self.ownership.is_own => self.work(&entry, context),
             _ => {
                 self.phase = Phase::Watching;
-                self.claim.enter(&self.node, context);
+                self.ownership.enter(&self.node, context);
                 false
             }
         }
@@ -321,7 +330,7 @@ impl NodeRemediation {
             self.patch_endpoints(context);
         }
         let is_waiting = matches!(&self.phase, Phase::Pods(round) if round.is_waiting());
-        self.claim.update(entry, is_waiting, &self.node, context);
+        self.ownership.update(entry, is_waiting, &self.node, context);
         match &mut self.phase {
             Phase::Watching => {
                 self.phase = Phase::Tainting;
@@ -371,7 +380,7 @@ impl NodeRemediation {
     }
 
     /// Whether nothing is left to do for this node. The end of an incident is recorded.
-    pub(super) fn is_over(&self, context: &mut Context) -> bool {
+    pub(crate) fn is_over(&self, context: &mut Context) -> bool {
         let node = &self.node;
         let subject = node.incident.subject;
         let is_forgotten = match node.verdict {
@@ -398,14 +407,14 @@ impl NodeRemediation {
     }
 
     /// Calculates when this node must be checked again.
-    pub(super) fn update_deadline(&mut self, context: &Context) {
+    pub(crate) fn update_deadline(&mut self, context: &Context) {
         let node = &self.node;
         let mut at = context
             .timer(node.retry_at)
             .min(context.timer(self.endpoints.check_due()))
             .min(context.timer(self.pods.facts.list_expires()))
             .min(context.timer(self.refusals.deadline(node, context)))
-            .min(self.claim.deadline(node, context));
+            .min(self.ownership.deadline(node, context));
         if !node.needs_remediation() {
             at = at.min(self.recovery.deadline(context));
             if matches!(node.verdict, None | Some(Verdict::Partial)) {

@@ -15,11 +15,11 @@ const VALID: Duration = Duration::from_secs(10);
 const RENEW_AFTER: Duration = Duration::from_secs(5);
 
 /// Namespace and name of a ReplicaSet.
-pub(super) type SetKey = (String, String);
+pub(crate) type SetKey = (String, String);
 
 /// The ReplicaSet of a pod, as the API server described it last.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum PodOwner {
+pub(crate) enum PodOwner {
     /// It was deleted, or its Deployment was.
     Gone,
     /// The API server does not tell.
@@ -41,11 +41,11 @@ struct Read {
 
 /// The answers about all ReplicaSets that were needed lately.
 #[derive(Debug, Default)]
-pub(super) struct Owners(BTreeMap<SetKey, Read>);
+pub(crate) struct Owners(BTreeMap<SetKey, Read>);
 
 impl Owners {
     /// The ReplicaSet of a pod in this namespace. None: there is no valid answer, see [`Self::read`].
-    pub(super) fn get(&self, namespace: &str, owner: &Owner, now: Instant) -> Option<PodOwner> {
+    pub(crate) fn get(&self, namespace: &str, owner: &Owner, now: Instant) -> Option<PodOwner> {
         let read = self.0.get(&(namespace.to_owned(), owner.name.clone()))?;
         let (known, asked_at) = read.owner.as_ref()?;
         if now.since(*asked_at) > VALID {
@@ -57,7 +57,7 @@ impl Owners {
 
     /// Returns the call that reads a ReplicaSet. None: it was read shortly before, or the answer is still missing. A slow
     /// API server must not get the same request again and again.
-    pub(super) fn read(&mut self, key: &SetKey, now: Instant) -> Option<Call> {
+    pub(crate) fn read(&mut self, key: &SetKey, now: Instant) -> Option<Call> {
         self.0
             .retain(|_, read| read.is_open || now.since(read.asked_at) <= VALID);
         let last = self.0.get(key);
@@ -78,7 +78,7 @@ impl Owners {
 
     /// Handles the answer about a ReplicaSet or its Deployment. Returns the next call: after the ReplicaSet, its
     /// Deployment is read.
-    pub(super) fn handle_answer(&mut self, key: &SetKey, outcome: Outcome) -> Option<Call> {
+    pub(crate) fn handle_answer(&mut self, key: &SetKey, outcome: Outcome) -> Option<Call> {
         let read = self.0.get_mut(key)?;
         let owner = match outcome {
             Outcome::Done(Answer::ReplicaSet(set)) => {
@@ -119,7 +119,7 @@ impl Owners {
 #[cfg(test)]
 impl Owners {
     /// Creates answers that arrived at this time.
-    pub(super) fn known(answers: impl IntoIterator<Item = (SetKey, PodOwner)>, at: Instant) -> Self {
+    pub(crate) fn known(answers: impl IntoIterator<Item = (SetKey, PodOwner)>, at: Instant) -> Self {
         let read = |owner| Read {
             asked_at: at,
             is_open: false,

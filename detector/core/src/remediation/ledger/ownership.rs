@@ -5,11 +5,11 @@ use std::time::Duration;
 use crate::message::GoodbyeReason;
 use crate::profile::WRITE_TIMEOUT;
 use crate::remediation::api::objects::OwnTaint;
-use crate::remediation::budget;
 use crate::remediation::context::Context;
-use crate::remediation::failed_node::FailedNode;
+use crate::remediation::ledger::budget;
+use crate::remediation::ledger::store::LedgerChange;
 use crate::remediation::ledger::{LedgerEntry, Progress};
-use crate::remediation::ledger_store::LedgerChange;
+use crate::remediation::node::failed_node::FailedNode;
 use crate::remediation::policy::describe_hold;
 use crate::remediation::schedule::{self, CONFIRMATION_GIVEN_UP, TAINT_ENTRY_DELAY};
 use crate::time::Instant;
@@ -20,9 +20,9 @@ const RELEASE_BUDGET_AFTER: Duration = Duration::from_secs(60);
 
 /// This steward's knowledge of the ledger entry of one node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Claim {
+pub(crate) struct Ownership {
     /// Whether this steward wrote the entry for this verdict.
-    pub(super) is_own: bool,
+    pub(crate) is_own: bool,
     /// The entry, and when this steward last saw it change.
     entry: Option<(LedgerEntry, Instant)>,
     /// Why this steward does not act, as it was recorded last.
@@ -49,9 +49,9 @@ fn enter_at(node: &FailedNode, context: &Context) -> Instant {
     schedule::turn_at(node.failed_at, context.rank)
 }
 
-impl Claim {
-    /// The claim for the next boot of the same node. The ledger may still have the entry of this boot.
-    pub(super) fn for_next_boot(self) -> Self {
+impl Ownership {
+    /// The ownership for the next boot of the same node. The ledger may still have the entry of this boot.
+    pub(crate) fn for_next_boot(self) -> Self {
         Self {
             entry: self.entry,
             ..Self::default()
@@ -59,7 +59,7 @@ impl Claim {
     }
 
     /// Notes when the ledger entry has changed.
-    pub(super) fn note_entry(&mut self, node: &mut FailedNode, context: &Context) {
+    pub(crate) fn note_entry(&mut self, node: &mut FailedNode, context: &Context) {
         let entry = context.ledger.get(node.incident.subject);
         if entry != self.entry.as_ref().map(|(entry, _)| entry) {
             self.entry = entry.map(|entry| (entry.clone(), context.now));
@@ -74,7 +74,7 @@ impl Claim {
     }
 
     /// Sets the hold, and records a new one once.
-    pub(super) fn set_hold(&mut self, hold: Option<Hold>, node: &FailedNode, context: &mut Context) {
+    pub(crate) fn set_hold(&mut self, hold: Option<Hold>, node: &FailedNode, context: &mut Context) {
         if self.hold == hold {
             return;
         }
@@ -86,7 +86,7 @@ impl Claim {
     }
 
     /// Enters the node in the ledger. This is the first write of each remediation.
-    pub(super) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
+    pub(crate) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
         if context.now < enter_at(node, context)
             || context.now < node.retry_at
@@ -135,7 +135,7 @@ impl Claim {
     }
 
     /// Updates the ledger entry of this steward to what is done, as the next steward continues from there.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         entry: &LedgerEntry,
         is_waiting: bool,
@@ -165,7 +165,7 @@ impl Claim {
 
     /// Takes the node over from another steward, if the ledger stands still. Returns whether this steward
     /// tries to.
-    pub(super) fn take_over(
+    pub(crate) fn take_over(
         &mut self,
         entry: &LedgerEntry,
         node: &FailedNode,
@@ -208,7 +208,7 @@ impl Claim {
 
     /// Ends the use of the budget by an entry on which no steward will work any more. The node opted out
     /// during its remediation, or no judge has said anything about it for a long time.
-    pub(super) fn release_budget(&self, node: &FailedNode, context: &mut Context) {
+    pub(crate) fn release_budget(&self, node: &FailedNode, context: &mut Context) {
         if let Some((entry, _)) = &self.entry
             && budget::needs_budget(entry)
             && !context.ledger.is_busy(entry.subject)
@@ -235,7 +235,7 @@ impl Claim {
     }
 
     /// Marks the entry as revoked, as the node is heard again. Returns whether it does so now.
-    pub(super) fn revoke(&self, node: &FailedNode, context: &mut Context) -> bool {
+    pub(crate) fn revoke(&self, node: &FailedNode, context: &mut Context) -> bool {
         let subject = node.incident.subject;
         let entry = context.ledger.get(subject);
         let Some(entry) = entry.filter(|entry| entry.progress != Progress::Revoked) else {
@@ -269,7 +269,7 @@ impl Claim {
     }
 
     /// When the entry must be checked again.
-    pub(super) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
+    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
         let entry = context.ledger.get(node.incident.subject);
         let mut at = context.timer(self.release_at(node, context));
         if !node.needs_remediation() {

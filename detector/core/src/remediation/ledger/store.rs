@@ -8,7 +8,7 @@ use crate::incident::{Step, WriteKind};
 use crate::names;
 use crate::remediation::api::objects::is_older;
 use crate::remediation::api::{Answer, Call, LedgerObject, Outcome};
-use crate::remediation::budget::{self, ClusterSize};
+use crate::remediation::ledger::budget::{self, ClusterSize};
 use crate::remediation::ledger::{Ledger, LedgerEntry, LedgerError};
 use crate::remediation::schedule::{RETRY, conflict_wait};
 use crate::time::Instant;
@@ -18,14 +18,14 @@ const MISSING_ANSWERS_MAX: u32 = 3;
 
 /// The two calls about the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LedgerCall {
+pub(crate) enum LedgerCall {
     Read,
     Write,
 }
 
 /// One change of the ledger.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum LedgerChange {
+pub(crate) enum LedgerChange {
     /// Add this entry, or replace the entry of the same member.
     Put(LedgerEntry),
     /// Remove the entry of a member.
@@ -34,20 +34,20 @@ pub(super) enum LedgerChange {
 
 /// Results of an answer about the ledger, or of a change that the watch shows.
 #[derive(Debug, Default)]
-pub(super) struct LedgerNews {
+pub(crate) struct LedgerNews {
     /// How the answered write ended, for the incident of each member in it.
-    pub(super) steps: Vec<(MemberId, Step)>,
+    pub(crate) steps: Vec<(MemberId, Step)>,
     /// For the operator.
-    pub(super) alarm: Option<String>,
+    pub(crate) alarm: Option<String>,
     /// Whether there is a new state of the ledger. All decisions that depend on it are then made again.
-    pub(super) is_new: bool,
+    pub(crate) is_new: bool,
     /// The entries that this steward has just written.
-    pub(super) written: Vec<LedgerEntry>,
+    pub(crate) written: Vec<LedgerEntry>,
 }
 
 /// Copy of the ledger, with the changes that this steward has queued or sent.
 #[derive(Debug, Default)]
-pub(super) struct LedgerStore {
+pub(crate) struct LedgerStore {
     version: String,
     /// The ledger as it was read last. None: it has not been read yet.
     read: Option<Result<Ledger, LedgerError>>,
@@ -78,27 +78,27 @@ fn is_allowed(ledger: &Ledger, size: &ClusterSize, entry: &LedgerEntry) -> bool 
 
 impl LedgerStore {
     /// All entries, with the changes from a dry run.
-    pub(super) fn entries(&self) -> &[LedgerEntry] {
+    pub(crate) fn entries(&self) -> &[LedgerEntry] {
         &self.current.entries
     }
 
     /// The entry of a member, with the changes from a dry run.
-    pub(super) fn get(&self, subject: MemberId) -> Option<&LedgerEntry> {
+    pub(crate) fn get(&self, subject: MemberId) -> Option<&LedgerEntry> {
         self.current.get(subject)
     }
 
     /// Whether a write can be based on this copy.
-    pub(super) const fn is_readable(&self) -> bool {
+    pub(crate) const fn is_readable(&self) -> bool {
         matches!(self.read, Some(Ok(_))) && !self.is_stale
     }
 
     /// Whether a change of this member's entry is queued or in flight.
-    pub(super) fn is_busy(&self, subject: MemberId) -> bool {
+    pub(crate) fn is_busy(&self, subject: MemberId) -> bool {
         self.queued.contains_key(&subject) || self.in_flight.contains_key(&subject)
     }
 
     /// Whether the ConfigMap has an entry of this member.
-    pub(super) fn has_written(&self, subject: MemberId) -> bool {
+    pub(crate) fn has_written(&self, subject: MemberId) -> bool {
         matches!(&self.read, Some(Ok(read)) if read.get(subject).is_some())
     }
 
@@ -111,17 +111,17 @@ impl LedgerStore {
     }
 
     /// Whether the budget allows this entry.
-    pub(super) fn allows(&self, size: &ClusterSize, entry: &LedgerEntry, is_dry_run: bool) -> bool {
+    pub(crate) fn allows(&self, size: &ClusterSize, entry: &LedgerEntry, is_dry_run: bool) -> bool {
         is_allowed(self.basis(is_dry_run), size, entry)
     }
 
     /// Queues a change.
-    pub(super) fn queue(&mut self, subject: MemberId, change: LedgerChange) {
+    pub(crate) fn queue(&mut self, subject: MemberId, change: LedgerChange) {
         self.queued.insert(subject, change);
     }
 
     /// When the next call is due.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         let waits = (!self.queued.is_empty() && self.in_flight.is_empty()) || self.needs_reading();
         if waits { self.retry_at } else { Instant::NEVER }
     }
@@ -132,7 +132,7 @@ impl LedgerStore {
 
     /// Returns whether the ledger must be read now: at the start, and after a write that failed. Otherwise,
     /// the watch shows each change.
-    pub(super) fn start_reading(&mut self, now: Instant) -> bool {
+    pub(crate) fn start_reading(&mut self, now: Instant) -> bool {
         let starts = self.needs_reading() && now >= self.retry_at;
         if starts {
             self.reading = Some(self.version.clone());
@@ -141,24 +141,24 @@ impl LedgerStore {
     }
 
     /// Reads the ledger again before the next write.
-    pub(super) const fn read_again(&mut self) {
+    pub(crate) const fn read_again(&mut self) {
         self.is_stale = true;
     }
 
     /// The members with queued changes.
-    pub(super) fn members_queued(&self) -> Vec<MemberId> {
+    pub(crate) fn members_queued(&self) -> Vec<MemberId> {
         self.queued.keys().copied().collect()
     }
 
     /// Applies the queued change of a member that is only observed, as if it had been written.
-    pub(super) fn observe(&mut self, subject: MemberId) -> LedgerNews {
+    pub(crate) fn observe(&mut self, subject: MemberId) -> LedgerNews {
         let change = self.queued.remove(&subject);
         self.apply_dry_run(change.into_iter().map(|change| (subject, change)).collect())
     }
 
     /// Starts a write with all queued changes, if no write is in flight. Also returns the members for whose
     /// changes the budget has no place.
-    pub(super) fn start_writing(
+    pub(crate) fn start_writing(
         &mut self,
         size: &ClusterSize,
         is_dry_run: bool,
@@ -195,12 +195,12 @@ impl LedgerStore {
     }
 
     /// The members in the write that is in flight.
-    pub(super) fn members_in_flight(&self) -> Vec<MemberId> {
+    pub(crate) fn members_in_flight(&self) -> Vec<MemberId> {
         self.in_flight.keys().copied().collect()
     }
 
     /// Handles a state of the ledger, unless a newer one is known.
-    pub(super) fn handle_object(&mut self, state: &LedgerObject) -> LedgerNews {
+    pub(crate) fn handle_object(&mut self, state: &LedgerObject) -> LedgerNews {
         if self.read.is_some() && is_older(&state.resource_version, &self.version) {
             return LedgerNews::default();
         }
@@ -231,7 +231,7 @@ impl LedgerStore {
 
     /// Handles the answer to a read or a write of the ledger. `is_optional`: a missing ConfigMap counts as
     /// empty.
-    pub(super) fn handle_answer(
+    pub(crate) fn handle_answer(
         &mut self,
         call: LedgerCall,
         tries: u32,
@@ -322,7 +322,7 @@ impl LedgerStore {
     }
 
     /// Handles a write of a dry run: it counts as done.
-    pub(super) fn handle_dry_run(&mut self) -> LedgerNews {
+    pub(crate) fn handle_dry_run(&mut self) -> LedgerNews {
         let changes = std::mem::take(&mut self.in_flight);
         self.apply_dry_run(changes)
     }
@@ -338,19 +338,19 @@ impl LedgerStore {
     }
 
     /// The members whose entries a dry run would have changed.
-    pub(super) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
         self.dry_run_changes.keys().copied()
     }
 
     /// Drops the changes from a dry run of this member's entry.
-    pub(super) fn forget_dry_run_on(&mut self, subject: MemberId) {
+    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
         self.dry_run_changes.remove(&subject);
         self.queued.remove(&subject);
         self.update_current();
     }
 
     /// Drops the changes from a dry run, and all queued changes.
-    pub(super) fn forget_dry_run(&mut self) {
+    pub(crate) fn forget_dry_run(&mut self) {
         self.dry_run_changes.clear();
         self.queued.clear();
         self.update_current();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::remediation::api::objects::{Owner, Pod, PodRef};
 use crate::remediation::api::{Answer, Call, Outcome};
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::owners::{Owners, PodOwner};
-use crate::remediation::policy::{self, NamespacePolicy, PodAction, VolumeAccess};
+use crate::remediation::policy::{self, DeleteReason, NamespacePolicy, PodAction, StayReason, VolumeAccess};
 use crate::remediation::purpose::Purpose;
+use crate::remediation::stores::owners::{Owners, PodOwner};
 use crate::time::Instant;
 
 /// An older list is read again. A list from the time of the suspicion gets old if the node waits for the
@@ -19,7 +19,7 @@ const LIST_VALID: Duration = Duration::from_secs(2);
 
 /// Answers of the API server about the pods of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct PodFacts {
+pub(crate) struct PodFacts {
     is_listing: bool,
     /// The newest list, until somebody uses it, and when it arrived.
     pods: Option<(Vec<Pod>, Instant)>,
@@ -31,30 +31,30 @@ pub(super) struct PodFacts {
 
 /// The planned action for each pod of one list.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct PodPlan {
+pub(crate) struct PodPlan {
     /// Pods to mark, sorted by owner. Kubernetes then changes an EndpointSlice once, and not once per pod.
-    pub(super) mark: Vec<Pod>,
+    pub(crate) mark: Vec<Pod>,
     /// Pods that are handed over to these Deployments, by UID. They are marked already, or will be.
-    pub(super) hand_over: BTreeMap<String, (Pod, Owner)>,
+    pub(crate) hand_over: BTreeMap<String, (Pod, Owner)>,
     /// Pods that may be deleted, by UID. They are marked already, or will be.
-    pub(super) delete: BTreeMap<String, Pod>,
+    pub(crate) delete: BTreeMap<String, Pod>,
     /// Pods that are not deleted, and why.
-    pub(super) spare: Vec<(PodRef, &'static str)>,
+    pub(crate) spare: Vec<(PodRef, StayReason)>,
 }
 
 impl PodFacts {
     /// Whether a request for a list is in flight.
-    pub(super) const fn is_listing(&self) -> bool {
+    pub(crate) const fn is_listing(&self) -> bool {
         self.is_listing
     }
 
     /// Whether there is a list, or will be one.
-    pub(super) const fn has_list(&self) -> bool {
+    pub(crate) const fn has_list(&self) -> bool {
         self.pods.is_some() || self.is_listing
     }
 
     /// Lists the pods, if no request for a list is in flight.
-    pub(super) fn list(&mut self, incident: &Incident, context: &mut Context) {
+    pub(crate) fn list(&mut self, incident: &Incident, context: &mut Context) {
         if !std::mem::replace(&mut self.is_listing, true) {
             let node = incident.node.clone();
             context.send(incident, None, Call::ListPods { node }, Purpose::ListPods);
@@ -63,7 +63,7 @@ impl PodFacts {
 
     /// Handles the answer to a list request, and reads what else decides about the pods. Returns whether it
     /// has a list.
-    pub(super) fn handle_list(
+    pub(crate) fn handle_list(
         &mut self,
         incident: &Incident,
         outcome: Outcome,
@@ -107,7 +107,7 @@ impl PodFacts {
     }
 
     /// Handles the answer about a namespace.
-    pub(super) fn handle_namespace(&mut self, name: String, outcome: &Outcome) {
+    pub(crate) fn handle_namespace(&mut self, name: String, outcome: &Outcome) {
         let namespace = match outcome {
             Outcome::Done(Answer::Namespace { opted_out: true, .. }) => NamespacePolicy::OptedOut,
             Outcome::Done(Answer::Namespace {
@@ -120,7 +120,7 @@ impl PodFacts {
     }
 
     /// Handles the answer about a claim.
-    pub(super) fn handle_claim(&mut self, namespace: String, name: String, outcome: &Outcome) {
+    pub(crate) fn handle_claim(&mut self, namespace: String, name: String, outcome: &Outcome) {
         let access = match outcome {
             Outcome::Done(Answer::Claim { shared: true }) => VolumeAccess::Shared,
             _ => VolumeAccess::Exclusive,
@@ -129,35 +129,35 @@ impl PodFacts {
     }
 
     /// The newest list, until somebody uses it.
-    pub(super) fn listed(&self) -> &[Pod] {
+    pub(crate) fn listed(&self) -> &[Pod] {
         self.pods.as_ref().map_or(&[], |(pods, _)| pods)
     }
 
     /// Whether the namespace is known to allow remediation.
-    pub(super) fn is_open(&self, namespace: &str) -> bool {
+    pub(crate) fn is_open(&self, namespace: &str) -> bool {
         self.namespaces.get(namespace) == Some(&Some(NamespacePolicy::Open))
     }
 
     /// Takes the newest list. The next step then needs another one.
-    pub(super) fn take_list(&mut self) -> Option<Vec<Pod>> {
+    pub(crate) fn take_list(&mut self) -> Option<Vec<Pod>> {
         self.pods.take().map(|(pods, _)| pods)
     }
 
     /// When the list is too old. If an answer is still missing then, everything is read again.
-    pub(super) fn list_expires(&self) -> Instant {
+    pub(crate) fn list_expires(&self) -> Instant {
         self.pods
             .as_ref()
             .map_or(Instant::NEVER, |(_, listed_at)| *listed_at + LIST_VALID)
     }
 
     /// Drops the list if it is too old.
-    pub(super) fn forget_old_list(&mut self, now: Instant) {
+    pub(crate) fn forget_old_list(&mut self, now: Instant) {
         self.pods
             .take_if(|(_, listed_at)| now.since(*listed_at) >= LIST_VALID);
     }
 
     /// UIDs of the pods that are known to have opted out, or whose namespaces are only observed.
-    pub(super) fn opted_out(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn opted_out(&self) -> impl Iterator<Item = String> {
         let pods = self.pods.iter().flat_map(|(pods, _)| pods);
         let is_closed = |pod: &Pod| {
             let namespace = self.namespace(pod);
@@ -171,7 +171,7 @@ impl PodFacts {
     }
 
     /// Policy of the namespace of a pod. None: the answer has not arrived yet.
-    pub(super) fn namespace(&self, pod: &Pod) -> Option<NamespacePolicy> {
+    pub(crate) fn namespace(&self, pod: &Pod) -> Option<NamespacePolicy> {
         self.namespaces.get(&pod.id.namespace).copied().flatten()
     }
 
@@ -191,9 +191,9 @@ impl PodFacts {
         known.map(|claims| claims.into_iter().max().unwrap_or(VolumeAccess::ReadOnly))
     }
 
-    /// The action for a pod as far as its owner does not decide, and the access to its volumes. None: a fact that
-    /// decides has not been read yet.
-    pub(super) fn action_without_owner(&self, pod: &Pod) -> Option<(PodAction, VolumeAccess)> {
+    /// Why a pod stays whatever its owner says, and the access to its volumes. None: a fact that decides has not been
+    /// read yet.
+    pub(crate) fn reason_without_owner(&self, pod: &Pod) -> Option<(Option<StayReason>, VolumeAccess)> {
         let namespace = self.namespace(pod)?;
         let access = if policy::needs_claims(pod, namespace) {
             self.volume_access(pod)?
@@ -205,42 +205,42 @@ impl PodFacts {
         } else {
             access
         };
-        Some((policy::pod_action(pod, namespace, access), access))
+        Some((policy::stay_reason(pod, namespace, access), access))
     }
 
-    /// The action for a pod, and the Deployment that gets it. Without a Deployment, the action `Delete` is a real
-    /// delete. None: a fact that decides has not been read yet.
-    pub(super) fn decide(
-        &self,
-        pod: &Pod,
-        owners: &Owners,
-        now: Instant,
-    ) -> Option<(PodAction, Option<Owner>)> {
-        let (action, access) = self.action_without_owner(pod)?;
-        let Some(owner) = pod.owner.as_ref().filter(|_| action == PodAction::Delete) else {
-            return Some((action, None));
+    /// The action for a pod. None: a fact that decides has not been read yet.
+    pub(crate) fn decide(&self, pod: &Pod, owners: &Owners, now: Instant) -> Option<PodAction> {
+        let (reason, access) = self.reason_without_owner(pod)?;
+        if let Some(reason) = reason {
+            return Some(PodAction::Stay(reason));
+        }
+        let known = match pod.owner.as_ref().filter(|owner| owner.is_replica_set()) {
+            Some(owner) => Some(owners.get(&pod.id.namespace, owner, now)?),
+            None => None,
         };
-        let known = if owner.is_replica_set() {
-            owners.get(&pod.id.namespace, owner, now)?
-        } else {
-            PodOwner::Unreadable
-        };
-        let (set, deployment) = match &known {
-            PodOwner::Known(set, deployment) => (Some(set), deployment.as_deref()),
-            PodOwner::Gone | PodOwner::Unreadable => (None, None),
+        let set = match &known {
+            Some(PodOwner::Known(set, _)) => Some(set),
+            Some(PodOwner::Gone | PodOwner::Unreadable) | None => None,
         };
         if let Some(reason) = policy::held_by_volume(pod, set, access) {
-            return Some((PodAction::Spare(reason), None));
+            return Some(PodAction::Stay(reason));
         }
-        Some((
-            action,
-            set.and_then(|set| policy::new_controller(set, deployment)),
-        ))
+        Some(match known {
+            Some(PodOwner::Known(set, Some(deployment))) => {
+                match policy::new_controller(&set, Some(&deployment)) {
+                    Some(controller) => PodAction::HandOver(controller),
+                    None => PodAction::Delete(DeleteReason::NoSurge(set.owner.unwrap_or_default().name)),
+                }
+            }
+            Some(PodOwner::Known(_, None)) | None => PodAction::Delete(DeleteReason::NoDeployment),
+            Some(PodOwner::Gone) => PodAction::Delete(DeleteReason::OwnerGone),
+            Some(PodOwner::Unreadable) => PodAction::Delete(DeleteReason::OwnerUnreadable),
+        })
     }
 
     /// Makes the plan for the newest list. None: there is no list, or a fact that decides about a pod has not
     /// been read yet. `marks_again`: old marks do not count.
-    pub(super) fn plan(
+    pub(crate) fn plan(
         &self,
         finished_pods: &BTreeSet<String>,
         marked: &BTreeSet<String>,
@@ -260,25 +260,22 @@ impl PodFacts {
                 plan.mark.extend(needs_mark.then(|| pod.clone()));
                 continue;
             }
-            let (mut action, deployment) = self.decide(pod, owners, now)?;
+            let mut action = self.decide(pod, owners, now)?;
             // Only the kubelet sets a pod back to Ready, so this node is alive.
-            if pod.ready && marked.contains(uid) && action == PodAction::Delete {
-                action = PodAction::Ignore("is ready again after our mark, so its kubelet is alive");
+            if pod.ready && marked.contains(uid) && !matches!(action, PodAction::Stay(_)) {
+                action = PodAction::Stay(StayReason::ReadyAgain);
+            }
+            if needs_mark && !matches!(action, PodAction::Stay(reason) if !reason.is_marked()) {
+                plan.mark.push(pod.clone());
             }
             match action {
-                PodAction::Delete => {
-                    if let Some(deployment) = deployment {
-                        plan.hand_over.insert(uid.clone(), (pod.clone(), deployment));
-                    } else {
-                        plan.delete.insert(uid.clone(), pod.clone());
-                    }
+                PodAction::HandOver(deployment) => {
+                    plan.hand_over.insert(uid.clone(), (pod.clone(), deployment));
                 }
-                PodAction::Spare(reason) | PodAction::Ignore(reason) => {
-                    plan.spare.push((pod.id.clone(), reason));
+                PodAction::Delete(_) => {
+                    plan.delete.insert(uid.clone(), pod.clone());
                 }
-            }
-            if !matches!(action, PodAction::Ignore(_)) && needs_mark {
-                plan.mark.push(pod.clone());
+                PodAction::Stay(reason) => plan.spare.push((pod.id.clone(), reason)),
             }
         }
         plan.mark.sort_by_cached_key(|pod| {

@@ -6,7 +6,7 @@ use crate::identity::{BootId, MemberId};
 use crate::remediation::api::CostChange;
 use crate::remediation::api::objects::{Handover, OwnTaint, Pod};
 use crate::remediation::context::Context;
-use crate::remediation::owners::PodOwner;
+use crate::remediation::stores::owners::PodOwner;
 use crate::verdict::{Cause, Verdict};
 
 /// A pod that does not become ready returns after this time. Its ReplicaSet then deletes it, and it has a replacement.
@@ -14,7 +14,7 @@ const UNREADY_AFTER: Duration = Duration::from_mins(10);
 
 /// The next write for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NextStep {
+pub(crate) enum NextStep {
     /// It returns to its ReplicaSet.
     GiveBack(CostChange),
     /// It returns to its ReplicaSet, although it does not run.
@@ -27,7 +27,7 @@ pub(super) enum NextStep {
 
 /// State of a node, as far as it decides about its pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum NodeState {
+pub(crate) enum NodeState {
     /// This boot is dead.
     Dead(BootId),
     /// This boot is healthy, and its remediation is over.
@@ -39,7 +39,7 @@ pub(super) enum NodeState {
 
 /// State of a node. Only a node that can run and serve pods gives them back. On a node that nobody can reach, pods are
 /// ready too, and their ReplicaSet would delete the replacements.
-pub(super) fn state_of(subject: MemberId, context: &Context) -> NodeState {
+pub(crate) fn state_of(subject: MemberId, context: &Context) -> NodeState {
     let is_in_remediation =
         context.nodes.has_taint(subject, OwnTaint::Dead) || context.ledger.get(subject).is_some();
     match context.verdicts.get(subject) {
@@ -75,7 +75,7 @@ fn cost_change(pod: &Pod, handover: &Handover, boot: BootId) -> CostChange {
 }
 
 /// Whether the pod would run old code after a boot: its ReplicaSet is gone, wants no pod, or is not the newest.
-pub(super) fn is_outdated(owner: &PodOwner) -> bool {
+pub(crate) fn is_outdated(owner: &PodOwner) -> bool {
     match owner {
         PodOwner::Gone => true,
         PodOwner::Unreadable | PodOwner::Known(_, None) => false,
@@ -84,7 +84,7 @@ pub(super) fn is_outdated(owner: &PodOwner) -> bool {
 }
 
 /// The next step of a pod on a healthy node, and how long it waits.
-pub(super) fn next_after_recovery(
+pub(crate) fn next_after_recovery(
     pod: &Pod,
     handover: &Handover,
     owner: &PodOwner,

@@ -1,0 +1,162 @@
+//! What the remediation does with a pod of a dead node, and why.
+
+use crate::remediation::api::objects::Owner;
+
+/// The remediation's action on a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PodAction {
+    /// Hand the pod over to this Deployment, and mark it.
+    HandOver(Owner),
+    /// Mark the pod, and delete it after the confirmation.
+    Delete(DeleteReason),
+    /// Leave the pod to Kubernetes. The reason says whether it is marked.
+    Stay(StayReason),
+}
+
+/// Why a pod is deleted, and not handed over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeleteReason {
+    /// The Deployment with this name has the strategy `Recreate`, or `maxSurge: 0`.
+    NoSurge(String),
+    /// Its controller belongs to no Deployment.
+    NoDeployment,
+    /// Its ReplicaSet or Deployment was deleted.
+    OwnerGone,
+    /// Its ReplicaSet or Deployment could not be read.
+    OwnerUnreadable,
+}
+
+/// Why a pod gets no replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StayReason {
+    /// The pod has opted out.
+    OptedOut,
+    /// Its namespace has opted out.
+    NamespaceOptedOut,
+    /// An option limits the remediation to other namespaces.
+    NamespaceObserved,
+    /// Its namespace could not be read, and may have opted out.
+    NamespaceUnreadable,
+    /// Its phase is `Succeeded` or `Failed`.
+    Finished,
+    /// It is ready after our mark, and only a living kubelet does that.
+    ReadyAgain,
+    /// Somebody has deleted it.
+    Terminating,
+    /// The kubelet starts it from a file.
+    Mirror,
+    /// It has no controller.
+    NoController,
+    /// It belongs to a StatefulSet.
+    StatefulSet,
+    /// It belongs to a Job.
+    Job,
+    /// It belongs to a DaemonSet.
+    DaemonSet,
+    /// Its controller is the Node.
+    OwnedByNode,
+    /// It has a controller of another kind.
+    OtherController,
+    /// It has a network volume that nothing locks.
+    SharedVolume,
+    /// It has a claim for one node, or one that could not be read.
+    ExclusiveClaim,
+    /// It tolerates our taint.
+    ToleratesTaint,
+    /// The annotation `move-with-volumes` is not `true`.
+    MoveForbidden,
+    /// It writes to a volume, and the number of its twins is not known.
+    PerhapsOnlyWriter,
+    /// It writes to a volume, and has no twin.
+    OnlyWriter,
+}
+
+impl StayReason {
+    /// All reasons.
+    pub const ALL: [Self; 20] = [
+        Self::OptedOut,
+        Self::NamespaceOptedOut,
+        Self::NamespaceObserved,
+        Self::NamespaceUnreadable,
+        Self::Finished,
+        Self::ReadyAgain,
+        Self::Terminating,
+        Self::Mirror,
+        Self::NoController,
+        Self::StatefulSet,
+        Self::Job,
+        Self::DaemonSet,
+        Self::OwnedByNode,
+        Self::OtherController,
+        Self::SharedVolume,
+        Self::ExclusiveClaim,
+        Self::ToleratesTaint,
+        Self::MoveForbidden,
+        Self::PerhapsOnlyWriter,
+        Self::OnlyWriter,
+    ];
+
+    /// Whether the pod is marked all the same. Otherwise nothing is written to it.
+    #[must_use]
+    pub const fn is_marked(self) -> bool {
+        match self {
+            Self::OptedOut
+            | Self::NamespaceOptedOut
+            | Self::NamespaceObserved
+            | Self::NamespaceUnreadable
+            | Self::Finished
+            | Self::ReadyAgain => false,
+            Self::Terminating
+            | Self::Mirror
+            | Self::NoController
+            | Self::StatefulSet
+            | Self::Job
+            | Self::DaemonSet
+            | Self::OwnedByNode
+            | Self::OtherController
+            | Self::SharedVolume
+            | Self::ExclusiveClaim
+            | Self::ToleratesTaint
+            | Self::MoveForbidden
+            | Self::PerhapsOnlyWriter
+            | Self::OnlyWriter => true,
+        }
+    }
+
+    /// The reason in incident records, `NodeIncident` objects and plans. These are stored, so a text must not change.
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::OptedOut => "opted out by its annotation",
+            Self::NamespaceOptedOut => "opted out by its namespace",
+            Self::NamespaceObserved => "its namespace is not in --enforce-namespaces",
+            Self::NamespaceUnreadable => "its namespace could not be read",
+            Self::Finished => "has finished",
+            Self::ReadyAgain => "is ready again after our mark, so its kubelet is alive",
+            Self::Terminating => "is terminating already",
+            Self::Mirror => "static or mirror: it belongs to the node",
+            Self::NoController => "no controller: nobody would replace it",
+            Self::StatefulSet => "StatefulSet: it may still run under its name",
+            Self::Job => "Job: it may fail if its pod is deleted",
+            Self::DaemonSet => "DaemonSet: it belongs to the node",
+            Self::OwnedByNode => "static: it belongs to the node",
+            Self::OtherController => {
+                "other controller: only pods of a ReplicaSet or ReplicationController are deleted"
+            }
+            Self::SharedVolume => "has a volume, other than a claim, that a second node can write to",
+            Self::ExclusiveClaim => "has a claim that only one node can use, or that could not be read",
+            Self::ToleratesTaint => "tolerates our taint: its replacement would return to this node",
+            Self::MoveForbidden => "its annotation forbids the move, because of a volume",
+            Self::PerhapsOnlyWriter => {
+                "can write to a persistent volume, and may be the only pod of its owner"
+            }
+            Self::OnlyWriter => "can write to a persistent volume, and its owner wants only one pod",
+        }
+    }
+
+    /// The reason that was stored as this text. None: a later version has written it.
+    #[must_use]
+    pub fn from_text(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|reason| reason.text() == text)
+    }
+}

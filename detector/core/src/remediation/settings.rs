@@ -1,0 +1,52 @@
+//! What an operator has chosen for the remediation, and who this steward is.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::identity::MemberId;
+use crate::leases::LeaseName;
+use crate::profile::Profile;
+use crate::remediation::scope::Scope;
+
+/// Whether a steward writes its decisions to Kubernetes, or only records them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    /// The steward only records its decisions.
+    #[default]
+    Observe,
+    /// The steward writes its decisions to Kubernetes.
+    Enforce,
+}
+
+/// The options of the remediation. With the default, it changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// Whether this steward writes its decisions.
+    pub mode: Mode,
+    /// The nodes and namespaces that belong to the remediation.
+    pub scope: Scope,
+    /// Whether pods are moved back to a node that has lost them.
+    pub rebalances: bool,
+    /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
+    /// refuse no connections at all.
+    pub end_connections_after: Option<Duration>,
+    /// The Leases whose holder is emptied if it ran on a dead node.
+    pub release_leases: Vec<LeaseName>,
+}
+
+/// Everything that does not change while the process runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// Id of this steward.
+    pub own: MemberId,
+    /// Name of the Node that this steward runs on. This steward never acts on it, because that host is alive.
+    pub own_node: String,
+    /// Sets when the confirmation starts.
+    pub profile: Profile,
+    /// The options.
+    pub settings: Settings,
+    /// Random seed of the nonces.
+    pub seed: u64,
+}

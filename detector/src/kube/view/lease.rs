@@ -1,0 +1,38 @@
+//! The fields of a Lease that show its holder.
+
+use serde::Deserialize;
+
+use super::Meta;
+use detector_core::leases::{Lease, LeaseName};
+
+/// `coordination.k8s.io/v1/Lease`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct LeaseView {
+    /// Metadata.
+    pub metadata: Meta,
+    spec: LeaseSpec,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct LeaseSpec {
+    holder_identity: Option<String>,
+    strategy: Option<String>,
+}
+
+impl LeaseView {
+    /// The Lease for the core.
+    #[must_use]
+    pub fn lease(&self) -> Lease {
+        Lease {
+            id: LeaseName {
+                namespace: self.metadata.namespace.clone(),
+                name: self.metadata.name.clone(),
+            },
+            resource_version: self.metadata.resource_version.clone(),
+            holder: self.spec.holder_identity.clone().unwrap_or_default(),
+            is_coordinated: self.spec.strategy.is_some(),
+        }
+    }
+}
