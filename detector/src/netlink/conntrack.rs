@@ -1,9 +1,10 @@
 //! Connections that the kernel tracks, so that it translates their addresses (IO, ctnetlink).
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::nftables::{address_of, head};
+use super::sockets::TCP;
 use super::{NESTED, NLM_F_ACK, Netlink, attribute, push_attribute};
 
 /// `NFNL_SUBSYS_CTNETLINK`, and its messages to add, to list and to delete a connection.
@@ -31,6 +32,8 @@ pub(crate) struct Connection {
     pub(crate) is_answered: bool,
     /// Whether the client has called another address, such as that of a Service.
     pub(crate) is_translated: bool,
+    /// The local and the peer address of the client's socket. None: the protocol is not TCP.
+    pub(crate) client_socket: Option<(SocketAddr, SocketAddr)>,
     /// The attributes that identify it.
     key: Vec<u8>,
 }
@@ -68,8 +71,9 @@ fn connection(message: &[u8]) -> Option<Connection> {
     // The source: CTA_IP_V4_SRC or CTA_IP_V6_SRC.
     let server = address_of(attribute(addresses, 1).or_else(|| attribute(addresses, 3))?)?;
     let status = u32::from_be_bytes(attribute(attributes, STATUS)?.try_into().ok()?);
+    let original = attribute(attributes, ORIGINAL)?;
     let mut key = Vec::new();
-    push_attribute(&mut key, ORIGINAL | NESTED, attribute(attributes, ORIGINAL)?);
+    push_attribute(&mut key, ORIGINAL | NESTED, original);
     for kind in [ID, ZONE] {
         if let Some(value) = attribute(attributes, kind) {
             push_attribute(&mut key, kind, value);
@@ -79,8 +83,25 @@ fn connection(message: &[u8]) -> Option<Connection> {
         server,
         is_answered: status & IS_ANSWERED != 0,
         is_translated: status & IS_TRANSLATED != 0,
+        client_socket: tcp_ends(original),
         key,
     })
+}
+
+/// The source and the destination of one direction of a TCP connection.
+fn tcp_ends(direction: &[u8]) -> Option<(SocketAddr, SocketAddr)> {
+    // CTA_TUPLE_IP, and CTA_TUPLE_PROTO with CTA_PROTO_NUM.
+    let (addresses, protocol) = (attribute(direction, 1)?, attribute(direction, 2)?);
+    if attribute(protocol, 1)? != [TCP] {
+        return None;
+    }
+    let end = |v4, v6, port| {
+        let address = address_of(attribute(addresses, v4).or_else(|| attribute(addresses, v6))?)?;
+        let port = u16::from_be_bytes(attribute(protocol, port)?.try_into().ok()?);
+        Some(SocketAddr::new(address, port))
+    };
+    // CTA_IP_V4_SRC, CTA_IP_V6_SRC and CTA_PROTO_SRC_PORT. Each is followed by that of the destination.
+    end(1, 3, 2).zip(end(2, 4, 3))
 }
 
 #[cfg(test)]
@@ -125,6 +146,7 @@ mod tests {
                 server,
                 is_answered,
                 is_translated,
+                client_socket: None,
                 key: key.clone(),
             };
             assert_eq!(connection(&message), Some(wanted));

@@ -1,7 +1,7 @@
 //! Lists and closes the TCP sockets of a network namespace (IO, sock_diag(7)).
 
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 
 use rustix::net::netlink::SOCK_DIAG;
 
@@ -15,7 +15,7 @@ const DESTROY: u16 = 21;
 /// `AF_INET`, `AF_INET6` and `IPPROTO_TCP`.
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
-const TCP: u8 = 6;
+pub(super) const TCP: u8 = 6;
 
 /// The states that are listed: `TCP_ESTABLISHED` and `TCP_SYN_SENT`. The others listen, or are already closing.
 const OPEN: u32 = (1 << 1) | (1 << 2);
@@ -27,8 +27,9 @@ type SocketId = [u8; 48];
 /// A TCP socket that has a peer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Socket {
-    /// The address of the peer. An IPv4-mapped address is given as IPv4.
-    pub(crate) peer: IpAddr,
+    /// Its own address, and that of its peer. IPv4-mapped addresses are given as IPv4.
+    pub(crate) local: SocketAddr,
+    pub(crate) peer: SocketAddr,
     family: u8,
     id: SocketId,
 }
@@ -74,6 +75,17 @@ fn socket(message: &[u8]) -> Option<Socket> {
         IPV6 => 16,
         _ => return None,
     };
-    let peer = address_of(id.get(20..20 + length)?)?.to_canonical();
-    Some(Socket { peer, family, id })
+    let end = |port: usize, address: usize| {
+        let address = address_of(id.get(address..address + length)?)?.to_canonical();
+        Some(SocketAddr::new(
+            address,
+            u16::from_be_bytes(*id.get(port..)?.first_chunk()?),
+        ))
+    };
+    Some(Socket {
+        local: end(0, 4)?,
+        peer: end(2, 20)?,
+        family,
+        id,
+    })
 }

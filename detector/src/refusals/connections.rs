@@ -21,6 +21,7 @@ use detector_core::time::Instant;
 use super::RefusalTable;
 use crate::netlink::Netlink;
 use crate::netlink::conntrack::Connection;
+use crate::netlink::sockets::Socket;
 
 /// First, all clients have this time to get the reset of the packet filter. It is the only one if no pod of the Service
 /// lives.
@@ -51,7 +52,7 @@ impl DeadConnections {
             tracing::warn!(
                 %error,
                 "cannot close this host's sockets to dead pods, so each ends only with its next packet (it needs \
-                 CAP_NET_ADMIN, the kernel module tcp_diag and CONFIG_INET_DIAG_DESTROY)"
+                 CAP_NET_ADMIN, CONFIG_INET_DIAG_DESTROY, and the kernel modules tcp_diag and nf_conntrack_netlink)"
             );
         }
         let sees_bridges = sees_bridges();
@@ -91,15 +92,35 @@ impl DeadConnections {
     }
 }
 
-/// Closes the TCP sockets of this network namespace that are connected to these addresses.
+/// Closes the TCP sockets of this network namespace that are connected to these addresses, directly or through a Service.
 fn close_sockets(ended: &BTreeSet<IpAddr>) -> io::Result<()> {
     if ended.is_empty() {
         return Ok(());
     }
+    // These go first, as the list of tracked connections takes longer.
+    let direct = close_wanted(|socket| ended.contains(&socket.peer.ip()));
+    // By default, an API server calls a webhook at the address of its Service. Only conntrack knows the pod behind it.
+    let is_wanted = |connection: &Connection| connection.is_translated && ended.contains(&connection.server);
+    let mut netlink = Netlink::open_netfilter()?;
+    let mut clients = BTreeSet::new();
+    for family in FAMILIES {
+        let connections = netlink.connections(family, is_wanted)?;
+        clients.extend(
+            connections
+                .iter()
+                .filter_map(|connection| connection.client_socket),
+        );
+    }
+    direct.and(close_wanted(|socket| {
+        clients.contains(&(socket.local, socket.peer))
+    }))
+}
+
+fn close_wanted(is_wanted: impl Fn(&Socket) -> bool) -> io::Result<()> {
     let mut netlink = Netlink::open_sock_diag()?;
     let mut result = Ok(());
     for family in FAMILIES {
-        for socket in netlink.sockets(family, |socket| ended.contains(&socket.peer))? {
+        for socket in netlink.sockets(family, &is_wanted)? {
             result = result.and(netlink.close_socket(&socket));
         }
     }

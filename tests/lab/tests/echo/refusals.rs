@@ -305,3 +305,53 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
     open(&hosts.client, host4, &router).context("the listener must stay")?;
     Ok(())
 }
+
+#[test]
+fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()> {
+    let test = "sockets_through_a_service_are_closed_only_if_their_pod_is_dead";
+    if let Err(why) = check_socket_destroy() {
+        return skipped(test, "SOCK_DESTROY", &format!("{why:#}"));
+    }
+    let hosts = Hosts::create()?;
+    let [[dead4, _, living4, _], [dead6, _, living6, _]] = FAMILIES;
+    let (service4, service6) = ("10.9.2.100", "fd09:2::100");
+    // As with kube-proxy, new connections go to this pod, and existing ones keep theirs.
+    let set_pod = |pod4, pod6| {
+        let rules = format!(
+            "add table inet proxy; add chain inet proxy out {{ type nat hook output priority -100; }}; \
+             flush chain inet proxy out; add rule inet proxy out ip daddr {service4} dnat ip to {pod4}; \
+             add rule inet proxy out ip6 daddr {service6} dnat ip6 to {pod6}"
+        );
+        hosts.router.exec(&["nft", &rules])
+    };
+    let open_all = |pod: &Namespace| {
+        let listener = pod.enter(|| TcpListener::bind(("::", PORT)))??;
+        let addresses = [service4, service6, &format!("::ffff:{service4}")];
+        let connections = addresses.map(|to| open(&hosts.router, to, &listener));
+        connections.into_iter().collect::<Result<Vec<_>>>()
+    };
+    if let Err(why) = set_pod(dead4, dead6) {
+        return skipped(test, "nft_nat", &format!("{why:#}"));
+    }
+    let ending = open_all(&hosts.server)?;
+    set_pod(living4, living6)?;
+    let staying = open_all(&hosts.client)?;
+    hosts.set_server(false)?;
+
+    let agent = hosts.router.enter(|| RefusalThread::start(RefusalChoice::On))??;
+    send_list(&agent, &[(dead4, RefusalScope::All), (dead6, RefusalScope::All)])?;
+    for (connection, _) in &ending {
+        let error = await_error(connection)?;
+        ensure!(
+            error == Some(ErrorKind::ConnectionAborted),
+            "{connection:?} got {error:?}"
+        );
+    }
+    // The thread takes this list only after it has closed all sockets.
+    send_list(&agent, &[])?;
+    until("the refusals end", LIMIT, || Ok(agent.status().refused == 0))?;
+    for (connection, _) in &staying {
+        ensure!(connection.take_error()?.is_none(), "{connection:?} must stay");
+    }
+    Ok(())
+}
