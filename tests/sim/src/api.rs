@@ -1,67 +1,36 @@
-//! A Kubernetes API server in memory: the objects that remediation reads and writes, and the standard
-//! controllers.
+//! A Kubernetes control plane in memory: the API double of the core, and the standard controllers.
 //!
 //! ```text
-//!  Call ─▶ server (UIDs, versions) ─▶ objects ─▶ watch events
-//!                                       ▲
-//!  power of the hosts ─▶ controllers ───┘   (kubelets, ReplicaSet, scheduler, slices, node controller)
+//!  Call ─▶ ApiServer (UIDs, versions) ─▶ objects ─▶ watch events
+//!                                          ▲
+//!  power of the hosts ─▶ controllers ──────┘   (kubelets, ReplicaSet, scheduler, slices, node controller)
 //! ```
 //!
-//! The delays were measured on a real control plane. The server refuses the same writes as a real one.
+//! The delays were measured on a real control plane.
 
+mod calls;
 mod controllers;
 mod replica_set;
-mod server;
 mod statistics;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, Node, Pod, PodRef};
+use detector_core::remediation::api::objects::{Endpoint, Node, Pod, PodRef};
 use detector_core::remediation::api::{ApiEvent, LedgerObject};
+use detector_core::remediation::double::{ApiServer, Faults, key};
 
 use crate::queue::Queue;
-use controllers::Work;
+use controllers::{Kubelet, Work};
 use replica_set::ReplicaSetState;
 use statistics::Statistics;
+use workload::set_of;
 
 pub use statistics::NodeWrites;
-
-/// Namespace of all pods in the simulated cluster.
-pub const NAMESPACE: &str = "default";
+pub use workload::{OptOut, Volume, Workload};
 
 const MS: u64 = 1_000_000;
-
-/// A Node, with what its kubelet and the node controller know.
-#[derive(Clone, Debug)]
-pub struct NodeObject {
-    /// The Node as a steward sees it.
-    pub node: Node,
-    /// Time at which the kubelet lost the API server. None if it reaches the API server.
-    pub cut_since: Option<u64>,
-    /// Time at which the node controller declared the kubelet lost.
-    pub unknown_since: Option<u64>,
-}
-
-/// A pod, with its Deployment and its node.
-#[derive(Clone, Debug)]
-pub struct PodObject {
-    /// The pod as a steward sees it.
-    pub pod: Pod,
-    /// The Deployment of the pod.
-    pub set: String,
-    /// The node to which the pod is bound.
-    pub node: Option<String>,
-    /// Whether the watch of handed-over pods shows the pod.
-    is_shown: bool,
-}
-
-impl PodObject {
-    fn bind(&mut self, node: String) {
-        self.pod.node.clone_from(&node);
-        self.node = Some(node);
-    }
-}
 
 /// A pod delete by a steward, with the state of the node at that time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,15 +48,13 @@ pub struct Deletion {
 /// The API server, etcd and the controllers.
 #[derive(Default)]
 pub struct Api {
-    version: u64,
+    server: ApiServer,
     created_pods: u64,
-    nodes: BTreeMap<String, NodeObject>,
-    pods: BTreeMap<String, PodObject>,
-    slices: BTreeMap<String, EndpointSlice>,
+    /// By the name of the Node.
+    kubelets: BTreeMap<String, Kubelet>,
+    /// By the name of the workload.
     sets: BTreeMap<String, ReplicaSetState>,
-    ledger: LedgerObject,
     work: Queue<Work>,
-    changes: Vec<ApiEvent>,
     deletions: Vec<Deletion>,
     statistics: Statistics,
 }
@@ -101,33 +68,27 @@ impl Api {
             let node = Node {
                 name: name.clone(),
                 uid: uid.clone(),
-                resource_version: api.next_version(),
+                resource_version: api.server.next_version(),
                 ..Node::default()
             };
-            api.nodes.insert(
-                name.clone(),
-                NodeObject {
-                    node,
-                    cut_since: None,
-                    unknown_since: None,
-                },
-            );
+            api.server.nodes.insert(name.clone(), node);
+            api.kubelets.insert(name.clone(), Kubelet::default());
         }
-        api.ledger.resource_version = api.next_version();
+        api.server.ledger.resource_version = api.server.next_version();
         api.work.push(controllers::MONITOR_PERIOD, Work::CheckNodes);
         api
     }
 
-    /// Creates a Deployment with this many replicas, and a Service with one slice. The pods are placed,
-    /// started and Ready at once.
-    pub fn deploy(&mut self, set: &str, replicas: usize) {
-        self.sets.insert(set.to_owned(), ReplicaSetState::new(replicas));
-        let names: Vec<String> = self.nodes.keys().cloned().collect();
-        for nth in 0..replicas {
-            let name = self.create_pod(set);
-            let pod = self.pods.get_mut(&name).expect("just created");
-            pod.bind(names[nth % names.len()].clone());
-            pod.pod.ready = true;
+    /// Creates the objects of a workload. Its pods are placed on the Nodes in turn, and are Ready at once.
+    pub fn deploy(&mut self, workload: &Workload) {
+        workload.create_in(&mut self.server);
+        let set = workload.name;
+        self.sets.insert(set.to_owned(), ReplicaSetState::new(*workload));
+        let nodes: Vec<String> = self.server.nodes.keys().cloned().collect();
+        for node in nodes.into_iter().cycle().take(workload.replicas) {
+            let uid = self.create_pod(set);
+            self.server
+                .update_pod(&uid, |pod| (pod.node, pod.ready) = (node, true));
         }
         self.recompute_slice(set);
     }
@@ -135,47 +96,39 @@ impl Api {
     /// The state of all watched objects, as the first list of a steward returns it.
     #[must_use]
     pub fn snapshot(&self) -> Vec<ApiEvent> {
-        let nodes = self
-            .nodes
-            .values()
-            .map(|object| ApiEvent::Node(object.node.clone()));
-        let slices = self.slices.values().map(|slice| ApiEvent::Slice(slice.clone()));
-        let pods = self.pods.values().filter(|object| object.is_shown);
-        let pods = pods.map(|object| ApiEvent::HandedOverPod(Box::new(object.pod.clone())));
-        let ledger = std::iter::once(ApiEvent::Ledger(self.ledger.clone()));
-        nodes
-            .chain(slices)
-            .chain(pods)
-            .chain(ledger)
-            .chain(std::iter::once(ApiEvent::Paused(None)))
-            .collect()
+        self.server.snapshot()
     }
 
     /// Returns the watch events since the last call.
     pub fn take_changes(&mut self) -> Vec<ApiEvent> {
-        std::mem::take(&mut self.changes)
+        self.server.take_events()
+    }
+
+    /// The faults of the API server. They also apply to the pods that a ReplicaSet creates.
+    pub fn faults(&mut self) -> &mut Faults {
+        &mut self.server.faults
     }
 
     /// A Node.
     #[must_use]
-    pub fn node(&self, name: &str) -> Option<&NodeObject> {
-        self.nodes.get(name)
+    pub fn node(&self, name: &str) -> Option<&Node> {
+        self.server.nodes.get(name)
     }
 
     /// All Nodes.
-    pub fn nodes(&self) -> impl Iterator<Item = &NodeObject> {
-        self.nodes.values()
+    pub fn nodes(&self) -> impl Iterator<Item = &Node> {
+        self.server.nodes.values()
     }
 
     /// All pods.
-    pub fn pods(&self) -> impl Iterator<Item = &PodObject> {
-        self.pods.values()
+    pub fn pods(&self) -> impl Iterator<Item = &Pod> {
+        self.server.pods.values()
     }
 
     /// The ledger as it is stored.
     #[must_use]
     pub fn ledger(&self) -> &LedgerObject {
-        &self.ledger
+        &self.server.ledger
     }
 
     /// All pod deletes by stewards.
@@ -184,91 +137,64 @@ impl Api {
         &self.deletions
     }
 
-    /// Number of pods of this Deployment that run on a living node and are Ready.
+    /// Number of pods of this workload that run on a living node and are Ready.
     #[must_use]
     pub fn serving(&self, set: &str) -> usize {
-        self.pods
-            .values()
-            .filter(|object| object.set == set && object.pod.ready && !object.pod.terminating)
-            .filter(|object| self.is_alive(object.node.as_deref()))
+        self.pods()
+            .filter(|pod| set_of(&pod.id) == set && pod.ready && !pod.terminating && self.is_alive(&pod.node))
             .count()
     }
 
-    /// Numbers of ready endpoints of this Deployment: on living nodes, and on dead ones.
+    /// Numbers of ready endpoints of this workload: on living nodes, and on dead ones.
     #[must_use]
     pub fn endpoints(&self, set: &str) -> (usize, usize) {
-        let slice = self.slices.get(set);
-        let ready = slice.into_iter().flat_map(|slice| &slice.endpoints).flatten();
-        let (alive, dead): (Vec<&Endpoint>, Vec<&Endpoint>) = ready
+        let slice = &self.server.slices[&key(self.workload(set).namespace, set)];
+        let (alive, dead): (Vec<&Endpoint>, Vec<&Endpoint>) = slice
+            .endpoints
+            .iter()
+            .flatten()
             .filter(|endpoint| endpoint.ready)
-            .partition(|endpoint| self.is_alive(Some(&endpoint.node)));
+            .partition(|endpoint| self.is_alive(&endpoint.node));
         (alive.len(), dead.len())
     }
 
     /// The pods on this node.
     #[must_use]
     pub fn pods_of_node(&self, node: &str) -> Vec<PodRef> {
-        let pods = self
-            .pods
-            .values()
-            .filter(|object| object.node.as_deref() == Some(node));
-        pods.map(|object| object.pod.id.clone()).collect()
+        let pods = self.pods().filter(|pod| pod.node == node);
+        pods.map(|pod| pod.id.clone()).collect()
     }
 
     /// Gives this address to another pod, which is Ready on a living node.
     pub fn reuse_address(&mut self, address: IpAddr) {
-        let mut pods = self.pods.iter();
-        let found = pods.find(|(_, object)| {
-            let is_other = !object.pod.addresses.contains(&address);
-            is_other && object.pod.ready && self.is_alive(object.node.as_deref())
-        });
-        let name = found.map(|(name, _)| name.clone());
-        if let Some(object) = name.and_then(|name| self.pods.get_mut(&name)) {
-            object.pod.addresses = vec![address];
-            let set = object.set.clone();
-            self.recompute_slice(&set);
+        let found = self
+            .pods()
+            .find(|pod| !pod.addresses.contains(&address) && pod.ready && self.is_alive(&pod.node));
+        if let Some(id) = found.map(|pod| pod.id.clone()) {
+            self.server
+                .update_pod(&id.uid, |pod| pod.addresses = vec![address]);
+            self.recompute_slice(set_of(&id));
         }
     }
 
-    fn is_alive(&self, node: Option<&str>) -> bool {
-        let object = node.and_then(|name| self.nodes.get(name));
-        object.is_some_and(|object| object.cut_since.is_none())
+    fn workload(&self, set: &str) -> &Workload {
+        &self.sets[set].workload
     }
 
-    fn next_version(&mut self) -> String {
-        self.version += 1;
-        self.version.to_string()
+    fn is_alive(&self, node: &str) -> bool {
+        let kubelet = self.kubelets.get(node);
+        kubelet.is_some_and(|kubelet| kubelet.cut_since.is_none())
     }
 
+    /// Creates a pod without a node, and returns its UID.
     fn create_pod(&mut self, set: &str) -> String {
         self.created_pods += 1;
-        let name = format!("{set}-{}", self.created_pods);
-        let [.., high, low] = self.created_pods.to_be_bytes();
         let pod = Pod {
-            addresses: vec![IpAddr::from([10, 200, high, low])],
-            id: PodRef {
-                namespace: NAMESPACE.to_owned(),
-                name: name.clone(),
-                uid: format!("pod-{}", self.created_pods),
-            },
-            resource_version: self.next_version(),
-            owner: Some(detector_core::remediation::api::objects::Owner {
-                api_version: "apps/v1".to_owned(),
-                kind: "ReplicaSet".to_owned(),
-                name: set.to_owned(),
-                uid: replica_set::uid(set),
-            }),
-            ..Pod::default()
+            resource_version: self.server.next_version(),
+            ..self.workload(set).pod(self.created_pods)
         };
-        self.pods.insert(
-            name.clone(),
-            PodObject {
-                pod,
-                set: set.to_owned(),
-                node: None,
-                is_shown: false,
-            },
-        );
-        name
+        let uid = pod.id.uid.clone();
+        self.server.pods.insert(uid.clone(), pod);
+        uid
     }
 }

@@ -31,7 +31,7 @@ use detector_core::rings::Rings;
 use detector_core::roster::{PublicKey, Roster};
 use detector_core::verdict::{JudgeEvent, Verdict};
 
-use crate::api::Api;
+use crate::api::{Api, Workload};
 use crate::clock::HostClock;
 use crate::host::Host;
 use crate::members;
@@ -72,7 +72,9 @@ enum ScheduledAction {
     },
     TcpPingAnswer(TcpPingAnswer),
     Retry(Box<Attempt>),
-    Call(Box<Attempt>),
+    Arrive(Box<Attempt>),
+    Execute(Box<Attempt>),
+    ExecuteLate(Box<Attempt>),
     Reply(Box<Reply>),
     RemediationTimeout {
         steward: usize,
@@ -151,9 +153,12 @@ impl Cluster {
                 .map(|host| (members::name(host), members::uid(host)))
                 .collect();
             let mut api = Api::new(&nodes);
-            api.deploy("web", replicas);
-            if !setup.surges {
-                api.forbid_surge("web");
+            api.deploy(&Workload {
+                surges: setup.surges,
+                ..Workload::new("web", replicas)
+            });
+            for workload in &setup.other_workloads {
+                api.deploy(workload);
             }
             api.take_changes();
             api
@@ -294,6 +299,10 @@ impl Cluster {
         observers.iter().filter_map(|id| self.host_of(*id)).collect()
     }
 
+    fn api_mut(&mut self) -> &mut Api {
+        self.api.as_mut().expect("the setup has replicas")
+    }
+
     fn run_action(&mut self, action: ScheduledAction, now: u64) {
         match action {
             ScheduledAction::Fault(fault) => self.cause_fault(fault),
@@ -307,7 +316,9 @@ impl Cluster {
             } => self.deliver_judge_event(steward, restarts, event),
             ScheduledAction::TcpPingAnswer(answer) => self.deliver_tcp_ping_answer(answer),
             ScheduledAction::Retry(attempt) => self.retry(*attempt),
-            ScheduledAction::Call(attempt) => self.execute_call(&attempt, now),
+            ScheduledAction::Arrive(attempt) => self.handle_arrival(attempt, now),
+            ScheduledAction::Execute(attempt) => self.answer_call(&attempt, now),
+            ScheduledAction::ExecuteLate(attempt) => drop(self.execute_call(&attempt, now)),
             ScheduledAction::Reply(reply) => self.deliver_reply(*reply),
             ScheduledAction::RemediationTimeout { steward, restarts } => {
                 if self.stewards[steward].wake == now {

@@ -55,6 +55,8 @@ pub mod schedule;
 pub mod scope;
 pub mod stores;
 
+#[cfg(any(test, feature = "double"))]
+pub mod double;
 #[cfg(test)]
 mod tests;
 

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use detector_core::remediation::api::ApiEvent;
-use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, Taint};
+use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, PodRef, Taint};
 
-use super::{Api, MS, NAMESPACE};
+use super::{Api, MS, set_of};
 
 /// The node controller checks all Nodes at this interval.
 pub(super) const MONITOR_PERIOD: u64 = 5_000 * MS;
@@ -18,14 +17,11 @@ const GRACE: u64 = 40_000 * MS;
 const EVICTION: u64 = 300_000 * MS;
 
 /// Time from the change of a pod to the update of its slice (15–35 ms).
-pub(super) const SLICE_DELAY: u64 = 25 * MS;
+const SLICE_DELAY: u64 = 25 * MS;
 
 /// Time after which a slice is computed again if another client changed it
 /// (`endpointSliceChangeMinSyncDelay`).
 pub(super) const SLICE_RECHECK: u64 = 1_000 * MS;
-
-/// Time from the delete of a pod to the creation of its replacement.
-pub(super) const REPLACE: u64 = 18 * MS;
 
 /// Time from the creation of a pod until it is bound to a node.
 pub(super) const BIND: u64 = 10 * MS;
@@ -39,6 +35,15 @@ pub(super) const KUBELET_SYNC: u64 = 5_000 * MS;
 /// A kubelet that reaches the API server again is Ready after this time.
 const KUBELET_RETURN: u64 = 700 * MS;
 
+/// What the node controller knows about a kubelet.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Kubelet {
+    /// Time at which the kubelet lost the API server. None if it reaches the API server.
+    pub(super) cut_since: Option<u64>,
+    /// Time at which the node controller declared the kubelet lost.
+    unknown_since: Option<u64>,
+}
+
 /// A scheduled action of a controller or a kubelet.
 #[derive(Clone, Debug)]
 pub(super) enum Work {
@@ -46,11 +51,13 @@ pub(super) enum Work {
     CheckNodes,
     /// The controller of a ReplicaSet replaces missing pods, and deletes surplus ones.
     Replace(String),
+    /// The API server answers the controller of a ReplicaSet: it has created this number of pods.
+    Created(String, usize),
     /// The delete of a surplus pod arrives.
-    DeleteSurplus(String),
-    /// The scheduler binds this pod to a node.
+    DeleteSurplus(PodRef),
+    /// The scheduler binds the pod with this UID to a node.
     Bind(String),
-    /// The kubelet has started this pod.
+    /// The kubelet has started the pod with this UID.
     Started(String),
     /// The slice of this Deployment is computed from its pods.
     Slice(String),
@@ -73,6 +80,7 @@ impl Api {
             match work {
                 Work::CheckNodes => self.check_nodes(at),
                 Work::Replace(set) => self.sync_replica_set(&set, at),
+                Work::Created(set, count) => self.finish_creation(&set, count, at),
                 Work::DeleteSurplus(pod) => self.terminate(&pod, at),
                 Work::Bind(pod) => self.bind_pod(&pod, at),
                 Work::Started(pod) => self.finish_start(&pod, at),
@@ -85,14 +93,14 @@ impl Api {
 
     /// Notes whether a kubelet reaches the API server. Its power, a pause or a cut can change this.
     pub fn set_kubelet(&mut self, node: &str, reaches: bool, now: u64) {
-        let Some(object) = self.nodes.get_mut(node) else {
+        let Some(kubelet) = self.kubelets.get_mut(node) else {
             return;
         };
-        if reaches && object.cut_since.take().is_some() {
+        if reaches && kubelet.cut_since.take().is_some() {
             self.work
                 .push(now + KUBELET_RETURN, Work::SyncPods(node.to_owned()));
-        } else if !reaches && object.cut_since.is_none() {
-            object.cut_since = Some(now);
+        } else if !reaches && kubelet.cut_since.is_none() {
+            kubelet.cut_since = Some(now);
         }
     }
 
@@ -105,30 +113,26 @@ impl Api {
         self.work.push(now + MONITOR_PERIOD, Work::CheckNodes);
         let mut lost = Vec::new();
         let mut evicted = Vec::new();
-        for (name, object) in &mut self.nodes {
-            match (object.cut_since, object.unknown_since) {
+        for (name, kubelet) in &mut self.kubelets {
+            match (kubelet.cut_since, kubelet.unknown_since) {
                 (Some(since), None) if now - since >= GRACE => {
-                    object.unknown_since = Some(now);
-                    object.node.is_lost = true;
+                    kubelet.unknown_since = Some(now);
                     lost.push(name.clone());
                 }
                 (Some(_), Some(unknown)) if now - unknown >= EVICTION => evicted.push(name.clone()),
-                (None, Some(_)) => {
-                    object.unknown_since = None;
-                    object.node.is_lost = false;
-                }
+                (None, Some(_)) => kubelet.unknown_since = None,
                 _ => {}
             }
         }
         for node in lost {
-            self.set_taint(&node, true);
-            for pod in self.pods_of(&node) {
+            self.set_lost(&node, true);
+            for pod in self.pods_of_node(&node) {
                 self.set_ready(&pod, false, now);
             }
         }
         for node in evicted {
-            for pod in self.pods_of(&node) {
-                if self.pods.get(&pod).is_some_and(|object| !object.pod.terminating) {
+            for pod in self.pods_of_node(&node) {
+                if !self.server.pods[&pod.uid].terminating {
                     self.terminate(&pod, now);
                 }
             }
@@ -136,132 +140,103 @@ impl Api {
     }
 
     /// Binds a pod to the Node with the fewest pods, among those without a taint.
-    fn bind_pod(&mut self, name: &str, now: u64) {
+    fn bind_pod(&mut self, uid: &str, now: u64) {
         let mut load: BTreeMap<&str, usize> = BTreeMap::new();
-        let running = self.pods.values().filter(|object| !object.pod.terminating);
-        for node in running.filter_map(|object| object.node.as_deref()) {
-            *load.entry(node).or_default() += 1;
+        for pod in self.pods().filter(|pod| !pod.terminating) {
+            *load.entry(&pod.node).or_default() += 1;
         }
-        let free = self.nodes.values().filter(|object| object.node.taints.is_empty());
-        let node = free
-            .map(|object| object.node.name.clone())
-            .min_by_key(|node| (load.get(node.as_str()).copied(), node.clone()));
-        let next = self.next_version();
-        let Some(object) = self.pods.get_mut(name) else {
-            return;
-        };
-        if let Some(node) = node {
-            object.bind(node);
+        let node = self
+            .nodes()
+            .filter(|node| node.taints.is_empty())
+            .min_by_key(|node| load.get(node.name.as_str()))
+            .map(|node| node.name.clone());
+        let work = if node.is_some() { Work::Started } else { Work::Bind };
+        let bound = self
+            .server
+            .update_pod(uid, |pod| pod.node = node.unwrap_or_default());
+        if bound.is_some() {
+            self.work.push(now + START, work(uid.to_owned()));
         }
-        object.pod.resource_version = next;
-        let work = if object.node.is_some() {
-            Work::Started(name.to_owned())
-        } else {
-            Work::Bind(name.to_owned())
-        };
-        self.work.push(now + START, work);
     }
 
-    fn finish_start(&mut self, name: &str, now: u64) {
-        let node = self.pods.get(name).and_then(|object| object.node.clone());
-        if self.is_alive(node.as_deref()) {
-            self.set_ready(name, true, now);
+    fn finish_start(&mut self, uid: &str, now: u64) {
+        if let Some(pod) = self.server.pods.get(uid)
+            && self.is_alive(&pod.node)
+        {
+            self.set_ready(&pod.id.clone(), true, now);
         }
     }
 
     fn sync_pods(&mut self, node: &str, now: u64) {
-        if !self.is_alive(Some(node)) {
+        if !self.is_alive(node) {
             return;
         }
-        if let Some(object) = self.nodes.get_mut(node) {
-            object.node.is_lost = false;
-        }
-        self.set_taint(node, false);
-        for name in self.pods_of(node) {
-            let Some(object) = self.pods.get_mut(&name) else {
-                continue;
-            };
-            if object.pod.terminating {
-                let set = object.set.clone();
-                self.remove_pod(&name);
-                self.work.push(now + SLICE_DELAY, Work::Slice(set));
+        self.set_lost(node, false);
+        for pod in self.pods_of_node(node) {
+            if self.server.pods[&pod.uid].terminating {
+                self.server.remove_pod(&pod.uid);
+                self.update_slice_soon(&pod, now);
             } else {
-                object.pod.marked = false;
-                self.set_ready(&name, true, now);
+                self.set_ready(&pod, true, now);
             }
         }
     }
 
-    fn set_ready(&mut self, name: &str, ready: bool, now: u64) {
-        let next = self.next_version();
-        if let Some(object) = self.pods.get_mut(name)
-            && object.pod.ready != ready
-        {
-            object.pod.ready = ready;
-            object.pod.resource_version = next;
-            self.work.push(now + SLICE_DELAY, Work::Slice(object.set.clone()));
-            self.show_pod(name);
+    /// Writes the status of a pod. A kubelet that finds it ready also removes our mark.
+    fn set_ready(&mut self, id: &PodRef, ready: bool, now: u64) {
+        if self.server.pods[&id.uid].ready != ready {
+            self.server.update_pod(&id.uid, |pod| {
+                pod.ready = ready;
+                pod.marked &= !ready;
+            });
+            self.update_slice_soon(id, now);
         }
     }
 
-    /// Sets or removes the node controller's own taint.
-    fn set_taint(&mut self, name: &str, wanted: bool) {
+    /// Writes the condition `Ready` of a Node, and the node controller's own taint.
+    fn set_lost(&mut self, name: &str, is_lost: bool) {
         const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
-        let next = self.next_version();
-        let Some(object) = self.nodes.get_mut(name) else {
-            return;
-        };
-        let is_tainted = object.node.taints.iter().any(|taint| taint.key == UNREACHABLE);
-        if is_tainted == wanted {
+        if self.server.nodes[name].is_lost == is_lost {
             return;
         }
-        if wanted {
-            object.node.taints.push(Taint {
+        self.server.update_node(name, |node| {
+            node.is_lost = is_lost;
+            node.taints.retain(|taint| taint.key != UNREACHABLE);
+            node.taints.extend(is_lost.then(|| Taint {
                 key: UNREACHABLE.to_owned(),
                 value: None,
                 effect: "NoExecute".to_owned(),
                 time_added: None,
-            });
-        } else {
-            object.node.taints.retain(|taint| taint.key != UNREACHABLE);
-        }
-        object.node.resource_version = next;
-        self.changes.push(ApiEvent::Node(object.node.clone()));
+            }));
+        });
     }
 
-    fn pods_of(&self, node: &str) -> Vec<String> {
-        let of_node = self
-            .pods
-            .iter()
-            .filter(|(_, object)| object.node.as_deref() == Some(node));
-        of_node.map(|(name, _)| name.clone()).collect()
+    /// The EndpointSlice controller sees a change of this pod.
+    pub(super) fn update_slice_soon(&mut self, pod: &PodRef, now: u64) {
+        self.work
+            .push(now + SLICE_DELAY, Work::Slice(set_of(pod).to_owned()));
     }
 
     /// The EndpointSlice controller: it computes a slice from the pods, and overwrites the changes of other
     /// clients.
     pub(super) fn recompute_slice(&mut self, set: &str) {
-        let pods = self.pods.values().filter(|object| object.set == set);
-        let endpoints: Vec<Option<Endpoint>> = pods
-            .filter_map(|object| {
-                object.node.clone().map(|node| {
-                    Some(Endpoint {
-                        node,
-                        pod: Some(object.pod.id.uid.clone()),
-                        addresses: object.pod.addresses.clone(),
-                        ready: object.pod.ready && !object.pod.terminating,
-                        ending: object.pod.terminating,
-                    })
+        let endpoints = self
+            .pods()
+            .filter(|pod| set_of(&pod.id) == set && !pod.node.is_empty())
+            .map(|pod| {
+                Some(Endpoint {
+                    node: pod.node.clone(),
+                    pod: Some(pod.id.uid.clone()),
+                    addresses: pod.addresses.clone(),
+                    ready: pod.ready && !pod.terminating,
+                    ending: pod.terminating,
                 })
             })
             .collect();
-        let slice = EndpointSlice {
-            namespace: NAMESPACE.to_owned(),
+        self.server.put_slice(EndpointSlice {
+            namespace: self.workload(set).namespace.to_owned(),
             name: set.to_owned(),
             endpoints,
-        };
-        if self.slices.get(set) != Some(&slice) {
-            self.slices.insert(set.to_owned(), slice.clone());
-            self.changes.push(ApiEvent::Slice(slice));
-        }
+        });
     }
 }

@@ -1,14 +1,18 @@
-//! The ReplicaSet controller of Kubernetes: which pods it counts, creates and deletes. Each ReplicaSet belongs to a
-//! Deployment with the same name.
+//! The ReplicaSet controller of Kubernetes: which pods it counts, creates and deletes.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use detector_core::names;
-use detector_core::remediation::api::objects::{Deployment, Owner, PodRef, ReplicaSet};
-use detector_core::remediation::api::{Answer, ApiEvent, CostChange, Outcome, PodChange};
+use detector_core::remediation::api::objects::{Owner, Pod, PodRef};
+use detector_core::remediation::double::{Access, Effect, Resource, Verb, key};
+use detector_core::time::nanos;
 
-use super::controllers::{BIND, REPLACE, Work};
-use super::{Api, MS, PodObject};
+use super::controllers::{BIND, Work};
+use super::workload::number_of;
+use super::{Api, MS, Workload, set_of};
+
+/// Time from the change of a pod to the creation of its replacement.
+const REPLACE: u64 = 18 * MS;
 
 /// Time from the decision to delete a surplus pod to the delete.
 const DELETE: u64 = 5 * MS;
@@ -16,215 +20,157 @@ const DELETE: u64 = 5 * MS;
 /// The controller waits for the result of its deletes for this time (`ExpectationsTimeout`).
 const EXPECTATIONS: u64 = 300_000 * MS;
 
+/// The API server waits this long for a webhook (the default of `timeoutSeconds`).
+const WEBHOOK_TIMEOUT: u64 = 10_000 * MS;
+
+/// Pause after the first failed creation. It doubles with each failure (`DefaultControllerRateLimiter`).
+const BACKOFF: u64 = 5 * MS;
+
 /// State of the controller about one ReplicaSet.
 #[derive(Clone, Debug)]
 pub(super) struct ReplicaSetState {
-    wanted: usize,
-    /// Whether the Deployment allows a new pod beside an old one.
-    surges: bool,
-    /// Pods that it has decided to delete, and when. Until it sees their end, it does nothing else.
+    pub(super) workload: Workload,
+    /// UIDs of the pods that it has decided to delete, and when. Until it sees their end, it does nothing else.
     expected: BTreeMap<String, u64>,
+    /// Whether it waits for the API server's answer to a creation. It does nothing else meanwhile.
+    is_creating: bool,
+    /// Number of failed creations since the last successful one.
+    failures: u32,
 }
 
 impl ReplicaSetState {
-    pub(super) fn new(wanted: usize) -> Self {
+    pub(super) const fn new(workload: Workload) -> Self {
         Self {
-            wanted,
-            surges: true,
+            workload,
             expected: BTreeMap::new(),
+            is_creating: false,
+            failures: 0,
         }
     }
 }
 
-/// UID of the ReplicaSet of a Deployment.
-pub(super) fn uid(set: &str) -> String {
-    format!("set-{set}")
-}
-
-fn deployment(set: &str) -> Owner {
-    Owner {
-        api_version: "apps/v1".to_owned(),
-        kind: "Deployment".to_owned(),
-        name: set.to_owned(),
-        uid: format!("deployment-{set}"),
-    }
-}
-
-/// Whether the ReplicaSet counts this pod. It ignores pods with another controller.
-fn is_claimed(object: &PodObject, set: &str) -> bool {
-    let owner = object.pod.owner.as_ref();
-    object.set == set && !object.pod.terminating && owner.is_some_and(|owner| owner.kind == "ReplicaSet")
+/// Whether a ReplicaSet is the controller of this pod. It ignores pods with another controller.
+fn is_owned(pod: &Pod) -> bool {
+    pod.owner.as_ref().is_some_and(Owner::is_replica_set)
 }
 
 impl Api {
-    /// Sets `maxSurge: 0` in this Deployment. Its pods are then deleted and not handed over.
-    pub fn forbid_surge(&mut self, set: &str) {
-        if let Some(state) = self.sets.get_mut(set) {
-            state.surges = false;
-        }
+    /// The pods that the ReplicaSet counts.
+    fn claimed(&self, set: &str) -> Vec<&Pod> {
+        self.pods()
+            .filter(|pod| set_of(&pod.id) == set && !pod.terminating && is_owned(pod))
+            .collect()
     }
 
-    /// Names of the pods that the ReplicaSet counts.
-    fn claimed(&self, set: &str) -> Vec<String> {
-        let pods = self.pods.iter().filter(|(_, object)| is_claimed(object, set));
-        pods.map(|(name, _)| name.clone()).collect()
+    fn set_mut(&mut self, set: &str) -> &mut ReplicaSetState {
+        self.sets.get_mut(set).expect("a workload")
+    }
+
+    /// The controller sees a change of a pod. It sees the pod's end only if it is the pod's controller.
+    pub(super) fn sync_replica_set_soon(&mut self, id: &PodRef, now: u64) {
+        let pod = &self.server.pods[&id.uid];
+        if pod.terminating && is_owned(pod) {
+            self.set_mut(set_of(id)).expected.remove(&id.uid);
+        }
+        self.work
+            .push(now + REPLACE, Work::Replace(set_of(id).to_owned()));
     }
 
     /// Creates missing pods, and deletes surplus ones.
     pub(super) fn sync_replica_set(&mut self, set: &str, now: u64) {
-        let claimed = self.claimed(set);
-        let Some(state) = self.sets.get_mut(set) else {
-            return;
-        };
+        let state = self.set_mut(set);
         state.expected.retain(|_, decided| now - *decided < EXPECTATIONS);
-        if !state.expected.is_empty() {
+        if !state.expected.is_empty() || state.is_creating {
             return;
         }
-        let wanted = state.wanted;
-        for _ in claimed.len()..wanted {
-            let pod = self.create_pod(set);
-            self.work.push(now + BIND, Work::Bind(pod));
+        let wanted = state.workload.replicas;
+        let claimed = self.claimed(set);
+        if claimed.len() < wanted {
+            self.start_creation(set, wanted - claimed.len(), now);
+            return;
         }
-        let surplus = claimed.len().saturating_sub(wanted);
-        for pod in self.ranked(claimed).into_iter().take(surplus) {
-            if let Some(state) = self.sets.get_mut(set) {
-                state.expected.insert(pod.clone(), now);
-            }
+        let surplus = claimed.len() - wanted;
+        for pod in ranked(claimed).into_iter().take(surplus) {
+            self.set_mut(set).expected.insert(pod.uid.clone(), now);
             self.work.push(now + DELETE, Work::DeleteSurplus(pod));
         }
     }
 
-    /// Sorts pods in the order in which a surplus is deleted (`ActivePodsWithRanks`): without a node, not ready, with
-    /// the lowest deletion cost, on the node with most of them, then the youngest.
-    fn ranked(&self, mut pods: Vec<String>) -> Vec<String> {
-        let node = |name: &String| self.pods.get(name).and_then(|object| object.node.clone());
-        let mut by_node: BTreeMap<Option<String>, usize> = BTreeMap::new();
-        for pod in &pods {
-            *by_node.entry(node(pod)).or_default() += 1;
-        }
-        pods.sort_by_key(|name| {
-            let pod = self.pods.get(name).map(|object| &object.pod);
-            let cost = pod.and_then(|pod| pod.deletion_cost.as_deref()?.parse::<i64>().ok());
-            let age = name
-                .rsplit('-')
-                .next()
-                .and_then(|number| number.parse::<u64>().ok());
-            (
-                node(name).is_some(),
-                pod.is_some_and(|pod| pod.ready),
-                cost.unwrap_or(0),
-                std::cmp::Reverse(by_node.get(&node(name)).copied()),
-                std::cmp::Reverse(age),
-            )
-        });
-        pods
-    }
-
-    /// The controller sees the end of a pod, if it counts this pod.
-    pub(super) fn observe_deletion(&mut self, name: &str) {
-        if let Some(object) = self.pods.get(name)
-            && object.pod.terminating
-            && object
-                .pod
-                .owner
-                .as_ref()
-                .is_some_and(|owner| owner.kind == "ReplicaSet")
-            && let Some(state) = self.sets.get_mut(&object.set)
-        {
-            state.expected.remove(name);
-        }
-    }
-
-    pub(super) fn read_replica_set(&self, set: &str) -> Outcome {
-        let Some(state) = self.sets.get(set) else {
-            return Outcome::Missing;
+    /// Sends new pods to the API server, where they meet its faults.
+    fn start_creation(&mut self, set: &str, count: usize, now: u64) {
+        let access = Access {
+            verb: Verb::Create,
+            resource: Resource::Pods,
+            namespace: self.workload(set).namespace,
+            name: "",
         };
-        Outcome::Done(Answer::ReplicaSet(ReplicaSet {
-            uid: uid(set),
-            owner: Some(deployment(set)),
-            replicas: state.wanted as u32,
-            has_surplus: self.claimed(set).len() > state.wanted,
-            ..ReplicaSet::default()
-        }))
-    }
-
-    pub(super) fn read_deployment(&self, set: &str) -> Outcome {
-        let Some(state) = self.sets.get(set) else {
-            return Outcome::Missing;
+        let (takes, created) = match self.server.faults.effect(&access) {
+            None => return self.create_pods(set, count, now),
+            Some(Effect::Slow(time) | Effect::Late(time)) => (nanos(*time), count),
+            Some(Effect::Hang) => (WEBHOOK_TIMEOUT, 0),
+            Some(Effect::Fail | Effect::Answer(_)) => (0, 0),
         };
-        Outcome::Done(Answer::Deployment(Deployment {
-            uid: deployment(set).uid,
-            surges: state.surges,
-            is_complete: self.claimed(set).len() == state.wanted,
-            ..Deployment::default()
-        }))
+        self.set_mut(set).is_creating = true;
+        self.work
+            .push(now + takes, Work::Created(set.to_owned(), created));
     }
 
-    pub(super) fn change_pod(
-        &mut self,
-        pod: &PodRef,
-        version: &str,
-        change: &PodChange,
-        now: u64,
-    ) -> Outcome {
-        let next = self.next_version();
-        let Some(object) = self.pods.get_mut(&pod.name) else {
-            return Outcome::Missing;
+    /// The API server has answered: it has created this number of pods.
+    pub(super) fn finish_creation(&mut self, set: &str, created: usize, now: u64) {
+        let state = self.set_mut(set);
+        state.is_creating = false;
+        let pause = if created == 0 {
+            state.failures += 1;
+            BACKOFF << (state.failures - 1).min(17)
+        } else {
+            self.create_pods(set, created, now);
+            REPLACE
         };
-        if object.pod.id.uid != pod.uid || object.pod.resource_version != version {
-            return Outcome::Conflict;
-        }
-        object.pod.resource_version.clone_from(&next);
-        match change {
-            PodChange::HandOver { deployment, handover } => {
-                object.pod.owner = Some(deployment.clone());
-                object.pod.handover = Some(handover.clone());
-            }
-            PodChange::GiveBack { owner, cost, .. } => {
-                object.pod.owner = Some(owner.clone());
-                object.pod.handover = None;
-                match cost {
-                    CostChange::None => {}
-                    CostChange::Keep => object.pod.deletion_cost = Some(names::KEEP_COST.to_owned()),
-                    CostChange::Remove => object.pod.deletion_cost = None,
-                }
-            }
-            PodChange::EndKeeping => object.pod.deletion_cost = None,
-        }
-        let set = object.set.clone();
-        self.show_pod(&pod.name);
-        self.observe_deletion(&pod.name);
-        self.work.push(now + REPLACE, Work::Replace(set));
-        Outcome::Done(Answer::Version(next))
+        self.work.push(now + pause, Work::Replace(set.to_owned()));
     }
 
-    /// Shows a pod to the stewards, if it has our label or has just lost it.
-    pub(super) fn show_pod(&mut self, name: &str) {
-        let Some(object) = self.pods.get_mut(name) else {
+    fn create_pods(&mut self, set: &str, count: usize, now: u64) {
+        self.set_mut(set).failures = 0;
+        for _ in 0..count {
+            let uid = self.create_pod(set);
+            self.work.push(now + BIND, Work::Bind(uid));
+        }
+    }
+
+    /// Writes the status of the ReplicaSet and its Deployment.
+    pub(super) fn update_status(&mut self, set: &str) {
+        let Some(&ReplicaSetState { workload, .. }) = self.sets.get(set) else {
             return;
         };
-        let is_kept = object.pod.deletion_cost.as_deref() == Some(names::KEEP_COST);
-        let has_label = is_kept || object.pod.handover.is_some();
-        if std::mem::replace(&mut object.is_shown, has_label) || has_label {
-            let event = if has_label {
-                ApiEvent::HandedOverPod(Box::new(object.pod.clone()))
-            } else {
-                ApiEvent::HandedOverPodGone {
-                    node: object.pod.node.clone(),
-                    uid: object.pod.id.uid.clone(),
-                }
-            };
-            self.changes.push(event);
+        let (key, count) = (key(workload.namespace, set), self.claimed(set).len());
+        if let Some(set) = self.server.replica_sets.get_mut(&key) {
+            set.has_surplus = count > workload.replicas;
+        }
+        if let Some(deployment) = self.server.deployments.get_mut(&key) {
+            deployment.is_complete = count == workload.replicas;
         }
     }
+}
 
-    pub(super) fn remove_pod(&mut self, name: &str) {
-        self.observe_deletion(name);
-        if let Some(object) = self.pods.remove(name).filter(|object| object.is_shown) {
-            self.changes.push(ApiEvent::HandedOverPodGone {
-                node: object.pod.node,
-                uid: object.pod.id.uid,
-            });
-        }
+/// Sorts pods in the order in which a surplus is deleted (`ActivePodsWithRanks`): without a node, not ready, with the
+/// lowest deletion cost, on the node with most of them, then the youngest.
+fn ranked(mut pods: Vec<&Pod>) -> Vec<PodRef> {
+    let mut by_node: BTreeMap<&str, usize> = BTreeMap::new();
+    for &pod in &pods {
+        *by_node.entry(&pod.node).or_default() += 1;
     }
+    pods.sort_by_cached_key(|pod| {
+        let cost = pod
+            .deletion_cost
+            .as_deref()
+            .and_then(|cost| cost.parse::<i64>().ok());
+        (
+            !pod.node.is_empty(),
+            pod.ready,
+            cost.unwrap_or(0),
+            Reverse(by_node[pod.node.as_str()]),
+            Reverse(number_of(&pod.id)),
+        )
+    });
+    pods.into_iter().map(|pod| pod.id.clone()).collect()
 }

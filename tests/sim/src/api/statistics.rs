@@ -55,7 +55,7 @@ impl Api {
     /// Counts a write that was executed.
     pub(super) fn count_write(&mut self, call: &Call) {
         self.statistics.writes += 1;
-        let of_pod = |pod: &PodRef| self.pods.get(&pod.name).and_then(|object| object.node.clone());
+        let of_pod = |pod: &PodRef| self.server.pods.get(&pod.uid).map(|pod| pod.node.clone());
         let node = match call {
             Call::Taints { node, .. } | Call::Slice { node, .. } => Some(node.clone()),
             Call::Mark { pod, .. } | Call::Delete { pod, .. } | Call::ChangePod { pod, .. } => of_pod(pod),

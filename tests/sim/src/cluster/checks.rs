@@ -10,7 +10,6 @@ use detector_core::remediation::ledger::budget;
 use detector_core::verdict::Evidence;
 
 use super::{Cluster, MS};
-use crate::api::NodeObject;
 use crate::members;
 use crate::oracle::{Claim, Truth};
 
@@ -37,7 +36,7 @@ impl Cluster {
         // Hosts that Kubernetes does not hear either are no observers any more.
         let is_lost = |host: &u32| {
             let node = self.api.as_ref().and_then(|api| api.node(&members::name(*host)));
-            node.is_some_and(|object| object.node.is_lost)
+            node.is_some_and(|node| node.is_lost)
         };
         let all = self.observers_of(subject);
         let left = all.iter().filter(|host| !is_lost(host)).count();
@@ -98,8 +97,10 @@ impl Cluster {
         let Some(api) = &self.api else {
             return;
         };
-        let has_taint = |object: &&NodeObject| object.node.own_taint(OwnTaint::Degraded).is_some();
-        let tainted = api.nodes().filter(has_taint).count();
+        let tainted = api
+            .nodes()
+            .filter_map(|node| node.own_taint(OwnTaint::Degraded))
+            .count();
         let allowed = (self.setup.nodes as usize / 10).max(1);
         assert!(
             tainted <= allowed,

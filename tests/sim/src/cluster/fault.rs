@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use detector_common::packet::health;
 use detector_core::message::GoodbyeReason;
+use detector_core::remediation::double::ApiFault;
 
 use super::{Cluster, MS, Program, ScheduledAction};
 use crate::members;
@@ -55,6 +56,10 @@ pub enum Fault {
     LinkRule(u32, u32, Rule),
     /// The API server answers no call (false), or all calls again.
     Api(bool),
+    /// The API server is slow, hangs or fails for some requests, as with a webhook.
+    ApiFault(Box<ApiFault>),
+    /// All of these faults end.
+    EndApiFaults,
     /// The steward with this index is killed by SIGKILL.
     KillSteward(usize),
     /// A new steward with a new id starts in the place of this one. All agents and stewards get the new
@@ -145,6 +150,8 @@ impl Cluster {
             }
             Fault::LinkRule(from, to, rule) => self.world.network.set_rule(from, to, rule),
             Fault::Api(open) => self.api_open = open,
+            Fault::ApiFault(fault) => self.api_mut().faults().add(*fault),
+            Fault::EndApiFaults => self.api_mut().faults().clear(),
             Fault::KillSteward(steward) => self.kill_steward(steward),
             Fault::StartSteward(steward) => self.replace_steward(steward),
             Fault::OldRoster(host, hosts) => {

@@ -2,6 +2,7 @@
 
 use detector_core::profile::Profile;
 
+use crate::api::Workload;
 use crate::network::Delay;
 
 /// Parameters of a simulated cluster.
@@ -23,6 +24,8 @@ pub struct Setup {
     pub replicas: Option<usize>,
     /// Whether the Deployment allows a new pod beside an old one. Otherwise pods are deleted and not handed over.
     pub surges: bool,
+    /// Workloads beside `web`.
+    pub other_workloads: Vec<Workload>,
     /// Whether the kernel of each host can stall: received packets then wait while CPUs are busy. Each host
     /// reports this.
     pub can_stall: bool,
@@ -49,6 +52,7 @@ impl Setup {
             delay: Delay::LAN,
             replicas: None,
             surges: true,
+            other_workloads: Vec::new(),
             can_stall: false,
             drift_ppm: 50,
             is_strict: true,

@@ -2,6 +2,8 @@
 
 use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::remediation::api::{ApiEvent, Outcome, Request, RequestId};
+use detector_core::remediation::double::{Access, Try, TryEnd};
+use detector_core::time::nanos;
 
 use super::processes::stopped_until;
 use super::{Cluster, ScheduledAction};
@@ -59,7 +61,7 @@ impl Cluster {
         } else if self.reaches_api(host) {
             let jitter = self.rng.below(TO_API / 2);
             self.schedule
-                .push(now + TO_API + jitter, ScheduledAction::Call(Box::new(attempt)));
+                .push(now + TO_API + jitter, ScheduledAction::Arrive(Box::new(attempt)));
         } else if attempt.tries >= TRIES {
             self.send_reply(&attempt, Outcome::GaveUp("no answer".to_owned()), now + TRY);
         } else {
@@ -85,13 +87,39 @@ impl Cluster {
         }
     }
 
-    /// Executes a call in the API server. This happens even if the sender no longer runs.
-    pub(super) fn execute_call(&mut self, attempt: &Attempt, now: u64) {
-        let Request { call, .. } = &attempt.request;
-        let Some(api) = &mut self.api else {
-            return;
+    /// A try arrives at the API server, and meets its faults.
+    pub(super) fn handle_arrival(&mut self, mut attempt: Box<Attempt>, now: u64) {
+        let call = &attempt.request.call;
+        let Some(effect) = self.api_mut().faults().effect(&Access::of(call)).cloned() else {
+            return self.answer_call(&attempt, now);
         };
-        let outcome = api.call(call, now);
+        let course = Try::new(call, attempt.tries - 1, Some(&effect), self.rng.word());
+        if let Some(late) = course.late {
+            let action = ScheduledAction::ExecuteLate(attempt.clone());
+            self.schedule.push(now + nanos(late), action);
+        }
+        let at = now + nanos(course.takes);
+        match course.end {
+            TryEnd::Execute => self.schedule.push(at, ScheduledAction::Execute(attempt)),
+            TryEnd::Answer(outcome) => self.send_reply(&attempt, outcome, at + TO_API),
+            TryEnd::Again => {
+                attempt.tries += 1;
+                self.schedule.push(at + TO_API, ScheduledAction::Retry(attempt));
+            }
+        }
+    }
+
+    /// Executes a call, and sends its answer.
+    pub(super) fn answer_call(&mut self, attempt: &Attempt, now: u64) {
+        let outcome = self.execute_call(attempt, now);
+        let jitter = self.rng.below(TO_API / 2);
+        self.send_reply(attempt, outcome, now + TO_API + jitter);
+    }
+
+    /// Executes a call in the API server. This happens even if the sender no longer runs.
+    pub(super) fn execute_call(&mut self, attempt: &Attempt, now: u64) -> Outcome {
+        let Request { call, .. } = &attempt.request;
+        let outcome = self.api_mut().call(call, now);
         let is_executed = call.is_write() && matches!(outcome, Outcome::Done(_));
         self.send_watch_events();
         self.check_budget();
@@ -101,8 +129,7 @@ impl Cluster {
             self.stewards[attempt.steward].writes += 1;
             self.cause_steward_fault(attempt.steward);
         }
-        let jitter = self.rng.below(TO_API / 2);
-        self.send_reply(attempt, outcome, now + TO_API + jitter);
+        outcome
     }
 
     /// Sends the result of a call back to the steward. It arrives at `at`.

@@ -39,7 +39,7 @@ fn assert_undone(cluster: &Cluster, length: u64) {
         let last = cluster.results().last_verdict(steward, VICTIM);
         assert_eq!(last, Some(Verdict::Alive), "{label}, steward {steward}");
     }
-    let node = &cluster.api().node("n7").expect("a Node").node;
+    let node = cluster.api().node("n7").expect("a Node");
     assert!(node.taints.is_empty(), "{label}: {:?}", node.taints);
     assert_eq!(cluster.api().endpoints("web"), (18, 0), "{label}");
     assert_eq!(cluster.api().serving("web"), 18, "{label}");

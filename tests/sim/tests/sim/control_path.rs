@@ -40,7 +40,7 @@ fn by_each_steward(subject: u32) -> Vec<(u32, usize)> {
 fn assert_only_reports(cluster: &Cluster) {
     assert_eq!(cluster.api().deletions(), []);
     let mut nodes = cluster.api().nodes();
-    assert!(nodes.all(|object| object.node.taints.is_empty()));
+    assert!(nodes.all(|node| node.taints.is_empty()));
     assert_none_dead_or_deaf(cluster);
 }
 
@@ -54,12 +54,8 @@ fn each_steward_reports_only_the_host_with_the_closed_port() {
             cluster.run(SETTLED + REPORT_TIME);
             assert_eq!(reported(&cluster), by_each_steward(victim), "{nodes} nodes");
             let name = format!("n{victim}");
-            let reason = |cluster: &Cluster| {
-                cluster
-                    .api()
-                    .node(&name)
-                    .and_then(|object| object.node.reachable.clone())
-            };
+            let reason =
+                |cluster: &Cluster| cluster.api().node(&name).and_then(|node| node.reachable.clone());
             cluster.run(SETTLED + REPORT_TIME + 5 * SECOND);
             assert_eq!(reason(&cluster).as_deref(), Some("Degraded"));
             cluster.at(
@@ -151,7 +147,7 @@ fn stopped_agents_are_not_reported_as_closed_ports() {
             cluster
                 .api()
                 .nodes()
-                .all(|object| object.node.own_taint(OwnTaint::Degraded).is_none())
+                .all(|node| node.own_taint(OwnTaint::Degraded).is_none())
         );
     });
 }

@@ -189,7 +189,7 @@ fn storm_costs_no_pod_when_verdicts_come_before_it() {
         cluster.at(SETTLED + 13_100 * MS, Fault::StartSteward(0));
         cluster.run(SETTLED + 35 * SECOND);
         assert_eq!(cluster.api().deletions(), []);
-        assert!(cluster.api().nodes().all(|object| object.node.taints.is_empty()));
+        assert!(cluster.api().nodes().all(|node| node.taints.is_empty()));
     });
 }
 

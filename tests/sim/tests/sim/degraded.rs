@@ -24,8 +24,8 @@ fn cluster(seed: u64, nodes: u32) -> Cluster {
 /// The nodes with this taint of ours.
 fn tainted(cluster: &Cluster, own: OwnTaint) -> Vec<String> {
     let nodes = cluster.api().nodes();
-    let tainted_nodes = nodes.filter(|object| object.node.own_taint(own).is_some());
-    tainted_nodes.map(|object| object.node.name.clone()).collect()
+    let tainted_nodes = nodes.filter(|node| node.own_taint(own).is_some());
+    tainted_nodes.map(|node| node.name.clone()).collect()
 }
 
 /// Time from `since` until our taint appears, or until it is removed, in milliseconds. The check runs every

@@ -22,10 +22,10 @@ fn cluster(seed: u64) -> Cluster {
 fn assert_settled(cluster: &Cluster, label: &str) {
     let api = cluster.api();
     assert_eq!(api.serving("web"), REPLICAS, "{label}");
-    let is_left = |pod: &detector_core::remediation::api::objects::Pod| {
-        pod.handover.is_some() || pod.deletion_cost.is_some()
-    };
-    let left: Vec<_> = api.pods().filter(|object| is_left(&object.pod)).collect();
+    let left: Vec<_> = api
+        .pods()
+        .filter(|pod| pod.handover.is_some() || pod.deletion_cost.is_some())
+        .collect();
     assert!(left.is_empty(), "{label}: {left:?}");
 }
 

@@ -16,6 +16,7 @@ mod one_way;
 mod partition;
 mod parts;
 mod profiles;
+mod protected;
 mod refusals;
 mod replays;
 mod rules;

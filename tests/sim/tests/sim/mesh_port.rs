@@ -36,7 +36,7 @@ fn host_keeps_its_pods_when_it_announces_that_it_is_alive() {
         );
         assert_eq!(cluster.api().deletions(), []);
         assert_eq!(cluster.api().endpoints("web"), (18, 0));
-        assert!(cluster.api().node("n8").expect("a Node").node.taints.is_empty());
+        assert!(cluster.api().node("n8").expect("a Node").taints.is_empty());
         assert_none_dead_or_deaf(&cluster);
         assert_eq!(cluster.results().with_verdict(Verdict::Deaf).count(), 0);
         assert_eq!(cluster.results().last_verdict(0, 8), Some(Verdict::Partial));

@@ -32,7 +32,7 @@ fn deaf(cluster: &Cluster) -> Vec<(u32, usize, u64)> {
 
 fn is_tainted(cluster: &Cluster, host: u32) -> bool {
     let node = cluster.api().node(&format!("n{host}")).expect("a node");
-    node.node.own_taint(OwnTaint::Dead).is_some()
+    node.own_taint(OwnTaint::Dead).is_some()
 }
 
 /// All packets between one host and half of the others are lost, in one direction only.

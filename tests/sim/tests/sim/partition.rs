@@ -19,7 +19,7 @@ fn split(seed: u64, nodes: u32, stewards: Vec<u32>, far: Vec<u32>) -> Cluster {
 
 fn assert_no_remediation(cluster: &Cluster, nodes: u32) {
     assert_eq!(cluster.api().deletions(), []);
-    assert!(cluster.api().nodes().all(|object| object.node.taints.is_empty()));
+    assert!(cluster.api().nodes().all(|node| node.taints.is_empty()));
     assert_eq!(cluster.api().endpoints("web"), (nodes as usize * 2, 0));
 }
 

@@ -22,8 +22,8 @@ fn cluster(seed: u64, loss: f64) -> Cluster {
 
 fn addresses(cluster: &Cluster, node: &str) -> BTreeSet<IpAddr> {
     let pods = cluster.api().pods();
-    let pods = pods.filter(|object| object.node.as_deref() == Some(node));
-    pods.flat_map(|object| object.pod.addresses.clone()).collect()
+    let pods = pods.filter(|pod| pod.node == node);
+    pods.flat_map(|pod| pod.addresses.clone()).collect()
 }
 
 /// Checks the refusals of all hosts but the dead one.

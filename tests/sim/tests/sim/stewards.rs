@@ -46,10 +46,7 @@ fn assert_replaced(cluster: &Cluster, label: &str) {
 fn assert_undone(cluster: &Cluster, label: &str) {
     assert_eq!(cluster.api().deletions(), [], "{label}");
     assert_replaced(cluster, label);
-    let tainted = cluster
-        .api()
-        .nodes()
-        .find(|object| !object.node.taints.is_empty());
+    let tainted = cluster.api().nodes().find(|node| !node.taints.is_empty());
     assert!(tainted.is_none(), "{label}: {tainted:?}");
 }
 

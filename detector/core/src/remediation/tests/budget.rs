@@ -18,7 +18,7 @@ fn second_death_waits_until_the_budget_is_free() {
         (harness.terminating("n0").len(), harness.terminating("n1").len()),
         (2, 0)
     );
-    assert!(!harness.nodes["n1"].is_tainted());
+    assert!(!harness.api.nodes["n1"].is_tainted());
     assert!(held(&harness).contains(&Hold::Budget));
     harness.run(ms(12_000));
     assert_eq!(
@@ -36,11 +36,21 @@ fn remediation_of_a_tenth_needs_few_ledger_writes() {
         harness.verdict(&format!("n{n}"), Verdict::Dead, None);
     }
     harness.run(ms(1_500));
-    let tainted = harness.nodes.values().filter(|node| node.is_tainted()).count();
+    let tainted = harness
+        .api
+        .nodes
+        .values()
+        .filter(|node| node.is_tainted())
+        .count();
     assert_eq!(tainted, 6, "a tenth of sixty");
     assert!(harness.count("ledger") < 20, "{}", harness.count("ledger"));
     harness.run(ms(20_000));
-    let tainted = harness.nodes.values().filter(|node| node.is_tainted()).count();
+    let tainted = harness
+        .api
+        .nodes
+        .values()
+        .filter(|node| node.is_tainted())
+        .count();
     assert_eq!(tainted, 8);
 }
 
@@ -50,8 +60,8 @@ fn node_that_opts_out_later_frees_its_budget() {
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(300));
-    let version = harness.next_version();
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let version = harness.api.next_version();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     (node.spared, node.resource_version) = (Some("opted out"), version);
     let node = node.clone();
     harness.show(&ApiEvent::Node(node));
@@ -77,11 +87,11 @@ fn ledger_entry_without_a_verdict_frees_its_budget() {
     // With a verdict, the remediation continues.
     harness.verdict("n0", Verdict::Dead, None);
     harness.run(ms(15_000));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(15_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
 }
 
 /// Its observers have restarted since they last heard it. So none of them can confirm its silence.
@@ -94,7 +104,7 @@ fn death_without_a_confirmation_frees_its_budget() {
     harness.run(ms(45_000));
     assert_eq!((harness.count("mark"), harness.count("delete")), (3, 0));
     assert!(harness.count("ledger") < 30, "{}", harness.count("ledger"));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     let alarms = harness.stewards.iter().flat_map(|steward| &steward.alarms);
     assert!(alarms.clone().any(|alarm| alarm.contains("left to Kubernetes")));
     harness.kill_node("n1");
@@ -129,11 +139,11 @@ fn pods_are_listed_again_after_a_wait_for_the_budget() {
     harness.kill_node("n0");
     harness.kill_node("n1");
     harness.run(ms(3_000));
-    assert!(!harness.nodes["n1"].is_tainted());
+    assert!(!harness.api.nodes["n1"].is_tainted());
     harness.add_pod("n1", "meanwhile", "ReplicaSet");
     harness.run(ms(3_500));
     assert!(
-        harness.pods["uid-n1-meanwhile"].1.marked,
+        harness.api.pods["uid-n1-meanwhile"].marked,
         "marked together with the first pods, not later"
     );
 }

@@ -7,8 +7,8 @@ use crate::remediation::api::{Call, Outcome};
 
 /// Gives the ledger and all Nodes this version. The watches do not show it.
 fn set_versions(harness: &mut RemediationHarness, version: &str) {
-    harness.ledger.resource_version = version.into();
-    for node in harness.nodes.values_mut() {
+    harness.api.ledger.resource_version = version.into();
+    for node in harness.api.nodes.values_mut() {
         node.resource_version = version.into();
     }
 }

@@ -52,10 +52,10 @@ fn death_and_recovery_write_in_a_fixed_order() {
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 49);
     harness.run(ms(5_000));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     harness.good("n0", 50);
     harness.run(ms(20_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
     assert_eq!(harness.entries(), []);
     assert_eq!(harness.kinds()[kinds.len()..], ["ledger", "untaint", "ledger"]);
     let steps = steps(&harness.stewards[0]);
@@ -74,7 +74,7 @@ fn taint_write_names_uid_version_and_incident() {
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(100));
-    let other = harness.nodes["n1"].taints[0].clone();
+    let other = harness.api.nodes["n1"].taints[0].clone();
     let taint = harness
         .writes
         .iter()
@@ -199,7 +199,7 @@ fn slice_is_patched_three_more_times_when_ready_again() {
     for _ in 0..12 {
         harness.run(ms(250));
         patches.push(harness.count("slice"));
-        let slice = harness.slices.get_mut("web-n0").unwrap();
+        let slice = harness.api.slices.get_mut("shop/web-n0").unwrap();
         slice
             .endpoints
             .iter_mut()
@@ -246,7 +246,7 @@ fn deaf_node_loses_its_endpoints_and_no_pod() {
     harness.verdict("n1", Verdict::Deaf, None);
     harness.run(ms(60_000));
     assert!(
-        harness.nodes["n0"].is_tainted() && !harness.nodes["n1"].is_tainted(),
+        harness.api.nodes["n0"].is_tainted() && !harness.api.nodes["n1"].is_tainted(),
         "the budget allows one of nine"
     );
     assert_eq!((harness.count("slice"), harness.count("mark")), (1, 3));
@@ -259,7 +259,7 @@ fn deaf_node_loses_its_endpoints_and_no_pod() {
     harness.good("n0", 50);
     harness.run(ms(20_000));
     assert!(
-        !harness.nodes["n0"].is_tainted() && harness.nodes["n1"].is_tainted(),
+        !harness.api.nodes["n0"].is_tainted() && harness.api.nodes["n1"].is_tainted(),
         "the budget is free for n1"
     );
     // A deaf node that dies gets the same remediation as any other.
@@ -332,10 +332,10 @@ fn flapping_node_needs_more_healthy_rounds_to_recover() {
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 99);
     harness.run(ms(1_000));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     harness.good("n0", 100);
     harness.run(ms(1_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
 }
 
 #[test]
@@ -369,7 +369,7 @@ fn taint_is_removed_after_a_suspicion_during_recovery() {
         at: harness.now,
     });
     harness.run(ms(10_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
     assert_eq!(harness.entries(), []);
 }
 
@@ -387,7 +387,7 @@ fn spared_pod_is_marked_and_recorded() {
         })
         .collect();
     assert_eq!(spared, ["shop/n0-agent"]);
-    assert!(harness.pods["uid-n0-agent"].1.marked);
+    assert!(harness.api.pods["uid-n0-agent"].marked);
 }
 
 #[test]

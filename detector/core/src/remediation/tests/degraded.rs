@@ -134,7 +134,7 @@ fn taint_write_names_uid_version_and_incident() {
             uid: "uid-n0".into(),
             resource_version: "10".into(),
             taints: vec![
-                harness.nodes["n1"].taints[0].clone(),
+                harness.api.nodes["n1"].taints[0].clone(),
                 Taint {
                     key: crate::names::DEGRADED_TAINT.into(),
                     value: Some(record.incident.to_string()),
@@ -301,7 +301,7 @@ fn dry_run_and_pause_switch_write_no_taint() {
 #[test]
 fn dry_run_raises_an_alarm_for_a_leftover_taint() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Degraded.add_to(&node.taints, super::judge::INCIDENT);
     harness.add_steward();
     harness.run(ms(100));
@@ -350,11 +350,11 @@ fn control_plane_and_opted_out_nodes_get_no_taint() {
     type Change = fn(&mut RemediationHarness);
     let cases: [(Change, Hold); 2] = [
         (
-            |harness| harness.nodes.get_mut("n0").unwrap().control_plane = true,
+            |harness| harness.api.nodes.get_mut("n0").unwrap().control_plane = true,
             Hold::ControlPlane,
         ),
         (
-            |harness| harness.nodes.get_mut("n0").unwrap().spared = Some("opted out"),
+            |harness| harness.api.nodes.get_mut("n0").unwrap().spared = Some("opted out"),
             Hold::OptedOut,
         ),
     ];
@@ -407,7 +407,7 @@ fn next_steward_takes_over_after_2_s() {
 fn new_steward_removes_an_existing_taint() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
     let label = super::judge::INCIDENT;
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Degraded.add_to(&node.taints, label);
     harness.add_steward();
     harness.run(ms(60_000));
@@ -488,7 +488,7 @@ fn no_taint_is_set_when_over_a_third_are_degraded() {
 fn control_plane_nodes_do_not_count_for_the_third() {
     let mut harness = RemediationHarness::new(4, 0, Mode::Enforce);
     for name in ["n1", "n2"] {
-        harness.nodes.get_mut(name).unwrap().control_plane = true;
+        harness.api.nodes.get_mut(name).unwrap().control_plane = true;
     }
     harness.add_steward();
     harness.run(ms(100));
@@ -504,13 +504,13 @@ fn dead_node_with_the_taint_gets_the_whole_remediation() {
     harness.kill_node("n0");
     harness.run(ms(15_000));
     assert_eq!(harness.terminating("n0").len(), 2);
-    assert!(harness.nodes["n0"].is_tainted() && is_tainted(&harness));
+    assert!(harness.api.nodes["n0"].is_tainted() && is_tainted(&harness));
     harness.run(ms(60_000));
     assert!(is_tainted(&harness), "the taint stays while the node is dead");
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(30_000));
-    assert_eq!(harness.nodes["n0"].taints.len(), 1);
+    assert_eq!(harness.api.nodes["n0"].taints.len(), 1);
 }
 
 #[test]
@@ -579,7 +579,7 @@ fn stewards_that_disagree_write_once_in_10_s_at_most() {
 #[test]
 fn taint_that_was_seen_before_the_roster_is_removed() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Degraded.add_to(&node.taints, super::judge::INCIDENT);
     let members = std::mem::take(&mut harness.members);
     harness.add_steward();
@@ -609,7 +609,7 @@ fn removed_member_is_forgotten() {
 fn deleted_node_is_forgotten() {
     let mut harness = harness(9, 1);
     harness.run(ms(5_000));
-    harness.nodes.remove("n0");
+    harness.api.nodes.remove("n0");
     harness.show(&ApiEvent::NodeGone {
         uid: super::world::uid("n0"),
     });

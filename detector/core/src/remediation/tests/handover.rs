@@ -7,32 +7,17 @@ use super::world::{RemediationHarness, kind, ms};
 use crate::identity::{BootId, IncidentId};
 use crate::message::GoodbyeReason;
 use crate::remediation::Mode;
-use crate::remediation::api::objects::{Deployment, Handover, Owner};
+use crate::remediation::api::objects::Handover;
 use crate::remediation::api::{ApiEvent, Call, CostChange, Outcome, PodChange};
 use crate::verdict::Verdict;
 
 /// A cluster whose pods belong to a Deployment. The node `n0` has just died.
 fn dead_node(stewards: usize) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, stewards, Mode::Enforce);
-    set_deployment(&mut harness);
+    harness.set_deployment();
     harness.run(ms(100));
     harness.kill_node("n0");
     harness
-}
-
-fn set_deployment(harness: &mut RemediationHarness) {
-    harness.replica_set.owner = Some(Owner {
-        api_version: "apps/v1".into(),
-        kind: "Deployment".into(),
-        name: "web".into(),
-        uid: "web".into(),
-    });
-    harness.deployment = Deployment {
-        uid: "web".into(),
-        surges: true,
-        is_complete: true,
-        ..Deployment::default()
-    };
 }
 
 /// The node is heard again, and its kubelet sets the pods back to ready.
@@ -45,8 +30,8 @@ fn bring_back(harness: &mut RemediationHarness) {
 
 fn set_ready(harness: &mut RemediationHarness) {
     for uid in ["uid-n0-web-a", "uid-n0-web-b"] {
-        let version = harness.next_version();
-        let (_, pod) = harness.pods.get_mut(uid).unwrap();
+        let version = harness.api.next_version();
+        let pod = harness.api.pods.get_mut(uid).unwrap();
         (pod.ready, pod.marked, pod.resource_version) = (true, false, version);
         harness.show_pod(uid);
     }
@@ -54,7 +39,7 @@ fn set_ready(harness: &mut RemediationHarness) {
 
 /// Kinds of the owners of the two pods of `n0`.
 fn owners(harness: &RemediationHarness) -> [&str; 2] {
-    ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.pods[uid].1.owner.as_ref().unwrap().kind.as_str())
+    ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.api.pods[uid].owner.as_ref().unwrap().kind.as_str())
 }
 
 /// The change of the deletion cost of each pod that was given back.
@@ -89,7 +74,7 @@ fn node_that_was_only_paused_keeps_its_pods() {
     let mut harness = dead_node(3);
     harness.run(ms(3_000));
     bring_back(&mut harness);
-    harness.replica_set.has_surplus = true;
+    harness.replica_set().has_surplus = true;
     harness.run(ms(30_000));
     assert_eq!(harness.terminating("n0"), [""; 0]);
     assert_eq!(owners(&harness), ["ReplicaSet"; 2]);
@@ -109,16 +94,16 @@ fn node_that_was_only_paused_keeps_its_pods() {
         0,
         "the ReplicaSet still has a surplus"
     );
-    harness.replica_set.has_surplus = false;
+    harness.replica_set().has_surplus = false;
     harness.run(ms(30_000));
-    assert_eq!(harness.pods["uid-n0-web-a"].1.deletion_cost, None);
+    assert_eq!(harness.api.pods["uid-n0-web-a"].deletion_cost, None);
 }
 
 #[test]
 fn pod_returns_after_a_reboot_without_a_deletion_cost() {
     let mut harness = dead_node(1);
     harness.run(ms(3_000));
-    for (_, pod) in harness.pods.values_mut() {
+    for pod in harness.api.pods.values_mut() {
         if let Some(handover) = &mut pod.handover {
             assert_eq!(handover.boot, BOOT);
             handover.boot = BootId(1);
@@ -142,9 +127,9 @@ fn pod_returns_late() {
         owners(&harness) == ["ReplicaSet"; 2]
     };
     assert!(is_back(|_| ()));
-    assert!(!is_back(|harness| harness.deployment.is_complete = false));
+    assert!(!is_back(|harness| harness.deployment().is_complete = false));
     assert!(!is_back(
-        |harness| harness.deployment.min_ready = Duration::from_secs(60)
+        |harness| harness.deployment().min_ready = Duration::from_secs(60)
     ));
 }
 
@@ -176,7 +161,7 @@ fn pods_are_deleted_when_kubernetes_has_noticed_the_death() {
 #[test]
 fn node_that_was_lost_before_its_death_may_only_be_paused() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    set_deployment(&mut harness);
+    harness.set_deployment();
     harness.run(ms(100));
     harness.lose_node("n0");
     harness.run(ms(100));
@@ -200,7 +185,7 @@ fn lost_node_that_is_heard_keeps_its_pods() {
 #[test]
 fn announced_reboot_has_two_minutes() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    set_deployment(&mut harness);
+    harness.set_deployment();
     harness.run(ms(100));
     harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::Reboot));
     harness.run(ms(1_000));
@@ -217,9 +202,9 @@ fn announced_reboot_has_two_minutes() {
 #[test]
 fn pod_with_old_code_is_deleted_while_its_node_is_dead() {
     for change in [
-        |harness: &mut RemediationHarness| harness.replica_set.replicas = 0,
-        |harness: &mut RemediationHarness| harness.deployment.revision = "new".into(),
-        |harness: &mut RemediationHarness| harness.replica_set.uid = "another".into(),
+        |harness: &mut RemediationHarness| harness.replica_set().replicas = 0,
+        |harness: &mut RemediationHarness| harness.deployment().revision = "new".into(),
+        |harness: &mut RemediationHarness| harness.replica_set().uid = "another".into(),
     ] {
         let mut harness = dead_node(1);
         harness.run(ms(5_000));
@@ -235,7 +220,7 @@ fn pod_with_old_code_is_deleted_while_its_node_is_dead() {
 fn terminating_pod_returns_to_its_replica_set_at_once() {
     let mut harness = dead_node(3);
     harness.run(ms(2_000));
-    let (_, pod) = harness.pods.get_mut("uid-n0-web-a").unwrap();
+    let pod = harness.api.pods.get_mut("uid-n0-web-a").unwrap();
     pod.terminating = true;
     harness.show_pod("uid-n0-web-a");
     harness.run(ms(50));
@@ -245,7 +230,7 @@ fn terminating_pod_returns_to_its_replica_set_at_once() {
 #[test]
 fn pod_is_deleted_when_its_handover_is_refused() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    set_deployment(&mut harness);
+    harness.set_deployment();
     harness.fault = |call, _| match call {
         Call::ChangePod { .. } => Some(Outcome::Refused("policy".into())),
         _ => None,
@@ -260,7 +245,7 @@ fn pod_is_deleted_when_its_handover_is_refused() {
 fn handover_without_an_answer_is_checked_before_a_delete() {
     for was_done in [false, true] {
         let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-        set_deployment(&mut harness);
+        harness.set_deployment();
         harness.fault = |call, _| match call {
             Call::ChangePod { .. } => Some(Outcome::GaveUp("no answer".into())),
             _ => None,
@@ -269,9 +254,9 @@ fn handover_without_an_answer_is_checked_before_a_delete() {
         harness.kill_node("n0");
         harness.run(ms(200));
         if was_done {
-            let owner = harness.replica_set.owner.clone();
+            let owner = harness.replica_set().owner.clone();
             for uid in ["uid-n0-web-a", "uid-n0-web-b"] {
-                let (_, pod) = harness.pods.get_mut(uid).unwrap();
+                let pod = harness.api.pods.get_mut(uid).unwrap();
                 let set = std::mem::replace(&mut pod.owner, owner.clone());
                 pod.handover = set.map(|owner| Handover {
                     owner,
@@ -288,7 +273,7 @@ fn handover_without_an_answer_is_checked_before_a_delete() {
 #[test]
 fn next_steward_marks_a_pod_that_was_only_handed_over() {
     let mut harness = RemediationHarness::new(9, 2, Mode::Enforce);
-    set_deployment(&mut harness);
+    harness.set_deployment();
     harness.run(ms(100));
     harness.kill_node("n0");
     while harness.count("hand over") == 0 {
@@ -297,7 +282,7 @@ fn next_steward_marks_a_pod_that_was_only_handed_over() {
     assert_eq!(harness.count("mark"), 0, "no replacement waits for a mark");
     harness.stewards[0].alive = false;
     harness.run(ms(5_000));
-    let marked = ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.pods[uid].1.marked);
+    let marked = ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.api.pods[uid].marked);
     assert_eq!(marked, [true; 2]);
 }
 
@@ -330,11 +315,16 @@ fn paused_steward_reports_pods_that_wait() {
 
 #[test]
 fn pods_are_evicted_back_after_a_long_outage_if_wanted() {
-    for rebalances in [false, true] {
+    // The ReplicaSet has 18 ready pods.
+    for (rebalances, min_available, evicted) in [(false, 17, 0), (true, 17, 2), (true, 18, 0)] {
         let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
         harness.rebalances = rebalances;
+        harness
+            .api
+            .disruption_budgets
+            .insert("shop/ReplicaSet".into(), min_available);
         harness.add_steward();
-        set_deployment(&mut harness);
+        harness.set_deployment();
         harness.run(ms(100));
         harness.kill_node("n0");
         harness.run(ms(45_000));
@@ -342,17 +332,31 @@ fn pods_are_evicted_back_after_a_long_outage_if_wanted() {
         harness.run(ms(10_000));
         assert_eq!(harness.terminating("n0").len(), 2);
         // Their replacements run on n1.
-        harness.pods.retain(|_, (node, _)| node != "n0");
+        harness.api.pods.retain(|_, pod| pod.node != "n0");
         for name in ["new-a", "new-b"] {
             harness.add_pod("n1", name, "ReplicaSet");
         }
         harness.verdict("n0", Verdict::Alive, None);
         harness.good("n0", 50);
         harness.run(ms(120_000));
-        let back = harness.pods.values().filter(|(node, _)| node == "n0").count();
-        assert_eq!(
-            (back, harness.count("evict")),
-            if rebalances { (2, 2) } else { (0, 0) }
-        );
+        let back = harness.api.pods.values().filter(|pod| pod.node == "n0").count();
+        assert_eq!(back, evicted);
+        if min_available == 18 {
+            assert!(harness.count("evict") > 1, "a refused eviction is tried again");
+        } else {
+            assert_eq!(harness.count("evict"), evicted);
+        }
     }
+}
+
+#[test]
+fn owners_with_one_name_in_two_namespaces_are_told_apart() {
+    let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+    harness.add_workload("blog", "n0", 1);
+    harness.run(ms(100));
+    harness.kill_node("n0");
+    harness.run(ms(10_000));
+    assert_eq!(harness.terminating("n0"), ["n0-web-a", "n0-web-b"]);
+    let owner = harness.api.pods["uid-n0-blog-0"].owner.as_ref().unwrap();
+    assert_eq!(owner.uid, "uid-blog/web");
 }

@@ -23,12 +23,12 @@ fn control_plane_opted_out_and_own_nodes_are_not_changed() {
     let cases: [(&str, Change, Hold); 3] = [
         (
             "n0",
-            |harness| harness.nodes.get_mut("n0").unwrap().control_plane = true,
+            |harness| harness.api.nodes.get_mut("n0").unwrap().control_plane = true,
             Hold::ControlPlane,
         ),
         (
             "n0",
-            |harness| harness.nodes.get_mut("n0").unwrap().spared = Some("opted out"),
+            |harness| harness.api.nodes.get_mut("n0").unwrap().spared = Some("opted out"),
             Hold::OptedOut,
         ),
         ("n8", |_| (), Hold::OwnNode),
@@ -54,7 +54,7 @@ fn control_plane_opted_out_and_own_nodes_are_not_changed() {
 #[test]
 fn control_plane_node_with_ordinary_pods_is_remediated() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.control_plane = true;
     node.taints[0].effect = "PreferNoSchedule".into();
     harness.members[0].control_plane = true;
@@ -69,7 +69,7 @@ fn control_plane_node_with_ordinary_pods_is_remediated() {
 #[test]
 fn unreadable_ledger_stops_all_writes_and_raises_an_alarm() {
     let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
-    harness.ledger = LedgerObject {
+    harness.api.ledger = LedgerObject {
         resource_version: "2".into(),
         text: Some("{\"v\":99,\"entries\":[]}".into()),
     };
@@ -84,11 +84,11 @@ fn unreadable_ledger_stops_all_writes_and_raises_an_alarm() {
         "{:?}",
         harness.stewards[0].alarms
     );
-    harness.ledger = LedgerObject {
+    harness.api.ledger = LedgerObject {
         resource_version: "3".into(),
         text: None,
     };
-    let repaired = ApiEvent::Ledger(harness.ledger.clone());
+    let repaired = ApiEvent::Ledger(harness.api.ledger.clone());
     harness.show(&repaired);
     harness.run(ms(10_000));
     assert_eq!(
@@ -159,7 +159,7 @@ fn pause_switch_stops_writes_at_any_step() {
             2,
             "continues after a pause at {after} ms"
         );
-        assert!(harness.nodes["n0"].is_tainted());
+        assert!(harness.api.nodes["n0"].is_tainted());
     }
 }
 
@@ -180,16 +180,16 @@ fn nothing_is_written_before_the_pause_switch_was_read() {
 #[test]
 fn opted_out_pod_keeps_its_endpoint_and_gets_no_mark() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    harness.pods.get_mut("uid-n0-web-a").unwrap().1.opted_out = true;
-    let quiet = &mut harness.pods.get_mut("uid-n0-agent").unwrap().1;
+    harness.api.pods.get_mut("uid-n0-web-a").unwrap().opted_out = true;
+    let quiet = harness.api.pods.get_mut("uid-n0-agent").unwrap();
     quiet.id.namespace = "quiet".into();
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(10_000));
     assert_eq!(harness.terminating("n0"), ["n0-web-b"]);
-    assert!(!harness.pods["uid-n0-web-a"].1.marked);
-    assert!(!harness.pods["uid-n0-agent"].1.marked);
-    let ready: Vec<bool> = harness.slices["web-n0"]
+    assert!(!harness.api.pods["uid-n0-web-a"].marked);
+    assert!(!harness.api.pods["uid-n0-agent"].marked);
+    let ready: Vec<bool> = harness.api.slices["shop/web-n0"]
         .endpoints
         .iter()
         .flatten()
@@ -201,8 +201,8 @@ fn opted_out_pod_keeps_its_endpoint_and_gets_no_mark() {
 #[test]
 fn pod_with_an_unshared_claim_is_not_deleted() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    harness.pods.get_mut("uid-n0-web-a").unwrap().1.claims = vec!["shared".into()];
-    harness.pods.get_mut("uid-n0-web-b").unwrap().1.claims = vec!["shared".into(), "mine".into()];
+    harness.api.pods.get_mut("uid-n0-web-a").unwrap().claims = vec!["shared".into()];
+    harness.api.pods.get_mut("uid-n0-web-b").unwrap().claims = vec!["shared".into(), "mine".into()];
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(10_000));
@@ -323,7 +323,7 @@ fn dry_run_raises_an_alarm_for_a_leftover_taint() {
     let run = |tainted: bool| {
         let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
         if tainted {
-            let node = harness.nodes.get_mut("n0").unwrap();
+            let node = harness.api.nodes.get_mut("n0").unwrap();
             node.taints = OwnTaint::Dead.add_to(&node.taints, INCIDENT);
         }
         harness.add_steward();
@@ -349,7 +349,7 @@ fn dry_run_raises_an_alarm_for_a_leftover_taint() {
 #[test]
 fn leftover_taint_in_a_dry_run_is_one_incident() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Dead.add_to(&node.taints, INCIDENT);
     harness.add_steward();
     harness.run(ms(100));
@@ -357,10 +357,10 @@ fn leftover_taint_in_a_dry_run_is_one_incident() {
     harness.good("n0", 50);
     harness.run(ms(20_000));
     for _ in 0..5 {
-        harness.show(&ApiEvent::Node(harness.nodes["n0"].clone()));
+        harness.show(&ApiEvent::Node(harness.api.nodes["n0"].clone()));
         harness.run(ms(10_000));
     }
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     let ends = steps(&harness.stewards[0]).into_iter();
     assert_eq!(ends.filter(|step| *step == Step::Closed).count(), 1);
     assert_eq!(harness.stewards[0].alarms.len(), 1);
@@ -372,7 +372,7 @@ fn leftover_taint_in_a_dry_run_is_one_incident() {
 fn nodes_are_corrected_when_a_pause_ends() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
     for (name, own) in [("n0", OwnTaint::Dead), ("n1", OwnTaint::Degraded)] {
-        let node = harness.nodes.get_mut(name).unwrap();
+        let node = harness.api.nodes.get_mut(name).unwrap();
         node.taints = own.add_to(&node.taints, INCIDENT);
     }
     harness.add_steward();
@@ -398,5 +398,5 @@ fn nodes_are_corrected_when_a_pause_ends() {
     for own in [OwnTaint::Dead, OwnTaint::Degraded] {
         assert_eq!(harness.tainted(own), [""; 0]);
     }
-    assert_eq!(harness.nodes["n2"].reachable.as_deref(), Some("PartlyHeard"));
+    assert_eq!(harness.api.nodes["n2"].reachable.as_deref(), Some("PartlyHeard"));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::world::{RemediationHarness, ms};
 use crate::remediation::Mode;
-use crate::remediation::api::objects::{Deployment, Handover, Owner, Pod, Taint, Toleration};
+use crate::remediation::api::objects::{Handover, Pod, Taint, Toleration};
 use crate::remediation::api::{Call, Outcome, PodChange};
 use crate::remediation::node_plan::{DecidingKind, NodePlan, PlannedAction};
 
@@ -16,17 +16,8 @@ type Choice = fn(&Call) -> bool;
 /// A cluster with many kinds of pods on `n0`. Its ReplicaSet has a Deployment.
 fn cluster(surges: bool) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-    harness.replica_set.owner = Some(Owner {
-        api_version: "apps/v1".into(),
-        kind: "Deployment".into(),
-        name: "web".into(),
-        uid: "web".into(),
-    });
-    harness.deployment = Deployment {
-        uid: "web".into(),
-        surges,
-        ..Deployment::default()
-    };
+    harness.set_deployment();
+    harness.deployment().surges = surges;
     let changes: [(&str, &str, Change); 11] = [
         ("database", "StatefulSet", |_| ()),
         ("job", "Job", |_| ()),
@@ -46,9 +37,7 @@ fn cluster(surges: bool) -> RemediationHarness {
         }),
     ];
     for (name, kind, change) in changes {
-        harness.add_pod("n0", name, kind);
-        let (_, pod) = harness.pods.get_mut(&format!("uid-n0-{name}")).unwrap();
-        change(pod);
+        change(harness.add_pod("n0", name, kind));
     }
     harness
 }
@@ -124,7 +113,7 @@ fn plan_agrees_with_the_writes_of_a_remediation() {
 #[test]
 fn pod_with_a_replacement_stays() {
     let mut harness = cluster(true);
-    let (_, pod) = harness.pods.get_mut("uid-n0-web-a").unwrap();
+    let pod = harness.api.pods.get_mut("uid-n0-web-a").unwrap();
     pod.handover = pod.owner.clone().map(|owner| Handover {
         owner,
         boot: crate::identity::BootId(1),
@@ -194,9 +183,7 @@ fn object_that_decides_and_is_not_read_is_named() {
 #[test]
 fn object_that_decides_nothing_is_not_missed() {
     let mut harness = cluster(true);
-    harness
-        .pods
-        .retain(|_, (_, pod)| pod.terminating || pod.opted_out);
+    harness.api.pods.retain(|_, pod| pod.terminating || pod.opted_out);
     let all = plan(&mut harness, |call| matches!(call, Call::ReadReplicaSet { .. }));
     assert_eq!(all.unreadable_kinds(), [].into());
     let some = plan(&mut harness, |call| matches!(call, Call::ReadNamespace { .. }));
@@ -206,7 +193,7 @@ fn object_that_decides_nothing_is_not_missed() {
 #[test]
 fn pods_of_a_node_that_is_left_alone_are_ignored() {
     let mut harness = cluster(true);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.spared = Some("opted out by its annotation");
     let spared = plan(&mut harness, |_| false);
     assert_eq!(spared.left_alone(), Some("opted out by its annotation"));
@@ -217,13 +204,13 @@ fn pods_of_a_node_that_is_left_alone_are_ignored() {
     );
     assert!(row(&spared, "web-a").1.contains("opted out by its annotation"));
 
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     (node.spared, node.control_plane) = (None, true);
     assert!(
         plan(&mut harness, |_| false).left_alone().is_some(),
         "a taint keeps ordinary pods off"
     );
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints.retain(Taint::is_ours);
     assert_eq!(plan(&mut harness, |_| false).left_alone(), None);
 }

@@ -24,7 +24,7 @@ fn dead_node(mode: Mode) -> RemediationHarness {
     harness.add_pod("n0", "db", "StatefulSet");
     harness.add_pod("n0", "private", "StatefulSet");
     for (name, last) in PODS {
-        let (_, pod) = harness.pods.get_mut(&uid(&format!("n0-{name}"))).unwrap();
+        let pod = harness.api.pods.get_mut(&uid(&format!("n0-{name}"))).unwrap();
         pod.addresses = vec![address(last)];
         pod.opted_out = name == "private";
     }
@@ -132,7 +132,7 @@ fn pause_switch_ends_the_refusals() {
 fn address_that_belongs_to_others_is_left_out() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
     for (name, last) in [("web-a", 1), ("web-b", 2), ("agent", 3)] {
-        let (_, pod) = harness.pods.get_mut(&uid(&format!("n0-{name}"))).unwrap();
+        let pod = harness.api.pods.get_mut(&uid(&format!("n0-{name}"))).unwrap();
         pod.addresses = vec![address(last)];
     }
     harness.members[5].addresses = vec![address(3)];

@@ -11,10 +11,10 @@ use crate::verdict::{Cause, Hold, Verdict};
 /// Nine nodes. Only the remediation of `n0` is written.
 fn cluster() -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
-    for (name, node) in &mut harness.nodes {
+    for (name, node) in &mut harness.api.nodes {
         node.is_observed = name != "n0";
     }
-    for node in harness.nodes.values().cloned().collect::<Vec<_>>() {
+    for node in harness.api.nodes.values().cloned().collect::<Vec<_>>() {
         harness.show(&ApiEvent::Node(node));
     }
     harness.run(ms(100));
@@ -22,8 +22,8 @@ fn cluster() -> RemediationHarness {
 }
 
 fn set_observed(harness: &mut RemediationHarness, name: &str, is_observed: bool) {
-    let version = harness.next_version();
-    let node = harness.nodes.get_mut(name).unwrap();
+    let version = harness.api.next_version();
+    let node = harness.api.nodes.get_mut(name).unwrap();
     (node.is_observed, node.resource_version) = (is_observed, version);
     let node = node.clone();
     harness.show(&ApiEvent::Node(node));
@@ -40,7 +40,7 @@ fn observed_node_is_recorded_while_another_one_is_enforced() {
         (harness.terminating("n0").len(), harness.terminating("n1").len()),
         (2, 0)
     );
-    assert!(harness.nodes["n0"].is_tainted() && !harness.nodes["n1"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted() && !harness.api.nodes["n1"].is_tainted());
     let touches_n1 = |call: &Call| format!("{call:?}").contains("n1");
     assert!(
         !harness.writes.iter().any(|(_, _, call)| touches_n1(call)),
@@ -74,7 +74,7 @@ fn dead_node_is_remediated_when_it_is_included_later() {
     assert_eq!(harness.terminating("n1").len(), 0);
     set_observed(&mut harness, "n1", false);
     harness.run(ms(10_000));
-    assert!(harness.nodes["n1"].is_tainted());
+    assert!(harness.api.nodes["n1"].is_tainted());
     assert_eq!(harness.terminating("n1").len(), 2);
 }
 
@@ -83,19 +83,19 @@ fn started_remediation_is_undone_when_the_node_is_left_out() {
     let mut harness = cluster();
     harness.kill_node("n0");
     harness.run(ms(3_000));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     set_observed(&mut harness, "n0", true);
     harness.run(ms(100));
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(20_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
     assert_eq!(harness.entries().len(), 0);
 }
 
 /// The watches show that the Node was deleted, and the roster loses its member.
 fn delete_node(harness: &mut RemediationHarness, name: &str) {
-    harness.nodes.remove(name);
+    harness.api.nodes.remove(name);
     harness.members.retain(|member| member.name != name);
     harness.show(&ApiEvent::NodeGone { uid: uid(name) });
     let roster = harness.roster();
@@ -124,14 +124,14 @@ fn steward_leaves_a_node_to_stewards_with_other_options() {
     for deaths in 1..=2 {
         harness.kill_node("n1");
         harness.run(ms(10_000));
-        assert!(harness.nodes["n1"].is_tainted());
+        assert!(harness.api.nodes["n1"].is_tainted());
         assert_eq!(harness.terminating("n1").len(), 2);
         harness.verdict("n1", Verdict::Alive, None);
         for _ in 0..20 {
             harness.good("n1", 100);
             harness.run(ms(1_000));
         }
-        assert!(!harness.nodes["n1"].is_tainted());
+        assert!(!harness.api.nodes["n1"].is_tainted());
         assert_eq!(harness.entries(), [], "after death {deaths}");
     }
     let by_other = harness.writes.iter().filter(|(_, n, _)| *n == 0);
@@ -148,8 +148,8 @@ fn steward_leaves_a_node_to_stewards_with_other_options() {
 #[test]
 fn observed_node_with_an_old_taint_loses_no_pod() {
     let mut harness = cluster();
-    let old = OwnTaint::Degraded.add_to(&harness.nodes["n1"].taints, INCIDENT);
-    harness.nodes.get_mut("n1").unwrap().taints = old;
+    let old = OwnTaint::Degraded.add_to(&harness.api.nodes["n1"].taints, INCIDENT);
+    harness.api.nodes.get_mut("n1").unwrap().taints = old;
     set_observed(&mut harness, "n1", true);
     harness.run(ms(100));
     harness.kill_node("n1");
@@ -164,7 +164,7 @@ fn node_that_is_left_out_loses_no_pod_and_uses_no_budget() {
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(200));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     set_observed(&mut harness, "n0", true);
     harness.run(ms(5_000));
     assert_eq!(harness.terminating("n0").len(), 0);
@@ -177,7 +177,7 @@ fn node_that_is_left_out_loses_no_pod_and_uses_no_budget() {
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(5_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::profile::ALIVE_REPEAT;
 use crate::remediation::Mode;
 use crate::remediation::api::objects::Node;
 use crate::remediation::api::{ApiEvent, Call, Outcome};
+use crate::remediation::double::{ApiFault, Effect, Resource};
 use crate::verdict::{Causes, Evidence, JudgeEvent, Verdict};
 
 #[test]
@@ -17,10 +18,10 @@ fn alive_annotation_stops_the_remediation() {
     harness.kill_node("n0");
     harness.run(ms(200));
     assert_eq!(harness.count("mark"), 3);
-    let mut node = harness.nodes["n0"].clone();
+    let mut node = harness.api.nodes["n0"].clone();
     node.alive = Some("000000000000b007 1".into());
-    node.resource_version = harness.next_version();
-    harness.nodes.insert("n0".into(), node.clone());
+    node.resource_version = harness.api.next_version();
+    harness.api.nodes.insert("n0".into(), node.clone());
     harness.show(&ApiEvent::Node(node));
     harness.run(ms(10_000));
     assert_eq!(harness.terminating("n0"), [""; 0]);
@@ -77,25 +78,25 @@ fn node_is_checked_after_a_conflict_of_the_taint() {
         harness.run(ms(100));
         harness.kill_node("n0");
         // The Node changes, but the watch does not show it.
-        let version = harness.next_version();
-        let node = harness.nodes.get_mut("n0").unwrap();
+        let version = harness.api.next_version();
+        let node = harness.api.nodes.get_mut("n0").unwrap();
         node.resource_version = version;
         node.alive = alive.map(str::to_owned);
         harness.run(ms(10_000));
         harness
     };
     let dead = run(None);
-    assert!(dead.nodes["n0"].is_tainted());
+    assert!(dead.api.nodes["n0"].is_tainted());
     assert_eq!(dead.terminating("n0").len(), 2);
     let alive = run(Some("000000000000b007 1"));
     assert!(
-        !alive.nodes["n0"].is_tainted(),
+        !alive.api.nodes["n0"].is_tainted(),
         "its annotation says that it lives"
     );
     assert_eq!((alive.count("mark"), alive.count("delete")), (0, 0));
     let earlier = run(Some("00000000000000aa 1"));
     assert!(
-        earlier.nodes["n0"].is_tainted(),
+        earlier.api.nodes["n0"].is_tainted(),
         "the annotation of another boot does not count"
     );
 }
@@ -103,7 +104,7 @@ fn node_is_checked_after_a_conflict_of_the_taint() {
 #[test]
 fn old_alive_annotation_is_no_sign_of_life() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
-    harness.nodes.get_mut("n0").unwrap().alive = Some("000000000000b007 1".into());
+    harness.api.nodes.get_mut("n0").unwrap().alive = Some("000000000000b007 1".into());
     harness.add_steward();
     harness.run(ms(100));
     harness.kill_node("n0");
@@ -162,7 +163,7 @@ fn pod_that_changed_after_its_mark_is_not_deleted() {
     harness.kill_node("n0");
     harness.run(ms(500));
     // The kubelet is back and has written the status of this pod.
-    let (_, pod) = harness.pods.get_mut("uid-n0-web-a").unwrap();
+    let pod = harness.api.pods.get_mut("uid-n0-web-a").unwrap();
     (pod.ready, pod.resource_version) = (true, "7000".into());
     harness.run(ms(10_000));
     assert_eq!(harness.terminating("n0"), ["n0-web-b"]);
@@ -176,7 +177,8 @@ fn pod_is_not_deleted_when_its_mark_has_failed() {
         Outcome::Conflict,
     ] {
         let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
-        harness.answer_marks_of = Some(("n0-web-a".into(), outcome));
+        let fault = ApiFault::new(Resource::PodStatus, Effect::Answer(outcome));
+        harness.api.faults.add(fault.named("n0-web-a"));
         harness.run(ms(100));
         harness.kill_node("n0");
         harness.run(ms(15_000));
@@ -221,12 +223,12 @@ fn deletes_wait_for_the_alive_annotation_after_an_api_outage() {
         harness.run(outage);
         harness.fault = |_, _| None;
         harness.run(ms(1_000));
-        assert!(harness.nodes["n0"].is_tainted());
+        assert!(harness.api.nodes["n0"].is_tainted());
         harness.run(delay);
-        let mut node = harness.nodes["n0"].clone();
+        let mut node = harness.api.nodes["n0"].clone();
         node.alive = Some("000000000000b007 1".into());
-        node.resource_version = harness.next_version();
-        harness.nodes.insert("n0".into(), node.clone());
+        node.resource_version = harness.api.next_version();
+        harness.api.nodes.insert("n0".into(), node.clone());
         harness.show(&ApiEvent::Node(node));
         harness.run(ms(20_000));
         harness.count("delete")
@@ -252,8 +254,8 @@ fn node_is_read_again_before_the_deletes() {
         assert_eq!(harness.count("mark"), 3);
         harness.watches = false;
         harness.latency = ms(latency);
-        let version = harness.next_version();
-        let node = harness.nodes.get_mut("n0").unwrap();
+        let version = harness.api.next_version();
+        let node = harness.api.nodes.get_mut("n0").unwrap();
         node.resource_version = version;
         change(node);
         harness.run(ms(10_000));

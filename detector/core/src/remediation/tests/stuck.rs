@@ -10,9 +10,9 @@ const WALL_CLOCK_START: u64 = 1_767_225_600_000;
 
 /// Deletes a pod of this node. It should end after `grace` ms, but does not.
 fn hang(harness: &mut RemediationHarness, node: &str, grace: u64) {
-    let (_, pod) = harness.pods.get_mut(&uid(&format!("{node}-web-a"))).unwrap();
+    let pod = harness.api.pods.get_mut(&uid(&format!("{node}-web-a"))).unwrap();
     (pod.terminating, pod.due_ms) = (true, Some(WALL_CLOCK_START + grace));
-    let slice = harness.slices.get_mut(&format!("web-{node}")).unwrap();
+    let slice = harness.api.slices.get_mut(&format!("shop/web-{node}")).unwrap();
     let endpoint = slice.endpoints[0].as_mut().unwrap();
     (endpoint.ready, endpoint.ending) = (false, true);
     let slice = slice.clone();
@@ -39,7 +39,7 @@ fn one_steward_reports_stuck_pods_until_they_are_gone() {
     hang(&mut harness, "n2", 30_000);
     // If a finalizer keeps a finished pod, this is no fault of the node.
     hang(&mut harness, "n3", 30_000);
-    harness.pods.get_mut(&uid("n3-web-a")).unwrap().1.finished = true;
+    harness.api.pods.get_mut(&uid("n3-web-a")).unwrap().finished = true;
     harness.verdict("n2", Verdict::Dead, None);
     harness.run(ms(130_000));
     assert_eq!(stuck_messages(&harness, 0), [], "not yet");
@@ -57,7 +57,7 @@ fn one_steward_reports_stuck_pods_until_they_are_gone() {
     let events: Vec<&str> = events.collect();
     assert_eq!(events, ["1 pods are to be gone and are not: shop/n0-web-a"]);
 
-    let (_, pod) = harness.pods.get_mut(&uid("n0-web-a")).unwrap();
+    let pod = harness.api.pods.get_mut(&uid("n0-web-a")).unwrap();
     (pod.terminating, pod.due_ms) = (false, None);
     harness.run(ms(300_000));
     assert_eq!(stuck_messages(&harness, 0).len(), 3, "the pod is gone");

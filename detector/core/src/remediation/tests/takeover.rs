@@ -91,7 +91,7 @@ fn killed_after(n: usize, left: usize, restarted: bool) -> bool {
             2,
             "killed after {n}: the others finish"
         );
-        assert!(harness.nodes["n0"].is_tainted());
+        assert!(harness.api.nodes["n0"].is_tainted());
     }
     harness.verdict("n0", Verdict::Alive, None);
     harness.run(ms(10));
@@ -102,7 +102,7 @@ fn killed_after(n: usize, left: usize, restarted: bool) -> bool {
     let is_any_alive = harness.stewards.iter().any(|steward| steward.alive);
     if is_any_alive {
         assert!(
-            !harness.nodes["n0"].is_tainted(),
+            !harness.api.nodes["n0"].is_tainted(),
             "killed after {n}: nothing stays tainted"
         );
         assert_eq!(
@@ -125,7 +125,7 @@ fn killed_after(n: usize, left: usize, restarted: bool) -> bool {
         harness.run(ms(30_000));
         assert!(harness.stewards[fresh].alive);
         assert!(
-            !harness.nodes["n0"].is_tainted(),
+            !harness.api.nodes["n0"].is_tainted(),
             "killed after {n}: the new steward finds the taint"
         );
         assert_eq!(harness.entries(), [], "killed after {n}");
@@ -150,7 +150,7 @@ fn paused_steward_deletes_no_pods_of_a_recovered_node() {
     harness.run(ms(100));
     harness.kill_node("n0");
     harness.run(ms(300));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     // A hypervisor stops the first steward. The second one finishes the work, and the node recovers.
     harness.stewards[0].alive = false;
     harness.run(ms(10_000));
@@ -159,7 +159,7 @@ fn paused_steward_deletes_no_pods_of_a_recovered_node() {
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(20_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
     // The first steward continues with its old verdict. All its timers are due at once.
     harness.stewards[0].alive = true;
     harness.run(ms(20_000));
@@ -171,7 +171,7 @@ fn paused_steward_deletes_no_pods_of_a_recovered_node() {
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(30_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
     assert_eq!(harness.entries(), []);
 }
 
@@ -191,7 +191,7 @@ fn ledger_entry_of_a_deleted_node_is_removed() {
             harness.run(ms(1_000));
         }
         assert_eq!(harness.entries().len(), 1);
-        harness.nodes.remove("n0");
+        harness.api.nodes.remove("n0");
         harness.members.retain(|member| member.name != "n0");
         let uid = super::world::uid("n0");
         harness.show(&ApiEvent::NodeGone { uid });
@@ -223,15 +223,15 @@ fn ledger_is_read_after_a_conflict_when_the_watch_is_silent() {
 #[test]
 fn taint_without_a_ledger_entry_is_removed() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
-    let node = harness.nodes.get_mut("n0").unwrap();
+    let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Dead.add_to(&node.taints, super::judge::INCIDENT);
     harness.add_steward();
     harness.run(ms(100));
-    assert!(harness.nodes["n0"].is_tainted());
+    assert!(harness.api.nodes["n0"].is_tainted());
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
     harness.run(ms(1_000));
-    assert!(!harness.nodes["n0"].is_tainted());
+    assert!(!harness.api.nodes["n0"].is_tainted());
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn late_watch_events_do_not_replace_newer_objects() {
     let run = |late: bool| {
         let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
         harness.run(ms(100));
-        let (node, ledger) = (harness.nodes["n0"].clone(), harness.ledger.clone());
+        let (node, ledger) = (harness.api.nodes["n0"].clone(), harness.api.ledger.clone());
         harness.kill_node("n0");
         harness.run(ms(100));
         if late {

@@ -10,7 +10,8 @@ use crate::profile::Profile;
 use crate::remediation::api::objects::{
     Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, Taint,
 };
-use crate::remediation::api::{Answer, ApiEvent, Call, Command, LedgerObject, Outcome, PodChange, Request};
+use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, PodChange, Request};
+use crate::remediation::double::{Access, ApiServer, Effect, Namespace, Try, TryEnd, key};
 use crate::remediation::ledger::{self, Ledger};
 use crate::remediation::{Config, Mode, Remediator, Settings};
 use crate::roster::{Member, PublicKey, Roster, StewardEntry};
@@ -26,8 +27,12 @@ pub(super) fn ms(milliseconds: u64) -> Duration {
 pub(super) enum Post {
     Api(ApiEvent),
     Judgement(JudgeEvent),
-    /// A call of the steward arrives at the API server.
-    Arrive(Request),
+    /// A call of the steward arrives at the API server, after this number of failed tries.
+    Arrive(Request, u32),
+    /// A slow API server executes such a call.
+    Execute(Request, u32),
+    /// The API server executes a call whose sender has hung up.
+    ExecuteLate(Call),
 }
 
 pub(super) struct Steward {
@@ -41,14 +46,7 @@ pub(super) struct Steward {
 
 pub(super) struct RemediationHarness {
     pub(super) now: Instant,
-    version: u64,
-    pub(super) nodes: BTreeMap<String, Node>,
-    pub(super) pods: BTreeMap<String, (String, Pod)>,
-    pub(super) slices: BTreeMap<String, EndpointSlice>,
-    /// The ReplicaSet of all pods. By default, it has no Deployment, so its pods are deleted and not handed over.
-    pub(super) replica_set: ReplicaSet,
-    pub(super) deployment: Deployment,
-    pub(super) ledger: LedgerObject,
+    pub(super) api: ApiServer,
     pub(super) stewards: Vec<Steward>,
     posts: BTreeMap<(Instant, u64), (usize, Post)>,
     posted: u64,
@@ -57,11 +55,12 @@ pub(super) struct RemediationHarness {
     pub(super) silent: BTreeSet<MemberId>,
     /// When a confirmation last found the member silent.
     pub(super) confirmations: BTreeMap<MemberId, Instant>,
+    /// The writes that the API server has executed, with or without success.
     pub(super) writes: Vec<(Duration, usize, Call)>,
+    /// Each try of a read or a write that has arrived at the API server.
+    pub(super) tries: Vec<(Duration, usize, Call)>,
     /// Gives the answer to a call that the API server does not execute.
     pub(super) fault: fn(&Call, usize) -> Option<Outcome>,
-    /// The answer to marks of the pod with this name. They are not executed.
-    pub(super) answer_marks_of: Option<(String, Outcome)>,
     /// Whether the watches show what is written.
     pub(super) watches: bool,
     pub(super) reads_of_ledger: usize,
@@ -95,20 +94,7 @@ impl RemediationHarness {
     pub(super) fn new(nodes: usize, stewards: usize, mode: Mode) -> Self {
         let mut harness = Self {
             now: START,
-            version: 100,
-            nodes: BTreeMap::new(),
-            pods: BTreeMap::new(),
-            slices: BTreeMap::new(),
-            replica_set: ReplicaSet {
-                uid: "ReplicaSet".into(),
-                replicas: 2,
-                ..ReplicaSet::default()
-            },
-            deployment: Deployment::default(),
-            ledger: LedgerObject {
-                resource_version: "1".into(),
-                text: None,
-            },
+            api: ApiServer::default(),
             stewards: Vec::new(),
             posts: BTreeMap::new(),
             posted: 0,
@@ -116,8 +102,8 @@ impl RemediationHarness {
             silent: BTreeSet::new(),
             confirmations: BTreeMap::new(),
             writes: Vec::new(),
+            tries: Vec::new(),
             fault: |_, _| None,
-            answer_marks_of: None,
             watches: true,
             reads_of_ledger: 0,
             answers_looks: true,
@@ -128,6 +114,7 @@ impl RemediationHarness {
             observed_by: BTreeSet::new(),
             mode,
         };
+        harness.add_objects();
         for n in 0..nodes {
             harness.add_node(&format!("n{n}"));
         }
@@ -135,6 +122,83 @@ impl RemediationHarness {
             harness.add_steward();
         }
         harness
+    }
+
+    /// Adds namespaces, claims, and the ReplicaSet of `shop`. It has no Deployment, so its pods are deleted and not
+    /// handed over.
+    fn add_objects(&mut self) {
+        self.api.version = 100;
+        self.api.ledger.resource_version = "1".into();
+        for name in ["shop", "quiet", "observed"] {
+            let namespace = Namespace {
+                opted_out: name == "quiet",
+                is_observed: name == "observed",
+            };
+            self.api.namespaces.insert(name.into(), namespace);
+        }
+        for name in ["shared", "mine", "disk"] {
+            self.api.claims.insert(key("shop", name), name == "shared");
+        }
+        self.add_replica_set("shop", "ReplicaSet");
+    }
+
+    fn add_replica_set(&mut self, namespace: &str, uid: &str) {
+        let set = ReplicaSet {
+            uid: uid.into(),
+            replicas: 2,
+            ..ReplicaSet::default()
+        };
+        self.api.replica_sets.insert(key(namespace, "ReplicaSet"), set);
+    }
+
+    /// The ReplicaSet of `shop`.
+    pub(super) fn replica_set(&mut self) -> &mut ReplicaSet {
+        self.api.replica_sets.get_mut("shop/ReplicaSet").unwrap()
+    }
+
+    /// The Deployment of `shop`, after [`Self::set_deployment`].
+    pub(super) fn deployment(&mut self) -> &mut Deployment {
+        self.api.deployments.get_mut("shop/web").unwrap()
+    }
+
+    /// Gives the ReplicaSet of `shop` a Deployment, so that its pods are handed over.
+    pub(super) fn set_deployment(&mut self) {
+        self.add_deployment("shop", "web");
+    }
+
+    fn add_deployment(&mut self, namespace: &str, uid: &str) {
+        let set = self
+            .api
+            .replica_sets
+            .get_mut(&key(namespace, "ReplicaSet"))
+            .unwrap();
+        set.owner = Some(Owner {
+            api_version: "apps/v1".into(),
+            kind: "Deployment".into(),
+            name: "web".into(),
+            uid: uid.into(),
+        });
+        let deployment = Deployment {
+            uid: uid.into(),
+            surges: true,
+            is_complete: true,
+            ..Deployment::default()
+        };
+        self.api.deployments.insert(key(namespace, "web"), deployment);
+    }
+
+    /// Adds a namespace with a Deployment, and its pods `NODE-NAMESPACE-0`… Its owners have the same names as those
+    /// of `shop`.
+    pub(super) fn add_workload(&mut self, namespace: &str, node: &str, pods: usize) {
+        let set_uid = uid(&key(namespace, "ReplicaSet"));
+        self.api.namespaces.insert(namespace.into(), Namespace::default());
+        self.add_replica_set(namespace, &set_uid);
+        self.add_deployment(namespace, &uid(&key(namespace, "web")));
+        for n in 0..pods {
+            let pod = self.add_pod(node, &format!("{namespace}-{n}"), "ReplicaSet");
+            pod.id.namespace = namespace.into();
+            pod.owner.as_mut().unwrap().uid.clone_from(&set_uid);
+        }
     }
 
     fn add_node(&mut self, name: &str) {
@@ -147,7 +211,7 @@ impl RemediationHarness {
             control_plane: false,
             leaving: false,
         });
-        self.nodes.insert(
+        self.api.nodes.insert(
             name.into(),
             Node {
                 name: name.into(),
@@ -183,10 +247,10 @@ impl RemediationHarness {
             name: format!("web-{name}"),
             endpoints: endpoints.to_vec(),
         };
-        self.slices.insert(slice.name.clone(), slice);
+        self.api.slices.insert(key("shop", &slice.name), slice);
     }
 
-    pub(super) fn add_pod(&mut self, node: &str, name: &str, kind: &str) {
+    pub(super) fn add_pod(&mut self, node: &str, name: &str, kind: &str) -> &mut Pod {
         let name = format!("{node}-{name}");
         let pod = Pod {
             id: PodRef {
@@ -205,11 +269,11 @@ impl RemediationHarness {
             ready: true,
             ..Pod::default()
         };
-        self.pods.insert(uid(&name), (node.into(), pod));
+        self.api.pods.entry(uid(&name)).insert_entry(pod).into_mut()
     }
 
     pub(super) fn roster(&self) -> Roster {
-        let place = |n: usize| format!("n{}", self.nodes.len() - 1 - n);
+        let place = |n: usize| format!("n{}", self.api.nodes.len() - 1 - n);
         let steward = |n: usize| StewardEntry {
             id: MemberId(n as u64 + 1),
             node: place(n),
@@ -231,7 +295,7 @@ impl RemediationHarness {
         let n = self.stewards.len();
         let config = Config {
             own: MemberId(n as u64 + 1),
-            own_node: format!("n{}", self.nodes.len().saturating_sub(1 + n)),
+            own_node: format!("n{}", self.api.nodes.len().saturating_sub(1 + n)),
             profile: Profile::LAN,
             settings: Settings {
                 mode: self.mode,
@@ -257,15 +321,12 @@ impl RemediationHarness {
         for steward in &mut self.stewards {
             steward.remediator.set_roster(&roster, self.now);
         }
-        let mut events: Vec<ApiEvent> = self.nodes.values().cloned().map(ApiEvent::Node).collect();
-        events.extend(self.slices.values().cloned().map(ApiEvent::Slice));
-        let pods = self.pods.values().map(|(_, pod)| pod);
-        let labelled = pods.filter(|pod| pod.handover.is_some() || pod.deletion_cost.is_some());
-        events.extend(labelled.map(|pod| ApiEvent::HandedOverPod(Box::new(pod.clone()))));
-        for event in events {
-            self.post(n, Duration::ZERO, Post::Api(event));
+        for event in self.api.snapshot() {
+            // The steward must read the ledger itself.
+            if !matches!(event, ApiEvent::Ledger(_)) {
+                self.post(n, Duration::ZERO, Post::Api(event));
+            }
         }
-        self.post(n, Duration::ZERO, Post::Api(ApiEvent::Paused(None)));
         n
     }
 
@@ -333,7 +394,9 @@ impl RemediationHarness {
             Post::Judgement(event) => {
                 self.with(to, |remedy, now| remedy.handle_judge_event(&event, now));
             }
-            Post::Arrive(request) => self.handle_arrival(to, &request),
+            Post::Arrive(request, tried) => self.handle_arrival(to, request, tried),
+            Post::Execute(request, tried) => self.execute(to, &request, tried),
+            Post::ExecuteLate(call) => drop(self.carry_out(to, &call)),
         }
     }
 
@@ -359,7 +422,7 @@ impl RemediationHarness {
             return;
         };
         match command {
-            Command::Call(request) => self.post(n, half, Post::Arrive(request)),
+            Command::Call(request) => self.post(n, half, Post::Arrive(request, 0)),
             Command::DryRun(request) => steward.dry_runs.push((at, request.call)),
             Command::Record(entry) => steward.records.push(entry),
             Command::Alarm(alarm) => steward.alarms.push(alarm),
@@ -367,49 +430,60 @@ impl RemediationHarness {
         }
     }
 
-    fn handle_arrival(&mut self, n: usize, request: &Request) {
+    /// A try arrives at the API server after `tried` failed ones, and meets its faults.
+    fn handle_arrival(&mut self, n: usize, request: Request, tried: u32) {
         let Some(steward) = self.stewards.get(n).filter(|steward| steward.alive) else {
             return;
         };
         let allowed = request
             .guard
             .is_none_or(|guard| steward.remediator.verdicts().allow(&guard, self.now));
-        let outcome = if allowed {
-            (self.fault)(&request.call, self.writes.len()).unwrap_or_else(|| self.carry_out(n, &request.call))
-        } else {
-            Outcome::Stale
-        };
-        let half = self.latency / 2;
+        if !allowed {
+            return self.answer(n, &request, tried, Outcome::Stale, Duration::ZERO);
+        }
+        let call = &request.call;
+        self.tries.push((self.now - START, n, call.clone()));
+        let scripted = (self.fault)(call, self.writes.len()).map(Effect::Answer);
+        let effect = scripted.as_ref().or(self.api.faults.effect(&Access::of(call)));
+        let Try { takes, end, late } = Try::new(call, tried, effect, self.posted);
+        if let Some(late) = late {
+            self.post(n, late, Post::ExecuteLate(request.call.clone()));
+        }
+        match end {
+            TryEnd::Execute if takes.is_zero() => self.execute(n, &request, tried),
+            TryEnd::Execute => self.post(n, takes, Post::Execute(request, tried)),
+            TryEnd::Answer(outcome) => self.answer(n, &request, tried, outcome, takes),
+            TryEnd::Again => self.post(n, takes + self.latency, Post::Arrive(request, tried + 1)),
+        }
+    }
+
+    fn execute(&mut self, n: usize, request: &Request, tried: u32) {
+        let outcome = self.carry_out(n, &request.call);
+        self.answer(n, request, tried, outcome, Duration::ZERO);
+        if request.call.is_write() && self.kill_after == Some(self.writes.len()) {
+            self.kill_after = None;
+            self.stewards[n].alive = false;
+        }
+    }
+
+    /// Ends a call. Its answer leaves the API server after this time.
+    fn answer(&mut self, n: usize, request: &Request, tried: u32, outcome: Outcome, after: Duration) {
         let answered = ApiEvent::Answered {
             id: request.id,
-            tries: 1,
+            tries: tried + 1,
             outcome,
         };
-        self.post(n, half, Post::Api(answered));
-        if request.call.is_write() && allowed && self.kill_after == Some(self.writes.len()) {
-            self.kill_after = None;
-            if let Some(steward) = self.stewards.get_mut(n) {
-                steward.alive = false;
-            }
-        }
+        self.post(n, after + self.latency / 2, Post::Api(answered));
     }
 
     /// Kubernetes has noticed the death of this node.
     pub(super) fn lose_node(&mut self, name: &str) {
-        let version = self.next_version();
-        let node = self.nodes.get_mut(name).unwrap();
-        (node.is_lost, node.resource_version) = (true, version);
-        let event = ApiEvent::Node(node.clone());
-        self.show(&event);
-    }
-
-    pub(super) fn next_version(&mut self) -> String {
-        self.version += 1;
-        self.version.to_string()
+        self.api.update_node(name, |node| node.is_lost = true).unwrap();
+        self.show_changes();
     }
 
     pub(super) fn entries(&self) -> Vec<ledger::LedgerEntry> {
-        Ledger::parse(self.ledger.text.as_deref())
+        Ledger::parse(self.api.ledger.text.as_deref())
             .map(|ledger| ledger.entries)
             .unwrap_or_default()
     }
@@ -417,10 +491,11 @@ impl RemediationHarness {
     /// Names of the pods on this node that are being deleted.
     pub(super) fn terminating(&self, node: &str) -> Vec<&str> {
         let pods = self
+            .api
             .pods
             .values()
-            .filter(|(on, pod)| on == node && pod.terminating);
-        pods.map(|(_, pod)| pod.id.name.as_str()).collect()
+            .filter(|pod| pod.node == node && pod.terminating);
+        pods.map(|pod| pod.id.name.as_str()).collect()
     }
 
     /// The kinds of all writes of the remediation, in their order.

@@ -2,13 +2,13 @@
 
 use detector_core::remediation::api::objects::Taint;
 use detector_core::remediation::api::{Answer, ApiEvent, Call, Outcome};
-use detector_sim::api::{Api, NodeWrites};
+use detector_sim::api::{Api, NodeWrites, Workload};
 use detector_sim::cluster::MS;
 
 fn api() -> Api {
     let nodes: Vec<(String, String)> = (0..3).map(|n| (format!("n{n}"), format!("uid-{n}"))).collect();
     let mut api = Api::new(&nodes);
-    api.deploy("web", 6);
+    api.deploy(&Workload::new("web", 6));
     api
 }
 
@@ -20,7 +20,7 @@ fn run(api: &mut Api, until: u64) {
 }
 
 fn taint(api: &mut Api, node: &str) -> Outcome {
-    let object = &api.node(node).expect("a Node").node;
+    let object = api.node(node).expect("a Node");
     let call = Call::Taints {
         node: node.to_owned(),
         uid: object.uid.clone(),
@@ -58,11 +58,11 @@ fn kubernetes_alone_replaces_pods_after_350_s() {
 fn pods_return_to_the_dead_node_without_a_taint() {
     let mut api = api();
     api.set_kubelet("n1", false, 0);
-    for object in api.pods().cloned().collect::<Vec<_>>() {
-        if object.node.as_deref() == Some("n1") {
+    for pod in api.pods().cloned().collect::<Vec<_>>() {
+        if pod.node == "n1" {
             let call = Call::Delete {
-                pod: object.pod.id,
-                resource_version: object.pod.resource_version,
+                pod: pod.id,
+                resource_version: pod.resource_version,
                 has_no_grace: false,
             };
             assert_eq!(api.call(&call, 0), Outcome::Done(Answer::Nothing));
@@ -143,7 +143,7 @@ fn stale_versions_and_other_uids_are_refused() {
         ledger: detector_core::remediation::ledger::Ledger::default(),
     };
     assert_eq!(api.call(&stale, 0), Outcome::Conflict);
-    let object = api.node("n1").expect("a Node").node.clone();
+    let object = api.node("n1").expect("a Node").clone();
     let other = Call::Taints {
         node: "n1".to_owned(),
         uid: "another".to_owned(),

@@ -1,0 +1,354 @@
+//! The objects of the API server. It checks the preconditions of a call, makes the change, and notes the watch event.
+
+use std::collections::BTreeMap;
+
+use crate::names;
+use crate::remediation::api::http::reachable_condition;
+use crate::remediation::api::objects::{Deployment, EndpointSlice, Node, Pod, PodRef, ReplicaSet, Taint};
+use crate::remediation::api::{Answer, ApiEvent, Call, CostChange, LedgerObject, Outcome, PodChange};
+use crate::remediation::double::Faults;
+use crate::remediation::ledger::Ledger;
+use crate::verdict::Verdict;
+
+/// The key of an object in a namespace: `NAMESPACE/NAME`.
+#[must_use]
+pub fn key(namespace: &str, name: &str) -> String {
+    format!("{namespace}/{name}")
+}
+
+/// A namespace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Namespace {
+    /// Whether it has the annotation `remediation: off`.
+    pub opted_out: bool,
+    /// Whether an option limits the remediation to other namespaces.
+    pub is_observed: bool,
+}
+
+/// An API server in memory. It refuses the same writes as a real one.
+///
+/// Watches do not show a change that is made directly in a field. They show those of the methods.
+#[derive(Debug, Default)]
+pub struct ApiServer {
+    /// The newest resourceVersion.
+    pub version: u64,
+    /// The ConfigMap of the ledger.
+    pub ledger: LedgerObject,
+    /// Nodes by name.
+    pub nodes: BTreeMap<String, Node>,
+    /// Namespaces by name.
+    pub namespaces: BTreeMap<String, Namespace>,
+    /// Pods by UID.
+    pub pods: BTreeMap<String, Pod>,
+    /// EndpointSlices by [`key`].
+    pub slices: BTreeMap<String, EndpointSlice>,
+    /// ReplicaSets by [`key`].
+    pub replica_sets: BTreeMap<String, ReplicaSet>,
+    /// Deployments by [`key`].
+    pub deployments: BTreeMap<String, Deployment>,
+    /// Whether several nodes can use a PersistentVolumeClaim at once, by its [`key`].
+    pub claims: BTreeMap<String, bool>,
+    /// `minAvailable` of each PodDisruptionBudget, by the [`key`] of the ReplicaSet whose pods it selects.
+    pub disruption_budgets: BTreeMap<String, usize>,
+    /// The faults that a try meets on its arrival. [`Self::execute`] comes after them.
+    pub faults: Faults,
+    events: Vec<ApiEvent>,
+}
+
+/// Why the server does not execute a call.
+enum Rejection {
+    Missing,
+    Conflict,
+    Invalid(&'static str),
+}
+
+/// The answer to a patch without a version, if the object was created again under its name.
+const OTHER_UID: Rejection = Rejection::Invalid("metadata.uid: Invalid value: field is immutable");
+
+type Executed<T = Answer> = Result<T, Rejection>;
+
+impl ApiServer {
+    /// Executes a call.
+    pub fn execute(&mut self, call: &Call) -> Outcome {
+        match self.try_execute(call) {
+            Ok(answer) => Outcome::Done(answer),
+            Err(Rejection::Missing) => Outcome::Missing,
+            Err(Rejection::Conflict) => Outcome::Conflict,
+            Err(Rejection::Invalid(message)) => Outcome::Refused(format!("422 {message}")),
+        }
+    }
+
+    /// The first list of each watch.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<ApiEvent> {
+        let nodes = self.nodes.values().cloned().map(ApiEvent::Node);
+        let slices = self.slices.values().cloned().map(ApiEvent::Slice);
+        let pods = self
+            .pods
+            .values()
+            .filter(|pod| has_label(pod))
+            .map(Self::pod_event);
+        let config_maps = [ApiEvent::Ledger(self.ledger.clone()), ApiEvent::Paused(None)];
+        nodes.chain(slices).chain(pods).chain(config_maps).collect()
+    }
+
+    /// Returns the watch events since the last call.
+    pub fn take_events(&mut self) -> Vec<ApiEvent> {
+        std::mem::take(&mut self.events)
+    }
+
+    /// What the watch of handed-over pods says about this state of a pod.
+    #[must_use]
+    pub fn pod_event(pod: &Pod) -> ApiEvent {
+        if has_label(pod) {
+            ApiEvent::HandedOverPod(Box::new(pod.clone()))
+        } else {
+            gone(pod)
+        }
+    }
+
+    /// Returns a new resourceVersion.
+    pub fn next_version(&mut self) -> String {
+        self.version += 1;
+        self.version.to_string()
+    }
+
+    /// Changes a Node, and gives it a new version. None: it does not exist.
+    pub fn update_node(&mut self, name: &str, change: impl FnOnce(&mut Node)) -> Option<&Node> {
+        let version = self.next_version();
+        let node = self.nodes.get_mut(name)?;
+        change(node);
+        node.resource_version = version;
+        self.events.push(ApiEvent::Node(node.clone()));
+        Some(node)
+    }
+
+    /// Changes the pod with this UID, and gives it a new version. None: it does not exist.
+    pub fn update_pod(&mut self, uid: &str, change: impl FnOnce(&mut Pod)) -> Option<&Pod> {
+        let version = self.next_version();
+        let pod = self.pods.get_mut(uid)?;
+        let had_label = has_label(pod);
+        change(pod);
+        pod.resource_version = version;
+        if had_label || has_label(pod) {
+            self.events.push(Self::pod_event(pod));
+        }
+        Some(pod)
+    }
+
+    /// Removes the pod with this UID, as its kubelet does when the containers have ended.
+    pub fn remove_pod(&mut self, uid: &str) {
+        let removed = self.pods.remove(uid).filter(has_label);
+        self.events.extend(removed.as_ref().map(gone));
+    }
+
+    /// Creates or replaces an EndpointSlice. A write that changes nothing causes no event.
+    pub fn put_slice(&mut self, slice: EndpointSlice) {
+        let old = self
+            .slices
+            .insert(key(&slice.namespace, &slice.name), slice.clone());
+        if old.as_ref() != Some(&slice) {
+            self.events.push(ApiEvent::Slice(slice));
+        }
+    }
+
+    fn try_execute(&mut self, call: &Call) -> Executed {
+        match call {
+            Call::ReadLedger => Ok(Answer::Ledger(self.ledger.clone())),
+            Call::ReadNode { name } => get(&self.nodes, name).map(Answer::Node),
+            Call::ListPods { node } => Ok(self.list_pods(|pod| pod.node == *node)),
+            Call::ListNamespace { namespace } => Ok(self.list_pods(|pod| pod.id.namespace == *namespace)),
+            Call::ReadNamespace { name } => get(&self.namespaces, name).map(|namespace| Answer::Namespace {
+                opted_out: namespace.opted_out,
+                is_observed: namespace.is_observed,
+            }),
+            Call::ReadClaim { namespace, name } => {
+                get(&self.claims, &key(namespace, name)).map(|shared| Answer::Claim { shared })
+            }
+            Call::ReadReplicaSet { namespace, name } => {
+                get(&self.replica_sets, &key(namespace, name)).map(Answer::ReplicaSet)
+            }
+            Call::ReadDeployment { namespace, name } => {
+                get(&self.deployments, &key(namespace, name)).map(Answer::Deployment)
+            }
+            Call::Ledger {
+                resource_version,
+                ledger,
+            } => self.write_ledger(resource_version, ledger),
+            Call::Taints {
+                node,
+                uid,
+                resource_version,
+                taints,
+            } => self.write_taints(node, uid, resource_version, taints),
+            Call::Slice {
+                namespace,
+                name,
+                node,
+                positions,
+            } => self.patch_slice(&key(namespace, name), node, positions),
+            Call::Mark { pod, .. } => self.mark(pod),
+            Call::ChangePod {
+                pod,
+                resource_version,
+                change,
+            } => self.change_pod(pod, resource_version, change),
+            Call::Delete {
+                pod,
+                resource_version,
+                ..
+            } => self.delete(pod, resource_version),
+            Call::Evict { pod } => self.evict(pod),
+            Call::Condition {
+                node, uid, verdict, ..
+            } => self.write_condition(node, uid, *verdict),
+            Call::Event { .. } => Ok(Answer::Nothing),
+        }
+    }
+
+    fn list_pods(&self, selects: impl Fn(&Pod) -> bool) -> Answer {
+        Answer::Pods(self.pods.values().filter(|pod| selects(pod)).cloned().collect())
+    }
+
+    /// The pod with this namespace and name. It may have another UID.
+    fn pod_named(&self, id: &PodRef) -> Executed<&Pod> {
+        let has_name = |pod: &&Pod| (&pod.id.namespace, &pod.id.name) == (&id.namespace, &id.name);
+        let same = self.pods.get(&id.uid).filter(has_name);
+        same.or_else(|| self.pods.values().find(has_name))
+            .ok_or(Rejection::Missing)
+    }
+
+    fn require_version(&self, id: &PodRef, version: &str) -> Executed<()> {
+        let pod = self.pod_named(id)?;
+        require(
+            pod.id == *id && pod.resource_version == version,
+            Rejection::Conflict,
+        )
+    }
+
+    /// Changes a pod, and answers with its new version.
+    fn patch_pod(&mut self, id: &PodRef, change: impl FnOnce(&mut Pod)) -> Executed {
+        let pod = self.update_pod(&id.uid, change).ok_or(Rejection::Missing)?;
+        Ok(Answer::Version(pod.resource_version.clone()))
+    }
+
+    fn write_ledger(&mut self, version: &str, ledger: &Ledger) -> Executed {
+        require(self.ledger.resource_version == version, Rejection::Conflict)?;
+        self.ledger = LedgerObject {
+            resource_version: self.next_version(),
+            text: Some(ledger.text()),
+        };
+        self.events.push(ApiEvent::Ledger(self.ledger.clone()));
+        Ok(Answer::Ledger(self.ledger.clone()))
+    }
+
+    fn write_taints(&mut self, name: &str, uid: &str, version: &str, taints: &[Taint]) -> Executed {
+        let node = get(&self.nodes, name)?;
+        require(
+            node.uid == uid && node.resource_version == version,
+            Rejection::Conflict,
+        )?;
+        let (ours, others): (Vec<&Taint>, Vec<&Taint>) = taints.iter().partition(|taint| taint.is_ours());
+        require(
+            node.taints.iter().filter(|taint| !taint.is_ours()).eq(others)
+                && ours.iter().all(|taint| taint.effect == names::NO_SCHEDULE),
+            Rejection::Invalid("admission: only our own taints, with the effect NoSchedule"),
+        )?;
+        let node = self.update_node(name, |node| node.taints = taints.to_vec());
+        node.cloned().map(Answer::Node).ok_or(Rejection::Missing)
+    }
+
+    fn write_condition(&mut self, name: &str, uid: &str, verdict: Verdict) -> Executed {
+        require(get(&self.nodes, name)?.uid == uid, OTHER_UID)?;
+        let (reason, _) = reachable_condition(verdict);
+        self.update_node(name, |node| node.reachable = Some(reason.to_owned()));
+        Ok(Answer::Nothing)
+    }
+
+    fn patch_slice(&mut self, key: &str, node: &str, positions: &[usize]) -> Executed {
+        let mut slice = get(&self.slices, key)?;
+        for &position in positions {
+            match slice.endpoints.get_mut(position) {
+                Some(Some(endpoint)) if endpoint.node == node => endpoint.ready = false,
+                _ => return Err(Rejection::Conflict),
+            }
+        }
+        self.put_slice(slice.clone());
+        Ok(Answer::Slice(slice))
+    }
+
+    fn mark(&mut self, id: &PodRef) -> Executed {
+        require(self.pod_named(id)?.id == *id, OTHER_UID)?;
+        self.patch_pod(id, |pod| (pod.marked, pod.ready) = (true, false))
+    }
+
+    fn change_pod(&mut self, id: &PodRef, version: &str, change: &PodChange) -> Executed {
+        self.require_version(id, version)?;
+        self.patch_pod(id, |pod| match change {
+            PodChange::HandOver { deployment, handover } => {
+                (pod.owner, pod.handover) = (Some(deployment.clone()), Some(handover.clone()));
+            }
+            PodChange::GiveBack { owner, cost, .. } => {
+                (pod.owner, pod.handover) = (Some(owner.clone()), None);
+                match cost {
+                    CostChange::None => {}
+                    CostChange::Keep => pod.deletion_cost = Some(names::KEEP_COST.to_owned()),
+                    CostChange::Remove => pod.deletion_cost = None,
+                }
+            }
+            PodChange::EndKeeping => pod.deletion_cost = None,
+        })
+    }
+
+    fn delete(&mut self, id: &PodRef, version: &str) -> Executed {
+        self.require_version(id, version)?;
+        self.update_pod(&id.uid, |pod| pod.terminating = true);
+        Ok(Answer::Nothing)
+    }
+
+    /// The writer takes the 429 of a PodDisruptionBudget for a conflict.
+    fn evict(&mut self, id: &PodRef) -> Executed {
+        let pod = self.pod_named(id)?;
+        require(pod.id == *id, Rejection::Conflict)?;
+        if let Some(set) = replica_set_key(pod)
+            && let Some(&min_available) = self.disruption_budgets.get(&set)
+        {
+            let others = self.pods.values().filter(|other| {
+                other.id != *id
+                    && other.ready
+                    && !other.terminating
+                    && replica_set_key(other).as_ref() == Some(&set)
+            });
+            require(others.count() >= min_available, Rejection::Conflict)?;
+        }
+        self.update_pod(&id.uid, |pod| pod.terminating = true);
+        Ok(Answer::Nothing)
+    }
+}
+
+fn get<T: Clone>(objects: &BTreeMap<String, T>, key: &str) -> Executed<T> {
+    objects.get(key).cloned().ok_or(Rejection::Missing)
+}
+
+fn require(holds: bool, otherwise: Rejection) -> Executed<()> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+/// Whether the pod has the label [`names::HANDED_OVER`].
+fn has_label(pod: &Pod) -> bool {
+    pod.handover.is_some() || pod.is_kept()
+}
+
+fn gone(pod: &Pod) -> ApiEvent {
+    ApiEvent::HandedOverPodGone {
+        node: pod.node.clone(),
+        uid: pod.id.uid.clone(),
+    }
+}
+
+/// The key of the ReplicaSet that made a pod. A handover does not change the labels that a budget selects.
+fn replica_set_key(pod: &Pod) -> Option<String> {
+    let former = pod.handover.as_ref().map(|handover| &handover.owner);
+    let owner = former.or(pod.owner.as_ref())?;
+    Some(key(&pod.id.namespace, &owner.name))
+}

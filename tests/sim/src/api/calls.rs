@@ -1,0 +1,108 @@
+//! Calls to the API server, and the work that they cause for the controllers.
+
+use detector_core::remediation::api::objects::PodRef;
+use detector_core::remediation::api::{Call, Outcome, PodChange};
+
+use super::controllers::{self, Work};
+use super::{Api, Deletion, MS, set_of};
+
+impl Api {
+    /// Executes a call at `now`, and returns the answer.
+    ///
+    /// # Panics
+    /// If the call changes a pod that stewards must leave alone.
+    pub fn call(&mut self, call: &Call, now: u64) -> Outcome {
+        self.check_protection(call);
+        if let Call::ReadReplicaSet { name, .. } | Call::ReadDeployment { name, .. } = call {
+            self.update_status(name);
+        }
+        let outcome = self.server.execute(call);
+        self.count_request();
+        if call.is_write() && matches!(outcome, Outcome::Done(_)) {
+            self.count_write(call);
+            self.wake_controllers(call, now);
+        }
+        outcome
+    }
+
+    /// An agent that gets no probes writes on its Node that its host is alive.
+    pub fn announce_alive(&mut self, name: &str, value: String) {
+        self.count_request();
+        self.server.update_node(name, |node| node.alive = Some(value));
+    }
+
+    /// Checks that no pod is marked that has opted out, and that no volume gets a second writer.
+    fn check_protection(&self, call: &Call) {
+        match call {
+            Call::Mark { pod, .. } => {
+                let workload = self.workload(set_of(pod));
+                assert!(workload.opt_out.is_none(), "{pod} is marked: {workload:?}");
+            }
+            Call::Delete { pod, .. }
+            | Call::Evict { pod }
+            | Call::ChangePod {
+                pod,
+                change: PodChange::HandOver { .. },
+                ..
+            } => {
+                let workload = self.workload(set_of(pod));
+                assert!(workload.may_move(), "{call:?} moves a pod of {workload:?}");
+            }
+            _ => {}
+        }
+    }
+
+    /// Schedules what the controllers do when they see an executed write.
+    fn wake_controllers(&mut self, call: &Call, now: u64) {
+        match call {
+            Call::Slice { name, .. } => {
+                self.work
+                    .push(now + controllers::SLICE_RECHECK, Work::Slice(name.clone()));
+            }
+            Call::Mark { pod, .. } => {
+                self.update_slice_soon(pod, now);
+                self.sync_kubelet_at(pod, now + controllers::KUBELET_SYNC);
+            }
+            Call::ChangePod { pod, .. } => self.sync_replica_set_soon(pod, now),
+            Call::Delete { pod, .. } | Call::Evict { pod } => {
+                let node = self.server.pods[&pod.uid].node.clone();
+                self.deletions.push(Deletion {
+                    at: now,
+                    pod: pod.clone(),
+                    alive: self.is_alive(&node),
+                    node,
+                });
+                self.handle_termination(pod, now);
+            }
+            _ => {}
+        }
+    }
+
+    /// A controller deletes a pod.
+    pub(super) fn terminate(&mut self, pod: &PodRef, now: u64) {
+        if self
+            .server
+            .update_pod(&pod.uid, |pod| pod.terminating = true)
+            .is_some()
+        {
+            self.handle_termination(pod, now);
+        }
+    }
+
+    fn handle_termination(&mut self, pod: &PodRef, now: u64) {
+        self.update_slice_soon(pod, now);
+        self.sync_replica_set_soon(pod, now);
+        self.sync_kubelet_at(pod, now + 2_000 * MS);
+        if self.server.pods[&pod.uid].node.is_empty() {
+            self.server.remove_pod(&pod.uid);
+        }
+    }
+
+    /// Lets the kubelet of a pod look at its pods, if it reaches the API server now.
+    fn sync_kubelet_at(&mut self, pod: &PodRef, at: u64) {
+        let node = &self.server.pods[&pod.uid].node;
+        if self.is_alive(node) {
+            self.work.push(at, Work::SyncPods(node.clone()));
+        }
+    }
+}
