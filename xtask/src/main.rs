@@ -74,8 +74,6 @@ enum Task {
     Bench(BenchOptions),
     /// Searches for input that breaks a rule of tests/fuzz
     Fuzz(fuzz::Options),
-    /// Runs the checks of .ci/run: lint, the quick tests, and a part of the slow ones
-    Ci,
 }
 
 fn main() -> ExitCode {
@@ -95,7 +93,6 @@ fn run(task: &Task) -> Result<bool> {
     match task {
         Task::Test(options) => return test::run(&workspace, options),
         Task::Fuzz(options) => return fuzz::run(&workspace, options),
-        Task::Ci => return test::ci(&workspace),
         Task::Demo(options) => labs::demo(&workspace, options),
         Task::Lab(options) => labs::lab(&workspace, options),
         Task::Bench(options) => labs::bench(&workspace, options),

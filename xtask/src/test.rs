@@ -1,5 +1,5 @@
-//! `cargo xtask test`: runs the quick tests, or all tests with `--all`. `.ci/run` runs lint, the quick tests,
-//! and a part of the slow ones.
+//! `cargo xtask test`: runs the quick tests, or all tests with `--all`. `.ci/run` adds `--lint` and
+//! `--slow-part`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -64,7 +64,7 @@ enum SlowPart {
     Guests(&'static [&'static str]),
 }
 
-/// `.ci/run` runs one of these parts. The number of commits selects it, so the parts take turns.
+/// `--slow-part` runs one of these parts. The number of commits selects it, so the parts take turns.
 const SLOW_PARTS: [SlowPart; 12] = [
     SlowPart::Tests(Group::Simulation),
     SlowPart::Guests(&["--kernel=5.10", "--scene=echo"]),
@@ -80,11 +80,17 @@ const SLOW_PARTS: [SlowPart; 12] = [
     SlowPart::Guests(&["--kernel=6.1", "--scene=cluster"]),
 ];
 
-#[derive(Args, Default)]
+#[derive(Args)]
 pub(crate) struct Options {
     /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, and stalls of softirqs
     #[arg(long)]
     all: bool,
+    /// Also runs a part of the slow tests. The number of commits selects it
+    #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
+    slow_part: bool,
+    /// First runs the checks of `cargo xtask lint`, as stages of the table
+    #[arg(long)]
+    lint: bool,
     /// Leaves out labs and guests, which need root
     #[arg(long, conflicts_with_all = ["all", "vm"])]
     no_labs: bool,
@@ -99,18 +105,21 @@ pub(crate) struct Options {
 
 /// Runs the tests that the options select. Gives true if nothing failed.
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
-    Tests::new(workspace, options, None).run(&[], Table::default())
-}
-
-/// Runs the checks of `.ci/run`: lint, the quick tests, and a part of the slow ones.
-pub(crate) fn ci(workspace: &Workspace) -> Result<bool> {
     let mut table = Table::default();
     table.add_build_of_xtask();
-    table.run_stage("components", || {
-        setup::install_components(&workspace.steps()?).map(|()| String::new())
-    });
-    let options = Options::default();
-    Tests::new(workspace, &options, Some(select_slow_part(workspace)?)).run(&lint::CHECKS, table)
+    let checks: &[lint::Check] = if options.lint {
+        table.run_stage("components", || {
+            setup::install_components(&workspace.steps()?).map(|()| String::new())
+        });
+        &lint::CHECKS
+    } else {
+        &[]
+    };
+    let slow = options
+        .slow_part
+        .then(|| select_slow_part(workspace))
+        .transpose()?;
+    Tests::new(workspace, options, slow).run(checks, table)
 }
 
 /// Selects a part of the slow tests. A shallow clone has one commit, so there the part is always the same.
@@ -130,11 +139,11 @@ fn select_slow_part(workspace: &Workspace) -> Result<SlowPart> {
 struct Tests<'a> {
     workspace: &'a Workspace,
     options: &'a Options,
-    /// In CI: the slow tests of this run.
+    /// The slow tests of this run.
     slow: Option<SlowPart>,
     deadline: Deadline,
     times: Times,
-    /// The detector of the previous version, if a test needs it.
+    /// The detector of the last release, if a test needs it.
     previous: Option<PathBuf>,
 }
 
