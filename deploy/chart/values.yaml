@@ -20,8 +20,8 @@ options: {}
   #   port: 273
   # Kubeconfig file. The default is the service account of the pod.
   #   kubeconfig: ""
-  # Whether clients of dead pods get a refusal instead of no answer: auto (yes, unless a network plugin bypasses the
-  # packet filter), on or off
+  # Whether connections to dead pods are rejected instead of getting no answer: auto (yes, unless a network plugin
+  # bypasses nftables), on or off
   #   refuse-connections: auto
   # Directory of the key, the copy of the roster and the incidents. Its mode must be 0700.
   #   state-dir: /var/lib/node-failure-detector
@@ -37,7 +37,7 @@ options: {}
 agent:
   # Options of agents.
   options: {}
-    # What answers probes: auto or tc (kernel program at TC ingress), xdp (kernel program at XDP) or user (socket of the
+    # What answers probes: auto or tc (eBPF program at TC ingress), xdp (eBPF program at XDP) or user (socket of the
     # agent). If the kernel refuses XDP, TC is used. If it refuses TC, the socket is used.
     #   echo: auto
     # Mount point of the BPF file system. The agent mounts it if necessary.
@@ -63,8 +63,8 @@ agent:
     # reported), calms (seconds until it counts as over) and times (how often it must happen). Example:
     # InterfaceNotUp.lasts=30,TaskHung.severity=condition,TaskHung.times=3
     #   problem-rules: ""
-    # What the agent changes if the kernel delays received packets while processors are busy: leave (nothing, but this
-    # host has a longer window), fifo (real-time priority for ksoftirqd) or threaded (real-time NAPI threads)
+    # What the agent changes if the kernel delays received packets while CPUs are busy: leave (nothing, but this host
+    # has a longer window), fifo (real-time priority for ksoftirqd) or threaded (real-time NAPI threads)
     #   softirq: leave
 
   # With false, the container has only the capabilities below, and a privileged init container mounts the BPF file
@@ -111,6 +111,10 @@ steward:
     # Seconds after a host's death when existing connections to its pods end, 1-3600. New ones are refused at once. Pods
     # without a replacement, such as databases, keep them until Kubernetes has seen the death, too.
     #   end-connections-after: 10
+    # Leader election Leases that stewards release if their holder's node is dead, so that another replica takes over
+    # sooner: up to 16, as NAMESPACE/NAME. If the node was only paused, there are two leaders for some seconds. Only the
+    # Helm chart grants the permission. Example: kube-system/kube-scheduler
+    #   release-leases: ""
 
   resources:
     requests: {cpu: 50m, memory: 64Mi}

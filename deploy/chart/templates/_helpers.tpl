@@ -19,11 +19,18 @@ of the root context and the role.
 {{- $_ := set $options "mode" $root.Values.mode }}
 {{- end }}
 {{- range $name, $value := $options }}
-{{- /* YAML reads the words `on` and `off` as booleans. */}}
-{{- if kindIs "bool" $value }}
-{{- $value = ternary "on" "off" $value }}
+- {name: DETECTOR_{{ $name | upper | replace "-" "_" }}, value: {{ include "detector.text" $value | quote }}}
 {{- end }}
-- {name: DETECTOR_{{ $name | upper | replace "-" "_" }}, value: {{ $value | toString | quote }}}
+{{- end }}
+
+{{/* The value of an option, as the program reads it. YAML reads the words `on` and `off` as booleans. */}}
+{{- define "detector.text" -}}
+{{- if kindIs "bool" . }}
+{{- ternary "on" "off" . }}
+{{- else if kindIs "slice" . }}
+{{- join "," . }}
+{{- else }}
+{{- toString . }}
 {{- end }}
 {{- end }}
 

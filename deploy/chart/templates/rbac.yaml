@@ -26,6 +26,9 @@ rules:
 - {apiGroups: [apps], resources: [replicasets, deployments], verbs: [get]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch, patch]}
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
+# To find the webhooks whose pods ran on a dead node, and the leaders that ran there.
+- {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list, watch]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
 # Old incidents are deleted when there are too many.
 - {apiGroups: [node-failure-detector.io], resources: [nodeincidents], verbs: [create, patch, list, delete]}
 ---

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use detector_common::signal::MAX_WATCHED;
+use detector_core::leases::LeaseName;
 use tracing_subscriber::filter::Targets;
 
 use crate::host::rules::{Problem, Rule, Severity};
@@ -158,6 +159,42 @@ pub(super) fn process_names(text: &str) -> Result<Vec<String>, String> {
         ));
     }
     Ok(names)
+}
+
+/// Maximum number of Leases in the option `release-leases`.
+pub(super) const MAX_LEASES: usize = 16;
+
+/// Parses the names of Leases that stewards may release.
+pub(super) fn leases(text: &str) -> Result<Vec<LeaseName>, String> {
+    let mut leases = list(text, |word| {
+        let (namespace, name) = word.split_once('/').unwrap_or_default();
+        // Namespaces and Leases are named like Nodes, but a namespace has no dots.
+        if node_name(namespace).is_err() || node_name(name).is_err() || namespace.contains('.') {
+            return Err(format!(
+                "{word:?} is not a Lease; allowed: NAMESPACE/NAME in lower case, such as kube-system/kube-scheduler"
+            ));
+        }
+        let lease = LeaseName {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        };
+        if !lease.is_election() {
+            return Err(format!(
+                "{word:?} is the heartbeat of a kubelet or API server; allowed: Leases of leader elections, such as \
+                 kube-system/kube-scheduler"
+            ));
+        }
+        Ok(lease)
+    })?;
+    leases.sort_unstable();
+    leases.dedup();
+    if leases.len() > MAX_LEASES {
+        return Err(format!(
+            "{text:?} has {} Leases; allowed: up to {MAX_LEASES}",
+            leases.len()
+        ));
+    }
+    Ok(leases)
 }
 
 const RULES_ALLOWED: &str = "allowed: REASON.severity=ignore, event or condition; REASON.lasts=SECONDS, REASON.calms=SECONDS, REASON.times=NUMBER";

@@ -26,6 +26,33 @@ pub enum Role {
     Both,
 }
 
+/// The kind of value that an option takes. The chart's schema follows from it.
+#[derive(Clone, Copy, Debug)]
+pub enum Kind {
+    /// A text that only the program can check.
+    Text,
+    /// One of these words.
+    OneOf(&'static [&'static str]),
+    /// A port number.
+    Port,
+    /// A port number, or `off`.
+    PortOrOff,
+    /// Up to an hour, in seconds.
+    Seconds,
+    /// An IP address without a port.
+    IpAddress,
+    /// `IP:PORT`, or `off`.
+    AddressOrOff,
+    /// An absolute path.
+    Path,
+    /// A list of processes, systemd units or cgroups.
+    ProcessNames,
+    /// A list of rules for problems of the host.
+    ProblemRules,
+    /// A list of Leases.
+    Leases,
+}
+
 /// One option.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionSpec {
@@ -33,6 +60,8 @@ pub struct OptionSpec {
     pub name: &'static str,
     /// Role that has this option.
     pub role: Role,
+    /// Kind of its value.
+    pub kind: Kind,
     /// Default value. Empty if the option has none.
     pub default: &'static str,
     /// Help text of one line, with unit and range.

@@ -33,6 +33,8 @@ const fn own(verb: &'static str, names: &'static [&'static str]) -> Permission {
     }
 }
 
+const ADMISSION: &str = "admissionregistration.k8s.io";
+
 /// Permissions of an agent. Admission policies limit them to its own Node, and to certain annotations and
 /// conditions.
 pub const AGENT: &[Permission] = &[
@@ -47,7 +49,7 @@ pub const AGENT: &[Permission] = &[
 ];
 
 /// Permissions of a steward. An admission policy limits `create` to our names of ConfigMaps, as RBAC cannot
-/// do so.
+/// do so. With the option `release-leases`, the chart also grants `patch` on the listed Leases.
 pub const STEWARD: &[Permission] = &[
     cluster("", "nodes", "get"),
     cluster("", "nodes", "list"),
@@ -68,6 +70,11 @@ pub const STEWARD: &[Permission] = &[
     cluster("discovery.k8s.io", "endpointslices", "watch"),
     cluster("discovery.k8s.io", "endpointslices", "patch"),
     cluster("events.k8s.io", "events", "create"),
+    cluster(ADMISSION, "mutatingwebhookconfigurations", "list"),
+    cluster(ADMISSION, "mutatingwebhookconfigurations", "watch"),
+    cluster(ADMISSION, "validatingwebhookconfigurations", "list"),
+    cluster(ADMISSION, "validatingwebhookconfigurations", "watch"),
+    cluster("coordination.k8s.io", "leases", "list"),
     cluster("node-failure-detector.io", "nodeincidents", "create"),
     cluster("node-failure-detector.io", "nodeincidents", "patch"),
     cluster("node-failure-detector.io", "nodeincidents", "list"),

@@ -24,7 +24,7 @@ const STEWARD: &[&str] = &["steward"];
 const BOTH: &[&str] = &["agent", "steward"];
 
 /// Each option by its name in flag and file, with its variable, its roles, and a value that it refuses.
-const OPTIONS: [(&str, &str, &[&str], &str); 27] = [
+const OPTIONS: [(&str, &str, &[&str], &str); 28] = [
     ("node-name", "DETECTOR_NODE_NAME", BOTH, ""),
     ("profile", "DETECTOR_PROFILE", BOTH, "slow"),
     ("port", "DETECTOR_PORT", BOTH, "0"),
@@ -45,6 +45,12 @@ const OPTIONS: [(&str, &str, &[&str], &str); 27] = [
         "DETECTOR_END_CONNECTIONS_AFTER",
         STEWARD,
         "0",
+    ),
+    (
+        "release-leases",
+        "DETECTOR_RELEASE_LEASES",
+        STEWARD,
+        "kube-scheduler",
     ),
     ("echo", "DETECTOR_ECHO", AGENT, "kernel"),
     ("bpffs", "DETECTOR_BPFFS", AGENT, "bpf"),

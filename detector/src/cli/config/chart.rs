@@ -12,13 +12,10 @@ use std::path::Path;
 
 use serde_json::{Map, Value, json};
 
-use super::{
-    CONDITION_NAMES, ECHOES, LOG_FORMATS, MODES, REALTIME, REFUSALS, SOFTIRQ_MODES, SWITCH, StewardConfig,
-    TABLE,
-};
-use crate::cli::raw::{OptionSpec, RawOptions, Role};
+use super::{StewardConfig, TABLE};
+use crate::cli::parse::MAX_LEASES;
+use crate::cli::raw::{Kind, OptionSpec, RawOptions, Role};
 use crate::host::rules::Problem;
-use detector_core::profile::Profile;
 
 /// Options that have no place among the other options. The pod gives the name of its Node, and a chart installs no lab.
 /// `mode` and `metrics` have values of their own, as the chart must know them.
@@ -32,28 +29,23 @@ const WIDTH: usize = 120;
 
 const ADDRESS: &str = r"([0-9.]+|\[[0-9a-fA-F:.]+\]):[0-9]+";
 
-/// The keywords of JSON Schema for the value of an option. A new option accepts each text until it has a row here.
-fn allowed(option: &str) -> Value {
-    match option {
-        "profile" => one_of(&Profile::NAMED),
-        "mode" => one_of(&MODES),
-        "rebalance" => one_of(&SWITCH),
-        "refuse-connections" => one_of(&REFUSALS),
-        "echo" => one_of(&ECHOES),
-        "conditions" => one_of(&CONDITION_NAMES),
-        "realtime" => one_of(&REALTIME),
-        "softirq" => one_of(&SOFTIRQ_MODES),
-        "log-format" => one_of(&LOG_FORMATS),
-        "port" | "steward-port" => json!({"type": "integer", "minimum": 1, "maximum": 65_535}),
-        "end-connections-after" => json!({"type": "integer", "minimum": 1, "maximum": 3_600}),
-        "kubelet-port" => {
+const LEASE: &str = "[a-z0-9]([a-z0-9-]*[a-z0-9])?/[a-z0-9]([a-z0-9.-]*[a-z0-9])?";
+
+/// The keywords of JSON Schema for a kind of value.
+fn allowed(kind: Kind) -> Value {
+    match kind {
+        Kind::Text => json!({"type": "string"}),
+        Kind::OneOf(words) => one_of(words),
+        Kind::Port => json!({"type": "integer", "minimum": 1, "maximum": 65_535}),
+        Kind::Seconds => json!({"type": "integer", "minimum": 1, "maximum": 3_600}),
+        Kind::PortOrOff => {
             or_off(&json!({"type": "integer", "minimum": 1, "maximum": 65_535, "pattern": "^off$"}))
         }
-        "kubelet-healthz" | "kube-proxy-healthz" => or_off(&json!({"pattern": format!("^(off|{ADDRESS})$")})),
-        "address" => pattern("^[0-9a-fA-F:.]+$"),
-        "bpffs" | "kubeconfig" | "state-dir" | "status-socket" => pattern("^/"),
-        "container-runtimes" | "network-agents" => pattern("^([^,]*,){0,6}[^,]*$"),
-        "problem-rules" => {
+        Kind::AddressOrOff => or_off(&json!({"pattern": format!("^(off|{ADDRESS})$")})),
+        Kind::IpAddress => pattern("^[0-9a-fA-F:.]+$"),
+        Kind::Path => pattern("^/"),
+        Kind::ProcessNames => pattern("^([^,]*,){0,6}[^,]*$"),
+        Kind::ProblemRules => {
             let reasons: Vec<_> = Problem::reasons().collect();
             let rule = format!(
                 r"({})\.(severity=(ignore|event|condition)|(lasts|calms|times)=[0-9]+)",
@@ -61,13 +53,23 @@ fn allowed(option: &str) -> Value {
             );
             pattern(&format!("^({rule}(, *{rule})*)?$"))
         }
-        _ => json!({"type": "string"}),
+        // The chart makes roles from this value, so it must refuse all that the program refuses.
+        Kind::Leases => {
+            let heartbeat = pattern("(^|[, ])kube-node-lease/|/apiserver-");
+            json!({
+                "type": ["string", "array"],
+                "pattern": format!("^({LEASE}(, *{LEASE}){{0,{}}})?$", MAX_LEASES - 1),
+                "not": heartbeat,
+                "items": {"type": "string", "pattern": format!("^{LEASE}$"), "not": heartbeat},
+                "maxItems": MAX_LEASES,
+            })
+        }
     }
 }
 
 /// One of these words. YAML reads `on` and `off` as booleans.
-fn one_of<T>(words: &[(&str, T)]) -> Value {
-    let mut allowed: Vec<Value> = words.iter().map(|(word, _)| json!(word)).collect();
+fn one_of(words: &[&str]) -> Value {
+    let mut allowed: Vec<Value> = words.iter().map(|word| json!(word)).collect();
     for (word, boolean) in [("off", false), ("on", true)] {
         if allowed.contains(&json!(word)) {
             allowed.push(json!(boolean));
@@ -96,7 +98,7 @@ fn option(name: &str) -> &'static OptionSpec {
 
 /// The schema of one option, with its help text.
 fn describe(option: &OptionSpec) -> Value {
-    let mut schema = allowed(option.name);
+    let mut schema = allowed(option.kind);
     schema["description"] = json!(option.help);
     schema
 }
@@ -268,7 +270,7 @@ fn chart_has_the_version_of_the_program() {
 fn program_accepts_the_words_of_the_schema() {
     for role in [Role::Agent, Role::Steward] {
         for option in TABLE.iter().filter(|option| option.is_for(role)) {
-            let schema = allowed(option.name);
+            let schema = allowed(option.kind);
             let words = schema.get("enum").and_then(Value::as_array).into_iter().flatten();
             for word in words.filter_map(Value::as_str) {
                 let flags = [("node-name", "n1"), (option.name, word)]

@@ -1,7 +1,7 @@
 //! Tests of the table of options, and of valid and invalid values.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 use super::{AgentConfig, EchoChoice, Mode, RosterConfig, StewardConfig, TABLE};
-use crate::cli::raw::{RawOptions, Role};
+use crate::cli::raw::{ConfigError, RawOptions, Role};
 use detector_core::profile::Profile;
 use std::collections::BTreeMap;
 
@@ -111,6 +111,35 @@ fn steward_reports_invalid_values_with_allowed_ones() {
         ("mode", "enforce"),
     ];
     assert!(StewardConfig::validate(&raw(Role::Steward, &valid)).is_ok());
+}
+
+#[test]
+fn only_leases_of_elections_can_be_released() {
+    let leases = |text: &str| {
+        let config = StewardConfig::validate(&raw(Role::Steward, &[("release-leases", text)]))?;
+        let leases = config.remediation.release_leases;
+        Ok::<Vec<_>, ConfigError>(leases.iter().map(ToString::to_string).collect())
+    };
+    assert_eq!(leases(""), Ok(Vec::new()));
+    assert_eq!(leases("b/x.y, a/z,b/x.y,").unwrap(), ["a/z", "b/x.y"]);
+    let many: Vec<String> = (0..17).map(|number| format!("a/b{number}")).collect();
+    for (text, problem) in [
+        ("kube-scheduler", "allowed: NAMESPACE/NAME"),
+        ("kube-system/*", "allowed: NAMESPACE/NAME"),
+        ("kube-system/", "allowed: NAMESPACE/NAME"),
+        ("a/b/c", "allowed: NAMESPACE/NAME"),
+        ("a.b/c", "allowed: NAMESPACE/NAME"),
+        ("Kube-Node-Lease/n1", "in lower case"),
+        ("kube-node-lease/n1", "heartbeat"),
+        ("kube-system/apiserver-5c0e", "heartbeat"),
+        (&many.join(","), "allowed: up to 16"),
+    ] {
+        let error = leases(text).unwrap_err();
+        assert!(
+            error.problem.contains(problem) && error.problem.contains(text),
+            "{error}"
+        );
+    }
 }
 
 #[test]

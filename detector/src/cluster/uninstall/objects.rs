@@ -23,9 +23,12 @@ const POLLS: usize = 120;
 
 const CLUSTER_ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
 
-/// The resources in which we have objects without a namespace. Bindings come first, as nothing works without them.
-const RESOURCES: [&str; 7] = [
+/// The lists in which we have objects outside our namespace. Bindings come first, as nothing works without them. The
+/// roles for `release-leases` are in the namespaces of the Leases.
+const RESOURCES: [&str; 9] = [
     "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
+    "/apis/rbac.authorization.k8s.io/v1/rolebindings?fieldSelector=metadata.name%3Dnode-failure-detector-steward-leases",
+    "/apis/rbac.authorization.k8s.io/v1/roles?fieldSelector=metadata.name%3Dnode-failure-detector-steward-leases",
     CLUSTER_ROLES,
     "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings",
     "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies",
@@ -34,12 +37,13 @@ const RESOURCES: [&str; 7] = [
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
 ];
 
-/// Our objects without a namespace, also those of earlier versions. Others may have similar names, such as a ClusterRole
-/// `node-failure-detector-viewer`.
-const OBJECTS: [&str; 12] = [
+/// Our objects outside our namespace, also those of earlier versions. Others may have similar names, such as a
+/// ClusterRole `node-failure-detector-viewer`.
+const OBJECTS: [&str; 13] = [
     "node-failure-detector-agent",
     "node-failure-detector-node-status",
     "node-failure-detector-steward",
+    "node-failure-detector-steward-leases",
     "node-failure-detector-steward-node-status",
     "node-failure-detector-steward-nodes",
     "node-failure-detector-steward-openshift",
@@ -64,7 +68,7 @@ fn delete(path: String, grace: Option<u32>) -> Http {
     }
 }
 
-/// Whether this object without a namespace belongs to the installation.
+/// Whether this object outside our namespace belongs to the installation.
 fn is_ours(name: &str) -> bool {
     OBJECTS.contains(&name)
 }
@@ -149,7 +153,7 @@ async fn remove_releases(api: &ClusterApi) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes the namespace, and all objects without a namespace.
+/// Removes the namespace, and all our objects outside it.
 pub(super) async fn remove_all(api: &ClusterApi) -> anyhow::Result<()> {
     // The roles name the release, so they go later.
     remove_releases(api).await?;
@@ -157,16 +161,25 @@ pub(super) async fn remove_all(api: &ClusterApi) -> anyhow::Result<()> {
 }
 
 async fn remove_cluster_objects(api: &ClusterApi) -> anyhow::Result<()> {
-    for resource in RESOURCES {
-        let objects: Vec<Named> = api.list(resource).await?;
-        let names = objects.into_iter().map(|object| object.metadata.name);
-        let names: Vec<String> = names.filter(|name| is_ours(name)).collect();
-        let removals = names
-            .iter()
-            .map(|name| async move { remove(api, &format!("{resource}/{name}")).await });
-        try_join_all(removals).await?;
+    for list_path in RESOURCES {
+        let resource = list_path.split('?').next().unwrap_or_default();
+        let (group, kind) = resource.rsplit_once('/').unwrap_or_default();
+        let objects: Vec<Named> = api.list(list_path).await?;
+        let (names, paths): (Vec<String>, Vec<String>) = objects
+            .into_iter()
+            .filter(|object| is_ours(&object.metadata.name))
+            .map(|object| {
+                let Meta { namespace, name, .. } = object.metadata;
+                if namespace.is_empty() {
+                    (name.clone(), format!("{resource}/{name}"))
+                } else {
+                    let path = format!("{group}/namespaces/{namespace}/{kind}/{name}");
+                    (format!("{namespace}/{name}"), path)
+                }
+            })
+            .unzip();
+        try_join_all(paths.iter().map(|path| remove(api, path))).await?;
         if !names.is_empty() {
-            let kind = resource.rsplit('/').next().unwrap_or_default();
             print(&format!("removed {} {kind}: {}\n", names.len(), list(&names)))?;
         }
     }
@@ -205,6 +218,7 @@ mod tests {
             include_str!("../../../../deploy/base/crd.yaml"),
             include_str!("../../../../deploy/base/flowschema.yaml"),
             include_str!("../../../../deploy/base/rbac.yaml"),
+            include_str!("../../../../deploy/chart/templates/leases.yaml"),
             include_str!("../../../../deploy/openshift/rights.yaml"),
         ] {
             let lines = manifest.lines();

@@ -5,6 +5,7 @@
 
 mod account;
 mod agent;
+mod leases;
 mod objects;
 mod roles;
 mod steward;
@@ -20,17 +21,28 @@ use serde_json::json;
 use account::{Account, MERGE, metadata};
 use objects::{OBJECTS, Pods};
 
+use crate::chart::lease_objects;
 use crate::up;
 
 const POLICIES: &str = include_str!("../../../../deploy/base/admission.yaml");
-/// Rules that no request can reach. The API server compares the UID itself, before any policy.
-const UNREACHABLE: &[(&str, &str)] = &[("steward-pod-status", "by UID")];
+/// Rules that no request can reach here.
+const UNREACHABLE: &[(&str, &str)] = &[
+    // The API server compares the UID itself, before any policy.
+    ("steward-pod-status", "by UID"),
+    // Without the feature gate `CoordinatedLeaderElection`, the API server drops these fields.
+    ("steward-leases", "a Lease with coordinated leader election"),
+];
 
-/// Name and message of each rule in `deploy/`.
-fn validations() -> BTreeSet<(String, String)> {
+/// All policies: those of the manifests, and the one that the chart adds for `release-leases`.
+fn policies() -> Result<String> {
+    Ok(format!("{POLICIES}---\n{}", lease_objects(leases::LISTED)?))
+}
+
+/// Name and message of each rule of these policies.
+fn validations(policies: &str) -> BTreeSet<(String, String)> {
     let mut policy = "";
     let mut all = BTreeSet::new();
-    for line in POLICIES.lines() {
+    for line in policies.lines() {
         if let Some(name) = line.strip_prefix("metadata: {name: node-failure-detector-") {
             policy = name.trim_end_matches('}');
         }
@@ -46,11 +58,9 @@ fn validations() -> BTreeSet<(String, String)> {
 fn policies_compile_for_the_oldest_kubernetes() -> Result<()> {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
     let mut command = Command::new(format!("{root}/target/control-plane"));
-    command.args([
-        "compile-policies",
-        "1.30",
-        &format!("{root}/deploy/base/admission.yaml"),
-    ]);
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(&file, policies()?)?;
+    command.args(["compile-policies", "1.30"]).arg(file.path());
     let output = command
         .output()
         .context("`cargo xtask setup` builds this program")?;
@@ -67,7 +77,9 @@ fn policies_allow_our_writes_and_refuse_what_they_name() -> Result<()> {
     };
     let lab = up(&options)?;
     lab.apply_deploy()?;
+    lab.apply(&lease_objects(leases::LISTED)?)?;
     lab.apply(OBJECTS)?;
+    lab.apply(leases::OBJECTS)?;
     let (pods, bound, unbound, steward) = lab.with_cluster(|admin| {
         let nodes = admin.nodes()?;
         let own = nodes
@@ -96,6 +108,7 @@ fn policies_allow_our_writes_and_refuse_what_they_name() -> Result<()> {
     let by_steward = lab.with_token(&steward, |cluster| {
         let mut account = Account::new(cluster);
         steward::tries(&mut account, &pods)?;
+        leases::tries(&mut account);
         Ok((account.refused, account.wrong))
     })?;
     refused.extend(by_steward.0);
@@ -107,7 +120,7 @@ fn policies_allow_our_writes_and_refuse_what_they_name() -> Result<()> {
             .iter()
             .map(|(policy, message)| ((*policy).to_owned(), (*message).to_owned())),
     );
-    let untested: Vec<_> = validations().difference(&refused).cloned().collect();
+    let untested: Vec<_> = validations(&policies()?).difference(&refused).cloned().collect();
     ensure!(
         untested.is_empty(),
         "no request tested these rules: {untested:#?}"
@@ -118,6 +131,7 @@ fn policies_allow_our_writes_and_refuse_what_they_name() -> Result<()> {
     for (token, tries) in [
         (&bound, roles::tries_of_an_agent as fn(&mut Account<'_>)),
         (&steward, roles::tries_of_a_steward),
+        (&steward, leases::tries_with_roles),
     ] {
         allowed.extend(lab.with_token(token, |cluster| {
             let mut account = Account::new(cluster);

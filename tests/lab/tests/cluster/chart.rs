@@ -74,6 +74,28 @@ fn files(rendered: &str) -> BTreeMap<&str, String> {
     files
 }
 
+/// The roles and the admission policy that the chart adds for this value of the option `release-leases`.
+pub(crate) fn lease_objects(leases: &str) -> Result<String> {
+    let value = format!("steward.options.release-leases={leases}");
+    let rendered = render(&[&value])?.map_err(anyhow::Error::msg)?;
+    files(&rendered)
+        .remove("leases.yaml")
+        .context("no objects for Leases")
+}
+
+#[test]
+fn leases_are_a_list_or_a_text_and_need_the_option() -> Result<()> {
+    assert_eq!(
+        lease_objects("{a/x,b/y,a/z}")?,
+        lease_objects(r"a/x\, b/y\,a/z\,a/x")?
+    );
+    for values in [&[][..], &["steward.options.release-leases="]] {
+        let rendered = render(values)?.map_err(anyhow::Error::msg)?;
+        ensure!(!rendered.contains("steward-leases"), "{values:?}");
+    }
+    Ok(())
+}
+
 /// Writes the manifests anew if they are out of date, and fails all the same. So the change gets into a commit.
 #[test]
 fn manifests_are_those_of_the_chart() -> Result<()> {
@@ -119,6 +141,19 @@ fn helm_refuses_wrong_names_and_values() -> Result<()> {
             "problem-rules",
         ),
         ("steward.options.echo=xdp", "echo"),
+        ("steward.options.release-leases=kube-scheduler", "release-leases"),
+        (
+            "steward.options.release-leases=kube-node-lease/node-1",
+            "release-leases",
+        ),
+        (
+            "steward.options.release-leases={a/b,kube-system/apiserver-x}",
+            "release-leases",
+        ),
+        (
+            "steward.options.release-leases=a/b\\,kube-node-lease/node-1",
+            "release-leases",
+        ),
         ("mode=kill", "mode"),
         ("metric.enabled=true", "metric"),
         ("metrics.alerts=true", "set metrics.enabled to true"),
@@ -220,6 +255,7 @@ fn api_server_accepts_the_chart() -> Result<()> {
             "options.refuse-connections=on",
             "steward.options.refuse-connections=false",
             "steward.options.end-connections-after=60",
+            "steward.options.release-leases={kube-system/kube-scheduler,default/operator}",
             "steward.tolerations[0].operator=Exists",
             "agent.nodeExpressions[0].key=pool",
             "agent.nodeExpressions[0].operator=Exists",
@@ -235,6 +271,10 @@ fn api_server_accepts_the_chart() -> Result<()> {
         ("DETECTOR_MODE", "enforce"),
         ("DETECTOR_PROFILE", "cloud"),
         ("DETECTOR_REFUSE_CONNECTIONS", "off"),
+        (
+            "DETECTOR_RELEASE_LEASES",
+            "kube-system/kube-scheduler,default/operator",
+        ),
     ];
     assert_eq!(environment(&lab, "deployment/steward")?, owned(variables));
     let paused = in_namespace(&["get", "configmap", NAME, "-o", "jsonpath={.data.paused}"])?;
@@ -244,9 +284,9 @@ fn api_server_accepts_the_chart() -> Result<()> {
     );
 
     helm(&["uninstall", NAME], &[])?;
-    let kinds = "crd,clusterrole,clusterrolebinding,flowschema,validatingadmissionpolicy,validatingadmissionpolicybinding";
+    let kinds = "crd,role,rolebinding,clusterrole,clusterrolebinding,flowschema,validatingadmissionpolicy,validatingadmissionpolicybinding";
     until("helm uninstall has left nothing", LIMIT, || {
-        let left = lab.kubectl(&["get", kinds, "-o", "name"])?;
+        let left = lab.kubectl(&["get", kinds, "-A", "-o", "name"])?;
         Ok(!left.contains(NAME))
     })?;
     lab.down()

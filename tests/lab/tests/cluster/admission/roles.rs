@@ -56,6 +56,11 @@ pub(super) fn tries_of_a_steward(account: &mut Account<'_>) {
     for path in ["/api/v1/nodes", "/api/v1/pods", node_incident::PATH] {
         account.allowed("GET", path, JSON, &Value::Null);
     }
+    for kind in ["mutating", "validating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        account.allowed("GET", &path, JSON, &Value::Null);
+        account.forbidden("PATCH", &format!("{path}/any"));
+    }
     let settings = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{SETTINGS}");
     account.forbidden("PATCH", &settings);
     account.forbidden("PATCH", "/apis/apps/v1/namespaces/default/deployments/moved");
