@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::future::join_all;
+use serde::Serialize;
 
 use crate::encoding::decode_any;
 use crate::kube::operator::OperatorApi;
 use crate::kube::reply::{self, TryResult};
 use crate::kube::saved_objects::SavedObjects;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::{Call, Outcome};
+use crate::kube::view::{LeaseView, Page};
+use detector_core::leases::{LIST_PATH, Lease};
+use detector_core::remediation::api::http::{build_request, get};
+use detector_core::remediation::api::{Answer, Call, Outcome};
 use detector_core::remediation::node_plan::{DecidingKind, NodePlan, PlannedPod};
 use detector_core::remediation::scope::Scope;
 
@@ -32,6 +35,24 @@ pub struct PlanReport {
     pub pods: Vec<PlannedPod>,
     /// Names missing objects, and the command that saves them.
     pub hint: Option<String>,
+    /// The Leases whose leaders run on the node, as `NAMESPACE/NAME`. None: the Leases could not be read.
+    pub leases: Option<Vec<String>>,
+}
+
+/// One line of JSON. Each line is about a pod, so each repeats what holds for the node.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    pod: &'a PlannedPod,
+    node_leases: Option<&'a [String]>,
+}
+
+/// The `Hostname` address of the Node, if this is the answer about it.
+fn hostname(outcome: &Outcome) -> Option<String> {
+    match outcome {
+        Outcome::Done(Answer::Node(node)) => node.hostname.clone(),
+        _ => None,
+    }
 }
 
 impl PlanReport {
@@ -50,7 +71,22 @@ impl PlanReport {
             remark,
             pods: plan.pods().context("an answer about the pods is missing")?,
             hint,
+            leases: None,
         })
+    }
+
+    /// Adds those of the Leases that the host or one of its pods holds.
+    fn with_leases(mut self, all: Option<Vec<Lease>>, node: &str, hostname: Option<&str>) -> Self {
+        let pods = self
+            .pods
+            .iter()
+            .filter_map(|row| Some(row.pod.split_once('/')?.1));
+        let names: Vec<&str> = pods.chain([node]).chain(hostname).collect();
+        self.leases = all.map(|all| {
+            let held = all.iter().filter(|lease| lease.is_held_by(names.iter().copied()));
+            held.map(|lease| lease.id.to_string()).collect()
+        });
+        self
     }
 
     /// The text for standard output, and that for standard error. If a program reads the output, remarks are only in
@@ -64,7 +100,11 @@ impl PlanReport {
             return Ok((self.table(), errors.concat()));
         }
         errors.splice(0..0, self.remark.as_deref());
-        let rows = self.pods.iter().map(serde_json::to_string);
+        let node_leases = self.leases.as_deref();
+        let rows = self
+            .pods
+            .iter()
+            .map(|pod| serde_json::to_string(&Line { pod, node_leases }));
         Ok((rows.collect::<Result<Vec<_>, _>>()?.join("\n"), errors.join("\n")))
     }
 
@@ -85,6 +125,14 @@ impl PlanReport {
         }
         for row in &self.pods {
             text.push_str(&line(&row.pod, row.action.word(), &row.why));
+        }
+        match self.leases.as_deref() {
+            None => text.push_str("\nLeases are not checked. This needs the output of `kubectl get leases -A -o json`, or the right to run it.\n"),
+            Some([]) => {}
+            Some(leases) => text.push_str(&format!(
+                "\nThis node holds these Leases. Each has no leader until it expires, unless the option release-leases lists it:\n  {}\n",
+                leases.join("\n  ")
+            )),
         }
         // Names in a file may have characters that change what a terminal shows.
         text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
@@ -108,7 +156,7 @@ pub fn from_files(node: &str, files: &[PathBuf], scope: &Scope) -> anyhow::Resul
         "the files have no Node {node:?} and no pod on it; `kubectl get nodes` lists the names, and \
          `kubectl get nodes,pods -A -o json` prints what is needed"
     );
-    let mut plan = NodePlan::new(node);
+    let (mut plan, mut host) = (NodePlan::new(node), None);
     loop {
         let requests = plan.take_requests();
         if requests.is_empty() {
@@ -116,6 +164,7 @@ pub fn from_files(node: &str, files: &[PathBuf], scope: &Scope) -> anyhow::Resul
         }
         for request in requests {
             let outcome = saved.answer(&request.call, scope).map_err(anyhow::Error::msg)?;
+            host = host.or(hostname(&outcome));
             plan.handle_answer(request.id, outcome);
         }
     }
@@ -133,7 +182,8 @@ pub fn from_files(node: &str, files: &[PathBuf], scope: &Scope) -> anyhow::Resul
              `kubectl get {missing} -A -o json`, and add this file to --from."
         ))
     };
-    PlanReport::new(node, &plan, hint)
+    let leases = saved.leases().map_err(anyhow::Error::msg)?;
+    Ok(PlanReport::new(node, &plan, hint)?.with_leases(leases, node, host.as_deref()))
 }
 
 /// Makes the plan for a node from the present objects of the cluster. `scope` has the stewards' own options.
@@ -141,7 +191,7 @@ pub fn from_files(node: &str, files: &[PathBuf], scope: &Scope) -> anyhow::Resul
 /// # Errors
 /// The API server does not answer, or there is no such Node.
 pub async fn from_cluster(node: &str, api: &impl OperatorApi, scope: &Scope) -> anyhow::Result<PlanReport> {
-    let mut plan = NodePlan::new(node);
+    let (mut plan, mut host) = (NodePlan::new(node), None);
     loop {
         let requests = plan.take_requests();
         if requests.is_empty() {
@@ -150,7 +200,9 @@ pub async fn from_cluster(node: &str, api: &impl OperatorApi, scope: &Scope) -> 
         for some in requests.chunks(PARALLEL) {
             let outcomes = join_all(some.iter().map(|request| ask(api, &request.call, scope)));
             for (request, outcome) in some.iter().zip(outcomes.await) {
-                plan.handle_answer(request.id, outcome?);
+                let outcome = outcome?;
+                host = host.or(hostname(&outcome));
+                plan.handle_answer(request.id, outcome);
             }
         }
     }
@@ -158,7 +210,25 @@ pub async fn from_cluster(node: &str, api: &impl OperatorApi, scope: &Scope) -> 
     let hint = (!forbidden.is_empty()).then(|| {
         format!("Some rows depend on objects that you may not read. You need the right to get {forbidden}.")
     });
-    PlanReport::new(node, &plan, hint)
+    let leases = list_leases(api).await?;
+    Ok(PlanReport::new(node, &plan, hint)?.with_leases(leases, node, host.as_deref()))
+}
+
+/// None: the user may not list them.
+async fn list_leases(api: &impl OperatorApi) -> anyhow::Result<Option<Vec<Lease>>> {
+    let reply = api
+        .exchange(&get(LIST_PATH.to_owned()))
+        .await
+        .map_err(anyhow::Error::msg)?;
+    match reply.code {
+        200 => {
+            let page: Page<LeaseView> =
+                serde_json::from_slice(&reply.body).with_context(|| format!("GET {LIST_PATH}"))?;
+            Ok(Some(page.items.iter().map(LeaseView::lease).collect()))
+        }
+        403 => Ok(None),
+        code => bail!("GET {LIST_PATH}: status {code}; try again"),
+    }
 }
 
 async fn ask(api: &impl OperatorApi, call: &Call, scope: &Scope) -> anyhow::Result<Outcome> {

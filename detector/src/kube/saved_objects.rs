@@ -8,6 +8,8 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::kube::reply::{self, TryResult};
+use crate::kube::view::LeaseView;
+use detector_core::leases::Lease;
 use detector_core::remediation::api::http::build_request;
 use detector_core::remediation::api::{Answer, Call, Outcome};
 use detector_core::remediation::scope::Scope;
@@ -32,6 +34,8 @@ pub struct SavedObjects<'a> {
     pods: BTreeMap<String, (String, SavedObject<'a>)>,
     /// The other objects that decide about pods, by path.
     others: BTreeMap<String, SavedObject<'a>>,
+    /// Leases by namespace and name.
+    leases: BTreeMap<String, SavedObject<'a>>,
 }
 
 /// The fields that tell what an object is. The other fields of unknown kinds may have any form.
@@ -124,7 +128,8 @@ impl<'a> SavedObjects<'a> {
             return Err("an object has no `kind` or no `apiVersion`".to_owned());
         }
         let is_pod = (own.api_version.as_str(), own.kind.as_str()) == ("v1", "Pod");
-        if !is_pod && read_call(&own, String::new(), String::new()).is_none() {
+        let is_lease = (own.api_version.as_str(), own.kind.as_str()) == ("coordination.k8s.io/v1", "Lease");
+        if !is_pod && !is_lease && read_call(&own, String::new(), String::new()).is_none() {
             return Ok(());
         }
         let part = |error: serde_json::Error| format!("an object of kind {}: {error}", own.kind);
@@ -137,6 +142,8 @@ impl<'a> SavedObjects<'a> {
             let placement: Placement = parse_part(header.spec).map_err(part)?;
             let node = placement.node_name.unwrap_or_default();
             self.pods.insert(format!("{namespace}/{name}"), (node, object));
+        } else if is_lease {
+            self.leases.insert(format!("{namespace}/{name}"), object);
         } else if let Some(call) = read_call(&own, namespace, name) {
             self.others.insert(build_request(&call, "").path, object);
         }
@@ -167,6 +174,20 @@ impl<'a> SavedObjects<'a> {
         };
         self.others.contains_key(&build_request(&call, "").path)
             || self.pods.values().any(|(node, _)| node == name)
+    }
+
+    /// All Leases. None: the files have none, so they were not saved.
+    ///
+    /// # Errors
+    /// As for [`Self::answer`].
+    pub fn leases(&self) -> Result<Option<Vec<Lease>>, String> {
+        let leases = self.leases.iter().map(|(name, object)| {
+            serde_json::from_str(object.json.get())
+                .and_then(|json| serde_json::from_value::<LeaseView>(without_nulls(json)))
+                .map(|view| view.lease())
+                .map_err(|error| format!("{}: Lease {name}: {error}; {CURE}", object.file.display()))
+        });
+        (!self.leases.is_empty()).then(|| leases.collect()).transpose()
     }
 
     /// Answers a read. An object that is in no file counts as unreadable, as it may exist.

@@ -278,8 +278,60 @@ async fn plan_reads_the_cluster_like_a_steward() {
             "GET /api/v1/nodes/worker-1",
             "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dworker-1",
             "GET /apis/apps/v1/namespaces/shop/replicasets/web-5d9c",
+            "GET /apis/coordination.k8s.io/v1/leases?fieldSelector=metadata.namespace%21%3Dkube-node-lease",
         ]
     );
+    assert_eq!(report.leases, None);
+}
+
+#[tokio::test]
+async fn plan_names_the_leases_of_the_host_and_its_pods() {
+    let lease = |namespace: &str, name: &str, holder: Value| {
+        json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": name, "namespace": namespace, "labels": {}}, "spec": {"holderIdentity": holder}})
+    };
+    let leases = [
+        lease("kube-node-lease", "worker-1", json!("worker-1")),
+        lease("kube-system", "kube-controller-manager", json!("worker-10_77aa")),
+        lease("kube-system", "kube-scheduler", json!("w1.example_5c0e")),
+        lease("kube-system", "released", Value::Null),
+        lease("shop", "primary", json!("db-0")),
+    ];
+    let mut objects = objects();
+    objects[0]["status"]["addresses"] = json!([{"type": "Hostname", "address": "w1.example"}]);
+    let (saved, saved_leases) = (list(&objects).to_string(), list(&leases).to_string());
+    let report = plan(&[saved.as_bytes(), saved_leases.as_bytes()]).unwrap();
+    assert!(
+        report
+            .table()
+            .ends_with(":\n  kube-system/kube-scheduler\n  shop/primary\n"),
+        "{}",
+        report.table()
+    );
+    let (lines, _) = report.texts(true).unwrap();
+    assert_eq!(lines.lines().count(), PLANNED.len());
+    let field = r#","node_leases":["kube-system/kube-scheduler","shop/primary"]}"#;
+    assert!(
+        lines
+            .lines()
+            .all(|line| line.starts_with("{\"pod\":") && line.ends_with(field)),
+        "{lines}"
+    );
+
+    let without = plan(&[saved.as_bytes()]).unwrap();
+    assert!(without.table().contains("Leases are not checked") && without.leases.is_none());
+    let wrong = lease("shop", "primary", json!(7)).to_string();
+    let error = plan(&[saved.as_bytes(), wrong.as_bytes()])
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("1.json: Lease shop/primary: "), "{error}");
+
+    let answers = [objects[0].to_string(), list(&[]).to_string(), saved_leases];
+    let server = FakeApiServer::start(answers.map(|body| Scenario::Answer(200, body)).into()).await;
+    let report = from_cluster("worker-1", &server.servers, &Scope::default())
+        .await
+        .unwrap();
+    assert_eq!(report.leases.unwrap(), ["kube-system/kube-scheduler"]);
 }
 
 #[tokio::test]
