@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::MemberId;
 use crate::names;
+use crate::profile::LOSS_UNKNOWN;
 use crate::remediation::Mode;
 use crate::roster::Roster;
 use crate::steward::StewardStatus;
@@ -121,6 +122,17 @@ impl MemberStatus {
         self.verdict != Verdict::Alive || self.hold.is_some() || self.other_profile
     }
 
+    /// Whether the numbers of a link to this member are only assumed. Agents describe their links every 10 s, so a link
+    /// without a round trip is outdated if all observers hear the member. Earlier agents also send the assumed loss
+    /// rate right after the first echo.
+    #[must_use]
+    pub fn is_assumed(&self, link: LinkStatus) -> bool {
+        match link.rtt_us {
+            None => self.heard_by >= self.observers,
+            Some(_) => f64::from(link.loss) == LOSS_UNKNOWN * 1e3,
+        }
+    }
+
     /// Median of the round trips from its observers, in µs.
     #[must_use]
     pub fn round_trip_us(&self) -> Option<u32> {
@@ -212,9 +224,10 @@ impl MeshStatus {
                         .round_trip
                         .and_then(|time| u32::try_from(time.as_micros()).ok());
                     let loss = link.loss_permille;
-                    subject
-                        .links
-                        .insert(observer.clone(), LinkStatus { rtt_us, loss });
+                    let link = LinkStatus { rtt_us, loss };
+                    if !subject.is_assumed(link) {
+                        subject.links.insert(observer.clone(), link);
+                    }
                 }
             }
         }

@@ -33,15 +33,12 @@ impl InfoSender {
         }
         self.due_at = now + INTERVAL;
         let links = observer
-            .status(now)
-            .into_iter()
+            .links()
             .take(MAX_LINKS)
-            .map(|subject| Link {
-                subject: subject.subject,
-                round_trip: subject
-                    .rtt_ms
-                    .map(|ms| Duration::from_secs_f64(ms.clamp(0.0, 60_000.0) / 1e3)),
-                loss_permille: permille(subject.loss),
+            .map(|(subject, round_trip, loss)| Link {
+                subject,
+                round_trip: round_trip.map(|time| time.min(Duration::from_mins(1))),
+                loss_permille: permille(loss),
             });
         Some(Message::AgentInfo(AgentInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -102,6 +102,18 @@ fn links_are_listed_by_the_observed_member() {
 }
 
 #[test]
+fn link_without_an_echo_is_listed_only_while_an_observer_is_missing() {
+    let (mut status, roster) = mesh(3);
+    for link in &mut Arc::make_mut(status.agent_infos.get_mut(&MemberId(1)).unwrap()).links {
+        (link.round_trip, link.loss_permille) = (None, 500);
+    }
+    status.subjects.last_mut().unwrap().heard_by = 7;
+    let document = MeshStatus::new(&status, &roster, FACTS);
+    let is_listed = |node: &str| document.nodes.get(node).unwrap().links.contains_key("n0");
+    assert_eq!((is_listed("n1"), is_listed("n2")), (false, true));
+}
+
+#[test]
 fn large_document_keeps_what_is_wrong() {
     let (mut status, roster) = mesh(10_000);
     status.subjects.last_mut().unwrap().verdict = Verdict::Dead;

@@ -125,8 +125,10 @@ pub(super) struct LossEstimate {
     weight: f64,
     /// Number of slot probes in the time that the mean covers.
     memory: f64,
-    /// The estimate at the start of the current silence.
-    frozen: Option<f64>,
+    /// The share of [`LOSS_UNKNOWN`] in the mean.
+    assumed: f64,
+    /// `mean` and `assumed` at the start of the current silence.
+    frozen: Option<(f64, f64)>,
 }
 
 impl LossEstimate {
@@ -137,6 +139,7 @@ impl LossEstimate {
             mean: LOSS_UNKNOWN,
             weight: 1.0,
             memory: (memory.as_secs_f64() / period.as_secs_f64()).max(1.0),
+            assumed: 1.0,
             frozen: None,
         }
     }
@@ -146,12 +149,13 @@ impl LossEstimate {
         self.weight = (self.weight + 1.0).min(self.memory);
         let sample = if is_lost { 1.0 } else { 0.0 };
         self.mean += (sample - self.mean) / self.weight;
+        self.assumed -= self.assumed / self.weight;
     }
 
     /// Keeps the current estimate for the evidence. Called at the first loss since an echo, before this loss
     /// is recorded. Otherwise, a silence would raise the loss rate and so reduce its own weight.
     pub(super) fn freeze(&mut self) {
-        self.frozen.get_or_insert(self.mean);
+        self.frozen.get_or_insert((self.mean, self.assumed));
     }
 
     /// Uses the mean again. Called at an echo, because the losses before it were losses of the link.
@@ -161,7 +165,15 @@ impl LossEstimate {
 
     /// The estimate q̂, at least [`LOSS_FLOOR`] and at most 1.
     pub(super) fn estimate(&self) -> f64 {
-        self.frozen.unwrap_or(self.mean).clamp(LOSS_FLOOR, 1.0)
+        self.frozen
+            .map_or(self.mean, |(mean, _)| mean)
+            .clamp(LOSS_FLOOR, 1.0)
+    }
+
+    /// The estimate without the rate that was assumed at the start, for operators. None before the fourth sample.
+    pub(super) fn measured(&self) -> Option<f64> {
+        let (mean, assumed) = self.frozen.unwrap_or((self.mean, self.assumed));
+        (assumed < 0.22).then(|| ((mean - assumed * LOSS_UNKNOWN) / (1.0 - assumed)).clamp(LOSS_FLOOR, 1.0))
     }
 }
 
@@ -220,6 +232,17 @@ mod tests {
     fn estimate_starts_unknown_and_stops_at_the_floor() {
         assert!((estimate(std::iter::empty()).estimate() - LOSS_UNKNOWN).abs() < 1e-9);
         assert!((estimate((0..200).map(|_| false)).estimate() - LOSS_FLOOR).abs() < 1e-9);
+    }
+
+    #[test]
+    fn measured_rate_has_nothing_of_the_assumed_one() {
+        assert_eq!(estimate((0..3).map(|_| false)).measured(), None);
+        assert_eq!(estimate((0..4).map(|_| false)).measured(), Some(LOSS_FLOOR));
+        let quarter = estimate((0..8).map(|n| n % 4 == 0)).measured();
+        assert!(
+            quarter.is_some_and(|rate| (rate - 0.25).abs() < 1e-9),
+            "{quarter:?}"
+        );
     }
 
     #[test]

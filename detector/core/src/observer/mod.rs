@@ -21,6 +21,7 @@ mod suspicion;
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use detector_common::packet::Packet;
 use detector_common::state::PeerState;
@@ -434,6 +435,11 @@ impl Observer {
         subjects
             .map(|subject| subject.status(self.self_check.ability(subject, &silent, now), now))
             .collect()
+    }
+
+    /// Subject, round trip and loss rate of each link that is measured, or that has never had an echo.
+    pub fn links(&self) -> impl Iterator<Item = (MemberId, Option<Duration>, f64)> {
+        self.subjects.iter().filter_map(|subject| subject.link())
     }
 
     /// Counters since the start of the process.

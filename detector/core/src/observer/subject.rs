@@ -178,6 +178,16 @@ impl Subject {
         }
     }
 
+    /// Round trip and loss rate for operators. None: the subject answers, but its loss rate is not measured yet.
+    pub(super) fn link(&self) -> Option<(MemberId, Option<Duration>, f64)> {
+        let round_trip = self.rtt.smoothed();
+        let loss = match round_trip {
+            Some(_) => self.loss_rate.measured()?,
+            None => self.loss_rate.estimate(),
+        };
+        Some((self.id, round_trip, loss))
+    }
+
     fn incident(&self) -> Option<IncidentId> {
         self.suspicion.as_ref().map(|open| open.incident)
     }
