@@ -1,12 +1,14 @@
 //! `lab lab …`: runs the verbs of a lab. The lab runs on when the command that started it ends.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use xtask_options::{LabOptions, LabVerb, UpOptions};
 
 use crate::cache::Cache;
+use crate::components::{CONTROLLER_MANAGER, ETCD, SCHEDULER};
 use crate::lab::{Lab, Launcher};
 use crate::layout::Layout;
 use crate::options::{DetectorOptions, Options};
@@ -47,6 +49,8 @@ pub fn run(options: &LabOptions) -> Result<ExitCode> {
             0 => bail!("{host} has no agent running"),
             count => eprintln!("{host}: {count} process killed"),
         },
+        LabVerb::Leaders { move_to } => leaders(&Lab::attach(name)?, move_to.as_deref())?,
+        LabVerb::ApiDelay { ms } => Lab::attach(name)?.set_api_delay(Duration::from_millis(*ms))?,
         LabVerb::Kubectl { arguments } => {
             return run_tool(Lab::attach(name)?.kubectl_command()?.args(arguments));
         }
@@ -94,6 +98,8 @@ fn up(name: &str, wanted: &UpOptions) -> Result<()> {
         real: wanted.real,
         hollow: wanted.hollow,
         api_servers: wanted.api_servers,
+        stacked: wanted.stacked,
+        api_delay: wanted.api_delay.map(Duration::from_millis),
         detector,
         ..Options::new(name)
     };
@@ -121,6 +127,22 @@ fn down_all() -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn leaders(lab: &Lab, move_to: Option<&str>) -> Result<()> {
+    if let Some(node) = move_to {
+        lab.move_leaders_to(node)?;
+    }
+    let leaders = lab.leaders()?;
+    for (component, node) in [
+        (ETCD, leaders.etcd),
+        (CONTROLLER_MANAGER, leaders.controller_manager),
+        (SCHEDULER, leaders.scheduler),
+    ] {
+        let node = node.as_deref().unwrap_or("none");
+        writeln!(std::io::stdout(), "{component:<24} {node}").context("writing to the terminal")?;
+    }
+    Ok(())
+}
+
 fn status(lab: &Lab, json: bool) -> Result<()> {
     let state = lab.state()?;
     let mut text = String::new();
@@ -144,6 +166,5 @@ fn status(lab: &Lab, json: bool) -> Result<()> {
             lab.layout().root().display()
         ));
     }
-    use std::io::Write;
     writeln!(std::io::stdout(), "{text}").context("writing to the terminal")
 }

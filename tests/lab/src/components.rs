@@ -5,9 +5,17 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 
 use crate::layout::Layout;
-use crate::options::ProxyOptions;
+use crate::options::{Options, ProxyOptions};
 use crate::service::Service;
-use crate::topology::{API_SERVICE, CLUSTER_DNS, HUB, Host, POD_SUBNET, SERVICE_SUBNET};
+use crate::topology::{API_PORT, API_SERVICE, CLUSTER_DNS, ETCD_PORT, HUB, Host, POD_SUBNET, SERVICE_SUBNET};
+
+/// Names of the components of the control plane. They also name logs, kubeconfigs and Leases.
+pub(crate) const ETCD: &str = "etcd";
+pub(crate) const API_SERVER: &str = "kube-apiserver";
+pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
+pub(crate) const SCHEDULER: &str = "kube-scheduler";
+/// The kubeconfig of a kube-proxy that uses the API server of its own node.
+pub(crate) const LOCAL_PROXY: &str = "kube-proxy-local";
 
 /// The audit log holds only requests of our own service accounts. A test compares them with the rights that
 /// the roles grant.
@@ -21,6 +29,7 @@ pub(crate) struct Components<'a> {
     pub(crate) binary: &'a Path,
     /// Paths of the lab's files.
     pub(crate) layout: &'a Layout,
+    pub(crate) options: &'a Options,
 }
 
 impl Components<'_> {
@@ -42,33 +51,55 @@ impl Components<'_> {
         self.layout.kubeconfig(user).display().to_string()
     }
 
-    /// etcd. It also listens on the hub's address if a second API server needs it.
-    pub(crate) fn etcd(&self, shared: bool) -> Service {
-        let mut listen = "http://127.0.0.1:2379".to_owned();
-        if shared {
-            listen.push_str(&format!(",http://{HUB}:2379"));
+    /// etcd in the hub, or a member on a stacked node.
+    pub(crate) fn etcd(&self, on: Option<Host>) -> Service {
+        let mut listen = format!("http://127.0.0.1:{ETCD_PORT}");
+        // A second API server needs the hub's etcd, and the lab asks the members who leads.
+        let shared = on
+            .map(Host::address)
+            .or(self.options.second_api_server().map(|_| HUB));
+        if let Some(address) = shared {
+            listen.push_str(&format!(",http://{address}:{ETCD_PORT}"));
         }
-        let flags = vec![
-            format!("--data-dir={}", self.layout.root().join("etcd").display()),
+        let disk = on.map_or_else(
+            || self.layout.root().to_owned(),
+            |host| self.layout.disk(&host.name()),
+        );
+        let mut flags = vec![
+            format!("--data-dir={}", disk.join("etcd").display()),
             format!("--listen-client-urls={listen}"),
             format!("--advertise-client-urls={listen}"),
-            // A lab does not survive a restart of its machine.
+            // A lab does not survive a restart of its machine, and the page cache survives the power cut of a node.
             "--unsafe-no-fsync".to_owned(),
             "--log-level=warn".to_owned(),
         ];
-        self.service(None, "etcd", flags)
+        if let Some(host) = on {
+            let url = |host: Host| format!("http://{}:2380", host.address());
+            let members = self.options.stacked_nodes();
+            let members: Vec<_> = members
+                .map(|host| format!("{}={}", host.name(), url(host)))
+                .collect();
+            flags.extend([
+                format!("--name={}", host.name()),
+                format!("--listen-peer-urls={}", url(host)),
+                format!("--initial-advertise-peer-urls={}", url(host)),
+                format!("--initial-cluster={}", members.join(",")),
+            ]);
+        }
+        self.service(on, ETCD, flags)
     }
 
-    /// The API server in the hub, or the second one on a node.
+    /// The API server in the hub, or one on a node.
     pub(crate) fn api_server(&self, on: Option<Host>) -> Service {
         let (address, etcd, number) = match on {
             None => (HUB, "127.0.0.1".to_owned(), 1),
+            Some(host) if self.options.stacked => (host.address(), "127.0.0.1".to_owned(), host.0),
             Some(host) => (host.address(), HUB.to_string(), 2),
         };
         let flags = vec![
-            format!("--etcd-servers=http://{etcd}:2379"),
+            format!("--etcd-servers=http://{etcd}:{ETCD_PORT}"),
             format!("--advertise-address={address}"),
-            "--secure-port=6443".to_owned(),
+            format!("--secure-port={API_PORT}"),
             format!("--tls-cert-file={}", self.pki("server.crt")),
             format!("--tls-private-key-file={}", self.pki("server.key")),
             format!("--client-ca-file={}", self.pki("ca.crt")),
@@ -80,6 +111,8 @@ impl Components<'_> {
             "--enable-admission-plugins=NodeRestriction".to_owned(),
             "--allow-privileged=true".to_owned(),
             "--profiling=false".to_owned(),
+            // It calls a webhook at an endpoint of its Service, because the hub has no kube-proxy.
+            "--enable-aggregator-routing=true".to_owned(),
             // The API server uses a kubelet's address and a certificate for exec and logs.
             "--kubelet-preferred-address-types=InternalIP".to_owned(),
             format!("--kubelet-client-certificate={}", self.pki("admin.crt")),
@@ -92,13 +125,12 @@ impl Components<'_> {
             // The temporary certificate must not be among the files of a node's container runtime.
             format!("--cert-dir={}", self.layout.root().join("apiserver").display()),
         ];
-        self.service(on, "kube-apiserver", flags)
+        self.service(on, API_SERVER, flags)
     }
 
-    /// The controller manager. It starts when the API server is ready. Before that, it would end with
-    /// "forbidden".
-    pub(crate) fn controller_manager(&self) -> Service {
-        let mut flags = self.controller("kube-controller-manager");
+    /// The controller manager. It starts when the API server is ready. Before that, its requests are forbidden.
+    pub(crate) fn controller_manager(&self, on: Option<Host>) -> Service {
+        let mut flags = self.controller(CONTROLLER_MANAGER);
         flags.extend([
             format!("--service-account-private-key-file={}", self.pki("sa.key")),
             format!("--root-ca-file={}", self.pki("ca.crt")),
@@ -106,22 +138,20 @@ impl Components<'_> {
             format!("--cluster-signing-cert-file={}", self.pki("ca.crt")),
             format!("--cluster-signing-key-file={}", self.pki("ca.key")),
         ]);
-        self.service(None, "kube-controller-manager", flags)
+        self.service(on, CONTROLLER_MANAGER, flags)
     }
 
     /// The scheduler.
-    pub(crate) fn scheduler(&self) -> Service {
-        self.service(None, "kube-scheduler", self.controller("kube-scheduler"))
+    pub(crate) fn scheduler(&self, on: Option<Host>) -> Service {
+        self.service(on, SCHEDULER, self.controller(SCHEDULER))
     }
 
     fn controller(&self, name: &str) -> Vec<String> {
-        let kubeconfig = self.kubeconfig(name);
         vec![
-            format!("--kubeconfig={kubeconfig}"),
-            format!("--authentication-kubeconfig={kubeconfig}"),
-            format!("--authorization-kubeconfig={kubeconfig}"),
-            "--leader-elect=false".to_owned(),
-            "--bind-address=127.0.0.1".to_owned(),
+            format!("--kubeconfig={}", self.kubeconfig(name)),
+            format!("--leader-elect={}", self.options.stacked),
+            // Nothing reads its metrics. With a port, it would end whenever it starts before its API server.
+            "--secure-port=0".to_owned(),
         ]
     }
 
@@ -219,12 +249,17 @@ impl Components<'_> {
 
     /// Content of kube-proxy's `--config` file.
     pub(crate) fn proxy_config(&self, host: Host, options: &ProxyOptions) -> Value {
+        let user = if self.options.is_stacked(host) {
+            LOCAL_PROXY
+        } else {
+            "kube-proxy"
+        };
         let times = json!({"minSyncPeriod": format!("{}ms", options.min_sync_ms)});
         json!({
             "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
             "kind": "KubeProxyConfiguration",
             "mode": options.mode,
-            "clientConnection": {"kubeconfig": self.layout.kubeconfig("kube-proxy")},
+            "clientConnection": {"kubeconfig": self.layout.kubeconfig(user)},
             "hostnameOverride": host.name(),
             "clusterCIDR": POD_SUBNET,
             // These sysctls belong to the machine and not to a namespace.
@@ -241,7 +276,7 @@ pub(crate) fn hollow_name(number: u16) -> String {
 }
 
 /// All names and addresses under which an API server is reached.
-pub(crate) fn server_names(second: Option<Host>) -> Vec<String> {
+pub(crate) fn server_names(options: &Options) -> Vec<String> {
     let names = [
         "kubernetes",
         "kubernetes.default",
@@ -249,7 +284,8 @@ pub(crate) fn server_names(second: Option<Host>) -> Vec<String> {
         "localhost",
         "127.0.0.1",
     ];
-    let addresses = [HUB, API_SERVICE].into_iter().chain(second.map(Host::address));
+    let nodes = options.stacked_nodes().chain(options.second_api_server());
+    let addresses = [HUB, API_SERVICE].into_iter().chain(nodes.map(Host::address));
     names
         .into_iter()
         .map(str::to_owned)

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow};
 use serde::de::DeserializeOwned;
@@ -38,6 +38,8 @@ pub(crate) enum Request {
     Detector(DetectorOptions),
     /// Gives every kube-proxy other settings.
     Proxy(ProxyOptions),
+    /// Sets the round-trip time between the hub and the nodes.
+    ApiDelay(Duration),
     /// Ends the lab. The answer comes before the end.
     Down,
 }
@@ -84,6 +86,8 @@ pub struct HostState {
     pub power: Power,
     /// Id of the present or last boot.
     pub boot_id: String,
+    /// Time of that boot.
+    pub booted: SystemTime,
     /// Process id of the host's first process, as seen from outside.
     pub init: u32,
     /// Its network namespace, to be opened by [`crate::netns::Namespace::open`].

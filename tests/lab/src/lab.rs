@@ -19,13 +19,16 @@ use crate::options::{DetectorOptions, Options, ProxyOptions};
 use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::supervisor::Setup;
-use crate::topology::HUB;
+use crate::topology::{API_PORT, HUB};
 use crate::{detector, go_program, helm, images, process, requirements, sweeper};
 
+mod etcd;
 mod launch;
+mod leaders;
 
 pub use launch::Launcher;
 use launch::SupervisorHandle;
+pub use leaders::Leaders;
 
 /// Time limit for a healed node to register, to start its pods' sandboxes and to become Ready.
 const HEAL_LIMIT: Duration = Duration::from_secs(90);
@@ -189,12 +192,17 @@ impl Lab {
     /// Fails if its image cannot be made, or if a host refuses it.
     pub fn install(&self, options: &DetectorOptions) -> Result<()> {
         detector::prepare(&self.layout, options)?;
+        self.import(&detector::image(&self.layout))
+    }
+
+    /// Imports the archive of an image on all hosts.
+    pub(crate) fn import(&self, archive: &Path) -> Result<()> {
         for host in self.state()?.hosts {
             let socket = format!("/proc/{}/root/run/containerd/containerd.sock", host.init);
             let mut ctr = Command::new("ctr");
             process::die_with_parent(&mut ctr);
             ctr.args(["--address", &socket, "--namespace=k8s.io", "images", "import"])
-                .arg(detector::image(&self.layout));
+                .arg(archive);
             process::output(&mut ctr, IMPORT_LIMIT).with_context(|| host.name.clone())?;
         }
         Ok(())
@@ -218,7 +226,15 @@ impl Lab {
         send_request(&self.layout, &Request::Proxy(options))
     }
 
-    /// The network namespace of the control plane.
+    /// Sets the round-trip time between the control plane and the nodes. Open connections stay open.
+    ///
+    /// # Errors
+    /// Fails if the lab was started without [`Options::api_delay`], or if the time is too long.
+    pub fn set_api_delay(&self, round_trip: Duration) -> Result<()> {
+        send_request(&self.layout, &Request::ApiDelay(round_trip))
+    }
+
+    /// The network namespace of the control plane, or of its load balancer if it is stacked.
     ///
     /// # Errors
     /// Fails if the lab has ended.
@@ -318,7 +334,7 @@ impl Lab {
     ) -> Result<T> {
         let file = tempfile::NamedTempFile::new()?;
         let authority = self.layout.pki().join("ca.crt");
-        let server = format!("https://{HUB}:6443");
+        let server = format!("https://{HUB}:{API_PORT}");
         kubeconfig::write(file.path(), &server, &authority, &Credential::Token(token))?;
         self.hub()?
             .enter(|| Cluster::new(file.path()).and_then(|cluster| body(&cluster)))?

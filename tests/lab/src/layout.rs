@@ -104,8 +104,8 @@ impl Layout {
         self.root.join("logs").join(format!("{component}.log"))
     }
 
-    /// Audit log of the API server in the hub (1) or of the second one on a node (2). It has JSON lines, and
-    /// only for requests of our service accounts.
+    /// Audit log of the API server in the hub (1), of the second one on a node (2), or of a stacked node (its
+    /// number). It has JSON lines, and only for requests of our service accounts.
     #[must_use]
     pub fn audit_log(&self, server: u8) -> PathBuf {
         self.root.join(format!("audit-{server}.log"))

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,6 +25,7 @@ pub(crate) struct Machine {
     pub(crate) host: Host,
     pub(crate) power: Power,
     pub(crate) boot_id: String,
+    pub(crate) booted: SystemTime,
     namespace: Namespace,
     init: Running,
 }
@@ -55,6 +57,7 @@ impl Machine {
             host,
             power: Power::On,
             boot_id,
+ booted: SystemTime::now(),
             namespace,
             init,
         })

@@ -1,11 +1,13 @@
 //! Options of a lab. The supervisor gets them in a file.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
+use xtask_options::MAX_API_DELAY_MS;
 
-use crate::topology::{Host, MAX_HOLLOW, MAX_REAL};
+use crate::topology::{Host, MAX_HOLLOW, MAX_REAL, STACKED};
 
 /// Size and parts of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +23,13 @@ pub struct Options {
     /// Number of API servers: 1 or 2. The second one runs on the last real node and dies with it. Both have
     /// the same service address.
     pub api_servers: u8,
+    /// Whether the first three nodes run the control plane beside their pods, with leader election. Otherwise it
+    /// runs in the hub, which never fails.
+    pub stacked: bool,
+    /// Round-trip time between the hub and the nodes, as with a managed control plane. Controller manager,
+    /// scheduler and the lab's own API clients run in the hub, so they are not delayed. With any value, even
+    /// zero, [`crate::lab::Lab::set_api_delay`] can change it.
+    pub api_delay: Option<Duration>,
     /// Agents and stewards, if the lab runs any.
     pub detector: Option<DetectorOptions>,
     /// Settings of every kube-proxy.
@@ -122,6 +131,8 @@ impl Options {
             guests: false,
             hollow: 0,
             api_servers: 1,
+            stacked: false,
+            api_delay: None,
             detector: None,
             proxy: ProxyOptions::default(),
         }
@@ -147,6 +158,28 @@ impl Options {
         if self.api_servers == 2 && self.real == 0 {
             bail!("--api-servers 2: the second one runs on a real node, so --real must be at least 1");
         }
+        if self.stacked && self.real < STACKED {
+            bail!(
+                "--stacked with --real {}: at least {STACKED} are needed",
+                self.real
+            );
+        }
+        if self.stacked && (self.guests || self.api_servers == 2) {
+            bail!("--stacked: it has three API servers, and allows neither --api-servers 2 nor guests");
+        }
+        if let Some(delay) = self.api_delay {
+            if delay > Duration::from_millis(MAX_API_DELAY_MS) {
+                bail!(
+                    "--api-delay {}: 0 to {MAX_API_DELAY_MS} ms are allowed",
+                    delay.as_millis()
+                );
+            }
+            if self.stacked || self.api_servers == 2 {
+                bail!(
+                    "--api-delay: no API server may run on a node, so leave out --stacked and --api-servers 2"
+                );
+            }
+        }
         Ok(())
     }
 
@@ -159,5 +192,46 @@ impl Options {
     #[must_use]
     pub fn second_api_server(&self) -> Option<Host> {
         (self.api_servers == 2).then_some(Host(self.real))
+    }
+
+    /// The nodes that run a stacked control plane. There are none if it runs in the hub.
+    pub fn stacked_nodes(&self) -> impl Iterator<Item = Host> + use<> {
+        (1..=if self.stacked { STACKED } else { 0 }).map(Host)
+    }
+
+    /// Whether this node runs a stacked control plane.
+    pub(crate) fn is_stacked(&self, host: Host) -> bool {
+        self.stacked_nodes().any(|node| node == host)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The error for the default options after this change.
+    fn error(change: impl FnOnce(&mut Options)) -> String {
+        let mut options = Options::new("test");
+        change(&mut options);
+        options
+            .check()
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
+    }
+
+    #[test]
+    fn stacked_control_plane_needs_three_nodes_and_no_other_api_server() {
+        assert_eq!(error(|lab| lab.stacked = true), "");
+        assert!(error(|lab| (lab.stacked, lab.real) = (true, 2)).contains("--real 2: at least 3"));
+        assert!(error(|lab| (lab.stacked, lab.api_servers) = (true, 2)).contains("--api-servers 2"));
+    }
+
+    #[test]
+    fn delay_is_limited_and_needs_the_control_plane_in_the_hub() {
+        let ms = |ms| Some(Duration::from_millis(ms));
+        assert_eq!(error(|lab| lab.api_delay = ms(1_000)), "");
+        assert!(error(|lab| lab.api_delay = ms(1_001)).contains("1001: 0 to 1000 ms"));
+        assert!(error(|lab| (lab.api_delay, lab.stacked) = (ms(0), true)).contains("leave out --stacked"));
     }
 }

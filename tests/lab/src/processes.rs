@@ -71,6 +71,13 @@ pub fn find_role(root: u32, program: &str, role: &str) -> Result<Vec<Pid>> {
     Ok(found)
 }
 
+/// Finds the process of a tree that runs this program, from a file of its own or as a subcommand.
+pub(crate) fn find_program(root: u32, program: &str) -> Result<Option<Pid>> {
+    let is_it = |word: &String| Path::new(word).ends_with(program);
+    let mut all = tree(root)?.into_iter();
+    Ok(all.find(|pid| command_line(*pid).iter().take(2).any(is_it)))
+}
+
 /// Signals the processes that [`find_role`] finds, and returns their number.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! Names and addresses of a lab. All follow from the numbers of the hosts.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 /// The network that nodes, control plane and client share.
 const LAN: [u8; 3] = [10, 99, 0];
@@ -18,6 +18,12 @@ pub const POD_SUBNET: &str = "10.88.0.0/16";
 pub const HUB: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
 /// Address of the measuring client.
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 2);
+/// Port of every API server.
+pub const API_PORT: u16 = 6443;
+/// Port of etcd for its clients.
+pub(crate) const ETCD_PORT: u16 = 2379;
+/// Number of nodes that run a stacked control plane. They are the first ones.
+pub const STACKED: u8 = 3;
 /// Maximum number of real nodes. Their addresses end in 31 to 60.
 pub const MAX_REAL: u8 = 30;
 /// Maximum number of hollow nodes. Their ports come from a range of this size.
@@ -41,6 +47,11 @@ impl Host {
     pub fn address(self) -> Ipv4Addr {
         let [a, b, c] = LAN;
         Ipv4Addr::new(a, b, c, 30 + self.0)
+    }
+
+    /// The address of its API server, if it runs one.
+    pub(crate) fn api_server(self) -> SocketAddr {
+        (self.address(), API_PORT).into()
     }
 
     /// Its failure domain. Nodes are spread over three zones.

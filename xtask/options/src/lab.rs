@@ -6,6 +6,9 @@ use clap::{Args, Subcommand};
 
 use crate::absolute_path;
 
+/// The longest round-trip time between the nodes and the API server.
+pub const MAX_API_DELAY_MS: u64 = 1_000;
+
 /// Starts and controls a lab: a real control plane and real nodes in namespaces of this machine.
 #[derive(Debug, Args)]
 pub struct LabOptions {
@@ -56,6 +59,18 @@ pub enum LabVerb {
     KillAgent {
         /// For example node-2
         host: String,
+    },
+    /// Shows which nodes lead etcd, the controller manager and the scheduler (needs `up --stacked`)
+    Leaders {
+        /// First moves all three leaders to this node, for example node-2
+        #[arg(long, value_name = "HOST")]
+        move_to: Option<String>,
+    },
+    /// Changes the round-trip time between the nodes and the API server (needs `up --api-delay`)
+    ApiDelay {
+        /// The time in ms, 0 to 1000
+        #[arg(value_parser = clap::value_parser!(u64).range(..=MAX_API_DELAY_MS))]
+        ms: u64,
     },
     /// Runs kubectl as the administrator of the lab
     #[command(disable_help_flag = true)]
@@ -110,6 +125,13 @@ pub struct UpOptions {
     /// address
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     pub api_servers: u8,
+    /// Runs etcd, API server, controller manager and scheduler on each of the first three nodes, with leader
+    /// election, beside ordinary pods
+    #[arg(long, conflicts_with = "api_servers")]
+    pub stacked: bool,
+    /// Round-trip time between the nodes and the control plane in ms, 0 to 1000
+    #[arg(long, value_name = "MS", conflicts_with = "stacked", value_parser = clap::value_parser!(u64).range(..=MAX_API_DELAY_MS))]
+    pub api_delay: Option<u64>,
     /// Path of the detector for agents and stewards; default: the detector of this checkout
     #[arg(long, value_parser = absolute_path)]
     pub detector: Option<PathBuf>,

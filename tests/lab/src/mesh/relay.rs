@@ -46,10 +46,17 @@ struct Cable {
     ends: [OwnedFd; 2],
 }
 
+/// A change that the relay's thread must make.
+#[derive(Debug)]
+enum Change {
+    Cable(Cable),
+    Delay(Delay),
+}
+
 /// Forwards the frames of all cables until it is dropped.
 #[derive(Debug)]
-pub(super) struct Relay {
-    cables: Option<Sender<Cable>>,
+pub(crate) struct Relay {
+    changes: Option<Sender<Change>>,
     wake: Arc<OwnedFd>,
     dropped: Arc<AtomicU64>,
     thread: Option<JoinHandle<io::Result<()>>>,
@@ -57,8 +64,8 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Starts a relay. Each frame between two hosts passes it twice, so each passage takes half of the delay.
-    pub(super) fn start(delay: Delay, seed: u64) -> Result<Self> {
-        let (cables, incoming) = channel();
+    pub(crate) fn start(delay: Delay, seed: u64) -> Result<Self> {
+        let (changes, incoming) = channel();
         let wake = Arc::new(eventfd(0, EventfdFlags::NONBLOCK | EventfdFlags::CLOEXEC)?);
         let dropped = Arc::new(AtomicU64::new(0));
         let wire = Wire {
@@ -73,7 +80,7 @@ impl Relay {
         };
         let thread = thread::start("relay", true, move |_| wire.run())?;
         Ok(Self {
-            cables: Some(cables),
+            changes: Some(changes),
             wake,
             dropped,
             thread: Some(thread),
@@ -81,18 +88,26 @@ impl Relay {
     }
 
     /// Connects a host like [`netns::Bridge::connect`], but by taps instead of a veth pair.
-    pub(super) fn connect(&self, hub: &Namespace, host: &Namespace, port: &str, address: &str) -> Result<()> {
+    pub(crate) fn connect(&self, hub: &Namespace, host: &Namespace, port: &str, address: &str) -> Result<()> {
         let inside = tap(host, "eth0")?;
         let outside = tap(hub, port)?;
         hub.exec(&["ip", "link", "set", port, "master", "br0", "up"])?;
         netns::add_address(host, "eth0", address)?;
         host.exec(&["ip", "link", "set", "eth0", "up"])?;
-        let cable = Cable {
+        self.send(Change::Cable(Cable {
             ends: [inside, outside],
-        };
-        let sender = self.cables.as_ref().context("the relay was stopped")?;
+        }))
+    }
+
+    /// Sets the delay of all frames that come from now on.
+    pub(crate) fn set_delay(&self, delay: Delay) -> Result<()> {
+        self.send(Change::Delay(delay))
+    }
+
+    fn send(&self, change: Change) -> Result<()> {
+        let sender = self.changes.as_ref().context("the relay was stopped")?;
         sender
-            .send(cable)
+            .send(change)
             .map_err(|_| anyhow::anyhow!("the relay has ended"))?;
         rustix::io::write(&self.wake, &1_u64.to_ne_bytes())?;
         Ok(())
@@ -106,7 +121,7 @@ impl Relay {
 
 impl Drop for Relay {
     fn drop(&mut self) {
-        drop(self.cables.take());
+        drop(self.changes.take());
         let _ = rustix::io::write(&self.wake, &1_u64.to_ne_bytes());
         if let Some(Ok(Err(error))) = self.thread.take().map(JoinHandle::join) {
             eprintln!("the relay ended early: {error}");
@@ -162,7 +177,7 @@ struct Frame {
 
 /// State of the relay's thread.
 struct Wire {
-    incoming: Receiver<Cable>,
+    incoming: Receiver<Change>,
     wake: Arc<OwnedFd>,
     dropped: Arc<AtomicU64>,
     delay: Delay,
@@ -178,7 +193,8 @@ impl Wire {
         loop {
             loop {
                 match self.incoming.try_recv() {
-                    Ok(cable) => {
+                    Ok(Change::Delay(delay)) => self.delay = delay,
+                    Ok(Change::Cable(cable)) => {
                         self.next += 1;
                         self.cables.insert(self.next, cable);
                     }

@@ -4,20 +4,24 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use serde_json::json;
 
 use super::Supervisor;
 use super::component::Component;
 use crate::api::{Cluster, PodState, is_ready};
 use crate::certificates::Authority;
-use crate::components::{AUDIT_POLICY, hollow_name, server_names};
+use crate::components::{
+    API_SERVER, AUDIT_POLICY, CONTROLLER_MANAGER, LOCAL_PROXY, SCHEDULER, hollow_name, server_names,
+};
 use crate::kubeconfig::{self, Credential};
+use crate::machine::Power;
 use crate::progress::Progress;
 use crate::service::last_lines;
-use crate::topology::{CLUSTER_DNS, HUB, Host, STEWARDS};
+use crate::topology::{API_PORT, CLUSTER_DNS, HUB, Host, STEWARDS};
 use crate::{detector, helm, machine};
 
-/// Time limit from the certificates to the API server, on a machine with two busy cores.
-const API_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit from the certificates to the API server, on a machine where three of them share two busy cores.
+const API_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit for nodes to become Ready. Real nodes register within seconds, and hollow ones need more.
 const NODES_LIMIT: Duration = Duration::from_secs(120);
 /// Time limit for the pods of agents and stewards.
@@ -36,6 +40,7 @@ impl Supervisor {
         if !self.options().guests {
             progress.stage(&format!("{count} real nodes Ready"), |_| self.await_nodes(false))?;
         }
+        self.label_control_plane()?;
         if self.options().hollow > 0 {
             let count = self.options().hollow;
             progress.print(format!("starting {count} hollow nodes: about half a minute"));
@@ -58,31 +63,41 @@ impl Supervisor {
         fs::create_dir_all(layout.kubeconfig("admin").parent().context("no folder")?)?;
         let authority = Authority::create(&layout.pki())?;
         authority.service_accounts()?;
-        authority.server("server", &server_names(options.second_api_server()))?;
-        let local = "https://127.0.0.1:6443".to_owned();
+        authority.server("server", &server_names(options))?;
+        let local = format!("https://127.0.0.1:{API_PORT}");
         let mut users = vec![(
             "admin".to_owned(),
             "admin".to_owned(),
             "system:masters",
             local.clone(),
         )];
-        for name in ["kube-controller-manager", "kube-scheduler"] {
+        for name in [CONTROLLER_MANAGER, SCHEDULER] {
             users.push((name.to_owned(), format!("system:{name}"), "", local.clone()));
         }
-        let server = format!("https://{HUB}:6443");
+        let server = format!("https://{HUB}:{API_PORT}");
         users.push((
             "kube-proxy".to_owned(),
             "system:kube-proxy".to_owned(),
             "",
             server.clone(),
         ));
-        let nodes = options
-            .nodes()
-            .map(Host::name)
-            .chain((1..=options.hollow).map(hollow_name));
-        users.extend(nodes.map(|name| {
+        let node = |name: String, server: &String| {
             let user = format!("system:node:{name}");
             (name, user, "system:nodes", server.clone())
+        };
+        // As in k3s, a stacked node uses its own API server.
+        let nearest = |host| if options.is_stacked(host) { &local } else { &server };
+        users.extend(options.nodes().map(|host| node(host.name(), nearest(host))));
+        users.extend((1..=options.hollow).map(|number| node(hollow_name(number), &server)));
+        users.push((
+            LOCAL_PROXY.to_owned(),
+            "system:kube-proxy".to_owned(),
+            "",
+            local.clone(),
+        ));
+        users.extend(options.stacked_nodes().map(|host| {
+            let server = format!("https://{}", host.api_server());
+            (admin_of(host), "admin".to_owned(), "system:masters", server)
         }));
         for (name, user, group, server) in users {
             let pair = authority.client(&name, &user, group)?;
@@ -104,30 +119,66 @@ impl Supervisor {
     }
 
     fn api_server(&mut self) -> Result<()> {
-        let shared = self.options().api_servers == 2;
-        self.launch(self.components().etcd(shared))?;
-        self.launch(self.components().api_server(None))?;
-        let cluster = Cluster::new(&self.layout.kubeconfig("admin"))?;
+        if !self.options().stacked {
+            self.launch(self.components().etcd(None))?;
+            self.launch(self.components().api_server(None))?;
+        }
         // The nodes start now, as containerd takes some time. The API server is ready when they need it.
         self.boot_all()?;
-        self.wait("the API server is not ready", "kube-apiserver", API_LIMIT, |_| {
-            Ok(cluster.is_ready())
-        })?;
-        self.cluster = Some(cluster);
+        for host in self.options().stacked_nodes() {
+            self.await_api_server(&admin_of(host), &format!("{}/{API_SERVER}", host.name()))?;
+            self.balance(host, Power::On);
+        }
+        self.cluster = Some(self.await_api_server("admin", &self.log_of(API_SERVER))?);
         Ok(())
     }
 
+    fn await_api_server(&mut self, user: &str, log: &str) -> Result<Cluster> {
+        let cluster = Cluster::new(&self.layout.kubeconfig(user))?;
+        self.wait("the API server is not ready", log, API_LIMIT, |_| {
+            Ok(cluster.is_ready())
+        })?;
+        Ok(cluster)
+    }
+
     fn controllers(&mut self) -> Result<()> {
-        self.launch(self.components().controller_manager())?;
-        self.launch(self.components().scheduler())?;
+        if self.options().stacked {
+            self.reload()?;
+        } else {
+            self.launch(self.components().controller_manager(None))?;
+            self.launch(self.components().scheduler(None))?;
+        }
         // No pod can be created before its namespace has a service account.
         let works = |supervisor: &mut Self| supervisor.cluster()?.has_service_account();
         self.wait(
             "there is no default service account",
-            "kube-controller-manager",
+            &self.log_of(CONTROLLER_MANAGER),
             API_LIMIT,
             works,
         )
+    }
+
+    /// The log of a component of the control plane. Of several, it is that of the first node.
+    fn log_of(&self, component: &str) -> String {
+        let first = self.options().stacked_nodes().next();
+        first.map_or_else(
+            || component.to_owned(),
+            |host| format!("{}/{component}", host.name()),
+        )
+    }
+
+    /// Gives stacked nodes the labels that they have in k3s, and no taint. A kubelet may not set these labels.
+    fn label_control_plane(&self) -> Result<()> {
+        let patch = json!({"metadata": {"labels": {
+            "node-role.kubernetes.io/control-plane": "true",
+            "node-role.kubernetes.io/etcd": "true",
+        }}});
+        for host in self.options().stacked_nodes() {
+            let path = format!("/api/v1/nodes/{}", host.name());
+            self.cluster()?
+                .request("PATCH", &path, "application/merge-patch+json", &patch)?;
+        }
+        Ok(())
     }
 
     fn boot_all(&mut self) -> Result<()> {
@@ -169,7 +220,7 @@ impl Supervisor {
         };
         let outcome = self.wait(
             "not every node is Ready",
-            "kube-controller-manager",
+            &self.log_of(CONTROLLER_MANAGER),
             NODES_LIMIT,
             &mut check,
         );
@@ -237,10 +288,15 @@ impl Supervisor {
         };
         let outcome = self.wait(
             "not all agents and stewards run",
-            "kube-controller-manager",
+            &self.log_of(CONTROLLER_MANAGER),
             PODS_LIMIT,
             &mut run,
         );
         outcome.with_context(|| found)
     }
+}
+
+/// The administrator's kubeconfig for the API server of one stacked node.
+fn admin_of(host: Host) -> String {
+    format!("admin-{}", host.name())
 }

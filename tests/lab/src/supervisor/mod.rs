@@ -1,14 +1,17 @@
 //! The supervisor of a lab. All other processes are its children and die with it.
 //!
 //! Its main thread starts all children, as the kernel kills a child when the thread that started it ends. The
-//! supervisor's own network namespace is the hub, which holds the bridge and the control plane.
+//! supervisor's own network namespace is the hub, which holds the bridge and the control plane. If the control plane
+//! is stacked on the nodes, the hub holds a load balancer at the same address.
 
+mod balancer;
 mod bring_up;
 mod component;
 mod requests;
 
 use std::fs;
 use std::io::{self, Write};
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
@@ -18,6 +21,7 @@ use anyhow::{Context, Result, bail};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+use self::balancer::Balancer;
 use self::component::Component;
 use crate::api::Cluster;
 use crate::components::Components;
@@ -27,13 +31,14 @@ use crate::lab::Launcher;
 use crate::layout::Layout;
 use crate::link::LinkSwitch;
 use crate::machine::{Machine, MachineContext, Power, services_file};
+use crate::mesh::{Delay, Relay};
 use crate::netns::{Bridge, Namespace};
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::service::{Service, last_lines};
 use crate::signals::Signals;
 use crate::sweeper;
-use crate::topology::{CLIENT, HUB, Host, on_lan};
+use crate::topology::{API_PORT, CLIENT, HUB, Host, on_lan};
 
 /// Interval of checks while waiting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -82,6 +87,10 @@ struct Supervisor {
     hub: Namespace,
     client: Namespace,
     switch: LinkSwitch,
+    /// In front of the API servers, if they are stacked.
+    balancer: Option<Balancer>,
+    /// Between the hub and the bridge, if the control plane is delayed.
+    relay: Option<Relay>,
     cluster: Option<Cluster>,
     machines: Vec<Machine>,
     components: Vec<Component>,
@@ -112,6 +121,14 @@ impl Supervisor {
         let bridge = Bridge::create(&hub, &on_lan(HUB))?;
         bridge.connect(&client, "client", &on_lan(CLIENT))?;
         client.exec(&["ip", "route", "add", "default", "via", &HUB.to_string()])?;
+        let relay = setup
+            .options
+            .api_delay
+            .map(|delay| move_behind_relay(&hub, delay));
+        let front = setup
+            .options
+            .stacked
+            .then(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, API_PORT)));
         let listener = UnixListener::bind(layout.socket())?;
         listener.set_nonblocking(true)?;
         Ok(Self {
@@ -123,6 +140,8 @@ impl Supervisor {
             hub,
             client,
             switch: LinkSwitch::open()?,
+            balancer: front.transpose()?.map(Balancer::start),
+            relay: relay.transpose()?,
             cluster: None,
             machines: Vec::new(),
             components: Vec::new(),
@@ -139,6 +158,7 @@ impl Supervisor {
         Components {
             binary: &self.setup.binary,
             layout: &self.layout,
+            options: self.options(),
         }
     }
 
@@ -163,13 +183,37 @@ impl Supervisor {
         let config = components.proxy_config(host, &options.proxy);
         write_json(&components.proxy_config_file(host, &options.proxy), &config)?;
         let mut services = vec![components.kubelet(host), components.proxy(host, &options.proxy)];
-        if options.second_api_server() == Some(host) {
-            services.push(components.api_server(Some(host)));
-        }
+        services.extend(self.control_plane_on(host));
         write_json(
             &services_file(&self.layout, host),
             &serde_json::to_value(services)?,
         )
+    }
+
+    /// The components of the control plane that run on a node.
+    fn control_plane_on(&self, host: Host) -> Vec<Service> {
+        let (components, on) = (self.components(), Some(host));
+        let mut services = Vec::new();
+        if self.options().is_stacked(host) {
+            services.extend([components.etcd(on), components.api_server(on)]);
+            if self.cluster.is_some() {
+                services.extend([components.controller_manager(on), components.scheduler(on)]);
+            }
+        } else if self.options().second_api_server() == on {
+            services.push(components.api_server(on));
+        }
+        services
+    }
+
+    /// Tells the load balancer whether a node runs.
+    fn balance(&self, host: Host, power: Power) {
+        let Some(balancer) = self.balancer.as_ref().filter(|_| self.options().is_stacked(host)) else {
+            return;
+        };
+        match power {
+            Power::On => balancer.add(host.api_server()),
+            Power::Off | Power::Paused => balancer.remove(host.api_server()),
+        }
     }
 
     /// Writes the services of all hosts again, and makes the inits read them.
@@ -251,6 +295,25 @@ impl Supervisor {
         } else {
             Wake::Limit
         })
+    }
+}
+
+/// Moves the hub's address from the bridge to a cable with a delay. The traffic among the nodes and the client
+/// stays on the bridge.
+fn move_behind_relay(hub: &Namespace, round_trip: Duration) -> Result<Relay> {
+    hub.exec(&["ip", "addr", "flush", "dev", "br0"])?;
+    // Linux answers ARP for its addresses on every interface. The nodes would then bypass the cable.
+    hub.exec(&["ip", "link", "set", "br0", "arp", "off"])?;
+    let relay = Relay::start(hub_delay(round_trip), 0)?;
+    relay.connect(hub, hub, "hub", &on_lan(HUB))?;
+    Ok(relay)
+}
+
+/// A relay's delay is that of two passages. Only the hub has a cable, so two passages are a round trip.
+fn hub_delay(round_trip: Duration) -> Delay {
+    Delay {
+        mean: round_trip,
+        jitter: Duration::ZERO,
     }
 }
 

@@ -7,10 +7,10 @@ use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{Supervisor, Wake};
+use super::{Supervisor, Wake, hub_delay};
 use crate::control::{self, HostState, Request, State};
 use crate::machine::{Machine, Power};
-use crate::options::DetectorOptions;
+use crate::options::{DetectorOptions, Options};
 use crate::topology::Host;
 use crate::{detector, processes};
 
@@ -45,14 +45,8 @@ impl Supervisor {
             Request::Status => Ok(serde_json::to_value(self.state())?),
             Request::Cut(name) => self.cut(name),
             Request::Heal(name) => self.heal(name),
-            Request::Pause(name) => {
-                let machine = self.machine(name, Power::On)?;
-                Ok(json!(machine.pause(true)?))
-            }
-            Request::Resume(name) => {
-                let machine = self.machine(name, Power::Paused)?;
-                Ok(json!(machine.pause(false)?))
-            }
+            Request::Pause(name) => self.pause(name, true),
+            Request::Resume(name) => self.pause(name, false),
             Request::KillAgent(name) => {
                 let init = self.machine(name, Power::On)?.init();
                 let killed = processes::signal_role(init, "detector", "agent", Signal::KILL)?;
@@ -64,6 +58,7 @@ impl Supervisor {
                 self.reload()?;
                 Ok(Value::Null)
             }
+            Request::ApiDelay(round_trip) => self.set_api_delay(*round_trip),
             Request::Down => Ok(Value::Null),
         }
     }
@@ -90,8 +85,31 @@ impl Supervisor {
             bail!("{name} is cut already");
         }
         let switch = &self.switch;
-        let cut = found.with_context(|| format!("no host {name:?}"))?.cut(switch)?;
+        let machine = found.with_context(|| format!("no host {name:?}"))?;
+        let (cut, host) = (machine.cut(switch)?, machine.host);
+        self.balance(host, Power::Off);
         Ok(serde_json::to_value(cut)?)
+    }
+
+    fn pause(&mut self, name: &str, stop: bool) -> Result<Value> {
+        let machine = self.machine(name, if stop { Power::On } else { Power::Paused })?;
+        let (count, host, power) = (machine.pause(stop)?, machine.host, machine.power);
+        self.balance(host, power);
+        Ok(json!(count))
+    }
+
+    fn set_api_delay(&self, round_trip: Duration) -> Result<Value> {
+        let relay = self
+            .relay
+            .as_ref()
+            .context("this lab cannot delay its API server: start it with --api-delay 0")?;
+        Options {
+            api_delay: Some(round_trip),
+            ..self.options().clone()
+        }
+        .check()?;
+        relay.set_delay(hub_delay(round_trip))?;
+        Ok(Value::Null)
     }
 
     fn heal(&mut self, name: &str) -> Result<Value> {
@@ -106,6 +124,7 @@ impl Supervisor {
         let boot_id = machine.boot_id.clone();
         self.machines.push(machine);
         self.machines.sort_by_key(|machine| machine.host);
+        self.balance(host, Power::On);
         Ok(json!(boot_id))
     }
 
@@ -119,11 +138,14 @@ impl Supervisor {
     }
 
     fn state(&mut self) -> State {
-        let options = self.setup.options.clone();
         let roles = |host: Host| {
-            let mut roles = vec!["kubelet".to_owned()];
-            roles.extend((options.second_api_server() == Some(host)).then(|| "kube-apiserver".to_owned()));
-            roles
+            let control_plane = self
+                .control_plane_on(host)
+                .into_iter()
+                .map(|service| service.name);
+            std::iter::once("kubelet".to_owned())
+                .chain(control_plane)
+                .collect()
         };
         let host = |machine: &Machine| HostState {
             name: machine.host.name(),
@@ -132,6 +154,7 @@ impl Supervisor {
             roles: roles(machine.host),
             power: machine.power,
             boot_id: machine.boot_id.clone(),
+booted: machine.booted,
             init: machine.init(),
             network: machine.network(),
         };
