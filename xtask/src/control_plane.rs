@@ -21,6 +21,20 @@ pub(crate) fn program() -> GoProgram {
     }
 }
 
+/// Only etcd, for released programs of Kubernetes: conda-forge and Debian have only etcd 3.4. It is built from the
+/// same `go.mod`, so both programs share Go's caches.
+pub(crate) fn etcd() -> GoProgram {
+    GoProgram {
+        name: "etcd",
+        step: "etcd, built once",
+        expected: Duration::from_mins(2),
+        source: "tests/control-plane",
+        files: &["go.mod", "go.sum"],
+        package: "go.etcd.io/etcd/server/v3",
+        linker_flags: "-s -w".to_owned(),
+    }
+}
+
 /// Sets the version of the components. Without it they report v0.0.0, and refuse each other's feature gates.
 fn linker_flags() -> String {
     let mut flags = "-s -w".to_owned();

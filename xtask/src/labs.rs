@@ -14,7 +14,7 @@ use crate::command::{interactive_tool, tool};
 use crate::setup::{self, Need};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{control_plane, ebpf};
+use crate::{control_plane, ebpf, kubernetes};
 
 /// Time of a demo with nine hosts and without Kubernetes.
 const FIRST_DEATH: std::time::Duration = std::time::Duration::from_secs(10);
@@ -25,26 +25,31 @@ const PROGRAMS: [&str; 2] = ["lab", "detector"];
 /// compiles.
 pub(crate) fn demo(workspace: &Workspace, options: &DemoOptions) -> Result<()> {
     let steps = workspace.steps()?;
-    if options.needs_cluster() && !control_plane::program().is_built(workspace)? {
-        steps.print(
-            "Go compiles the control plane of Kubernetes. Meanwhile, a host dies in a mesh without Kubernetes.\n",
-        );
+    let release = demo_release(workspace, &steps, options)?;
+    let (need, program, compiled) = match release {
+        Some(version) => (Need::Release(version), control_plane::etcd(), "etcd"),
+        None => (
+            Need::Cluster,
+            control_plane::program(),
+            "the control plane of Kubernetes",
+        ),
+    };
+    if options.needs_cluster() && !program.is_built(workspace)? {
+        steps.print(&format!(
+            "Go compiles {compiled}. Meanwhile, a host dies in a mesh without Kubernetes.\n"
+        ));
         steps.run_both(
             || {
                 show_first_death(workspace, &steps, options)?;
                 build_demo(workspace, &steps)
             },
             || {
-                setup::install_packages(&steps, &[Need::Mesh, Need::Cluster, Need::KernelPrograms])?;
-                control_plane::program().build(workspace, &steps)
+                setup::install_packages(&steps, &[Need::Mesh, need, Need::KernelPrograms])?;
+                program.build(workspace, &steps)
             },
         )?;
     }
-    let need = if options.needs_cluster() {
-        Need::Cluster
-    } else {
-        Need::Mesh
-    };
+    let need = if options.needs_cluster() { need } else { Need::Mesh };
     setup::install(workspace, &steps, &[need])?;
     let lab = build_demo(workspace, &steps)?;
     drop(steps);
@@ -55,7 +60,32 @@ pub(crate) fn demo(workspace: &Workspace, options: &DemoOptions) -> Result<()> {
     if options.report.is_none() && options.needs_cluster() {
         defaults.push(("--report", workspace.target.join("demo.html")));
     }
+    if let Some(version) = release.filter(|_| options.kubernetes.is_none()) {
+        defaults.push(("--kubernetes", version.into()));
+    }
     start(&lab, &defaults)
+}
+
+/// Downloads the release that a demo runs: the user's, or one that saves the compilation of the control plane.
+/// `None` means the compiled control plane, or no cluster.
+fn demo_release<'a>(
+    workspace: &Workspace,
+    steps: &Steps,
+    options: &'a DemoOptions,
+) -> Result<Option<&'a str>> {
+    let version = options.kubernetes.as_deref().unwrap_or(kubernetes::DEMO);
+    let is_wanted = options.kubernetes.is_some() || !control_plane::program().is_built(workspace)?;
+    if !(options.needs_cluster() && is_wanted && kubernetes::is_available(workspace, version)) {
+        return Ok(None);
+    }
+    match kubernetes::download(workspace, steps, version) {
+        Ok(()) => Ok(Some(version)),
+        Err(error) if options.kubernetes.is_some() => Err(error),
+        Err(_) => {
+            steps.print("The demo goes on with a compiled control plane.");
+            Ok(None)
+        }
+    }
 }
 
 /// Builds the kernel programs, then the programs of a demo. The detector contains the kernel programs.
@@ -97,11 +127,15 @@ pub(crate) fn lab(workspace: &Workspace, options: &LabOptions) -> Result<()> {
         return start(&lab, &[]);
     }
     let steps = workspace.steps()?;
-    setup::install(
-        workspace,
-        &steps,
-        &[Need::KernelPrograms, Need::Cluster, Need::Helm],
-    )?;
+    let release = match &options.verb {
+        LabVerb::Up(up) if up.hollow == 0 => up.kubernetes.as_deref(),
+        _ => None,
+    };
+    let needs: &[Need] = match release.filter(|version| kubernetes::is_available(workspace, version)) {
+        Some(version) => &[Need::KernelPrograms, Need::Release(version)],
+        None => &[Need::KernelPrograms, Need::Cluster, Need::Helm],
+    };
+    setup::install(workspace, &steps, needs)?;
     let lab = build_demo(workspace, &steps)?;
     drop(steps);
     start(&lab, &[])

@@ -19,6 +19,7 @@ mod go_program;
 mod helm;
 mod image;
 mod krew;
+mod kubernetes;
 mod labs;
 mod linker;
 mod lint;

@@ -6,17 +6,19 @@ use xtask_ebpf::compiler::Compiler;
 use crate::command::{cargo, succeeds, tool};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{control_plane, debian, helm, linker, lint, peers};
+use crate::{control_plane, debian, helm, kubernetes, linker, lint, peers};
 
 /// A purpose that needs tools.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Need {
+pub(crate) enum Need<'a> {
     /// Builds of the kernel programs.
     KernelPrograms,
     /// Agents and stewards in network namespaces.
     Mesh,
     /// Clusters: container runtime, CNI plugins, control plane.
     Cluster,
+    /// The same with a release of Kubernetes from conda-forge, which includes helm.
+    Release(&'a str),
     /// Installs of the chart in clusters.
     Helm,
     /// Guests with other kernels.
@@ -27,7 +29,7 @@ pub(crate) enum Need {
     Peers,
 }
 
-impl Need {
+impl Need<'_> {
     /// The purposes of `cargo xtask setup`.
     pub(crate) const ALL: [Self; 6] = [
         Self::KernelPrograms,
@@ -45,7 +47,7 @@ impl Need {
             Self::KernelPrograms if Compiler::choose().is_ok() => &[],
             Self::KernelPrograms => &["libstd-rust-web-dev-bpf", "rustc-web"],
             Self::Mesh => &["iproute2"],
-            Self::Cluster => &[
+            Self::Cluster | Self::Release(_) => &[
                 "busybox-static",
                 "containerd",
                 "containernetworking-plugins",
@@ -85,6 +87,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::KernelPrograms => Compiler::choose()
                 .and_then(|compiler| linker::find_or_build(workspace, steps, &compiler).map(drop)),
             Need::Cluster => control_plane::program().build(workspace, steps),
+            Need::Release(version) => kubernetes::install(workspace, steps, version),
             Need::Helm => helm::program().build(workspace, steps),
             Need::Lint => {
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))

@@ -103,7 +103,9 @@ fn up(name: &str, wanted: &UpOptions) -> Result<()> {
         detector,
         ..Options::new(name)
     };
-    let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
+    let mut progress = Progress::terminal();
+    let options = options.prefer_kubernetes(wanted.kubernetes.as_deref(), &mut progress);
+    let lab = Lab::up(&options, &Launcher::this(), &mut progress)?;
     status(&lab, false)?;
     lab.detach()
 }

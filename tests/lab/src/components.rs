@@ -1,9 +1,10 @@
 //! Command lines and configuration files of the control plane and of a node's Kubernetes components.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use crate::lab::Programs;
 use crate::layout::Layout;
 use crate::options::{Options, ProxyOptions};
 use crate::service::Service;
@@ -25,8 +26,7 @@ pub(crate) const AUDIT_POLICY: &str = r#"{"apiVersion": "audit.k8s.io/v1", "kind
 
 /// Creates services from the command lines of components.
 pub(crate) struct Components<'a> {
-    /// The program that contains all components.
-    pub(crate) binary: &'a Path,
+    pub(crate) programs: &'a Programs,
     /// Paths of the lab's files.
     pub(crate) layout: &'a Layout,
     pub(crate) options: &'a Options,
@@ -35,8 +35,9 @@ pub(crate) struct Components<'a> {
 impl Components<'_> {
     fn service(&self, host: Option<Host>, name: &str, flags: Vec<String>) -> Service {
         let log = host.map_or_else(|| name.to_owned(), |host| format!("{}/{name}", host.name()));
-        let argv = [self.binary.display().to_string(), name.to_owned()];
-        let mut service = Service::new(name, &self.layout.log(&log), argv.into_iter().chain(flags));
+        let (program, subcommand) = self.programs.command(name);
+        let argv = std::iter::once(program.display().to_string()).chain(subcommand.map(str::to_owned));
+        let mut service = Service::new(name, &self.layout.log(&log), argv.chain(flags));
         service
             .environment
             .push(("HOME".to_owned(), self.layout.root().display().to_string()));

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, anyhow};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::lab::Programs;
 use crate::layout::Layout;
 use crate::machine::Power;
 use crate::options::{DetectorOptions, ProxyOptions};
@@ -67,8 +68,8 @@ pub struct State {
     pub ended: Vec<String>,
     /// The client's network namespace, to be opened by [`crate::netns::Namespace::open`].
     pub client: PathBuf,
-    /// The program that contains all components and kubectl.
-    pub binary: PathBuf,
+    /// The programs of Kubernetes.
+    pub programs: Programs,
 }
 
 /// A machine of the lab.

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use crate::kubeconfig::write_json;
+use crate::lab::Programs;
 use crate::layout::Layout;
 use crate::options::{DetectorOptions, EnvVar};
 use crate::process;
@@ -23,14 +24,10 @@ const BASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/base");
 /// Time limit of `kubectl apply`, and of a copy.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Applies the manifests as the administrator. `kubectl` is the program that contains all Kubernetes components.
-pub(crate) fn apply(
-    kubectl_program: &Path,
-    layout: &Layout,
-    options: Option<&DetectorOptions>,
-) -> Result<()> {
+/// Applies the manifests as the administrator.
+pub(crate) fn apply(programs: &Programs, layout: &Layout, options: Option<&DetectorOptions>) -> Result<()> {
     let folder = write_kustomization(&layout.root().join("deploy"), options)?;
-    let mut command = kubectl(kubectl_program, layout);
+    let mut command = kubectl(programs, layout);
     command.arg("apply").arg("-k").arg(folder);
     process::output(&mut command, LIMIT).context("applying the manifests of deploy/")?;
     Ok(())
@@ -75,10 +72,11 @@ fn patch(kind: &str, name: &str, env: &[EnvVar]) -> Value {
 
 /// Returns a kubectl command with the rights of the lab's administrator. It ignores the caller's
 /// configuration.
-pub(crate) fn kubectl(binary: &Path, layout: &Layout) -> Command {
-    let mut command = Command::new(binary);
+pub(crate) fn kubectl(programs: &Programs, layout: &Layout) -> Command {
+    let (program, subcommand) = programs.command("kubectl");
+    let mut command = Command::new(program);
     process::die_with_parent(&mut command);
-    command.arg("kubectl").env("KUBERC", "off");
+    command.args(subcommand).env("KUBERC", "off");
     use_lab(&mut command, layout);
     command
 }

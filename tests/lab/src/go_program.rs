@@ -1,4 +1,4 @@
-//! Programs that `cargo xtask setup` builds from Go modules: all Kubernetes components in one program, and helm.
+//! Go programs that xtask builds or installs: the components of Kubernetes, etcd and helm.
 
 use std::path::{Path, PathBuf};
 

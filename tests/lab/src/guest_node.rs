@@ -37,7 +37,8 @@ pub fn files(lab: &Lab) -> Result<Vec<PathBuf>> {
     let layout = lab.layout();
     let setup: Setup = serde_json::from_slice(&fs::read(layout.options())?)?;
     let mut files: Vec<_> = setup.images.into_iter().map(|(_, archive)| archive).collect();
-    files.extend([setup.binary, layout.pki(), cni_folder()?.into()]);
+    let (kubernetes, _) = setup.programs.command("kubelet");
+    files.extend([kubernetes, layout.pki(), cni_folder()?.into()]);
     files.extend(["config", "kubeconfig", "resolv.conf"].map(|name| layout.root().join(name)));
     Ok(files)
 }

@@ -1,10 +1,12 @@
 //! Installs agents and stewards in a lab by the chart `deploy/chart`.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
+use crate::lab::Programs;
 use crate::layout::Layout;
 use crate::{detector, go_program, process};
 
@@ -22,26 +24,30 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// # Errors
 /// Fails if helm is not built.
 pub fn command() -> Result<Command> {
-    let mut command = Command::new(go_program::find(go_program::HELM)?);
+    Ok(isolated(&go_program::find(go_program::HELM)?))
+}
+
+fn isolated(helm: &Path) -> Command {
+    let mut command = Command::new(helm);
     process::die_with_parent(&mut command);
     for (name, _) in std::env::vars_os() {
         if name.as_encoded_bytes().starts_with(b"HELM_") {
             command.env_remove(name);
         }
     }
-    Ok(command)
+    command
 }
 
 /// A helm command with the rights of the lab's administrator.
-pub(crate) fn administrator(layout: &Layout) -> Result<Command> {
-    let mut command = command()?;
+pub(crate) fn administrator(programs: &Programs, layout: &Layout) -> Result<Command> {
+    let mut command = isolated(&programs.helm()?);
     detector::use_lab(&mut command, layout);
     Ok(command)
 }
 
 /// Installs the chart. `values` are arguments of `--set`.
-pub(crate) fn install(layout: &Layout, values: &[String]) -> Result<()> {
-    let mut command = administrator(layout)?;
+pub(crate) fn install(programs: &Programs, layout: &Layout, values: &[String]) -> Result<()> {
+    let mut command = administrator(programs, layout)?;
     command.args(["install", RELEASE, CHART]);
     for value in values {
         command.args(["--set", value]);

@@ -20,15 +20,17 @@ use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::supervisor::Setup;
 use crate::topology::{API_PORT, HUB};
-use crate::{detector, go_program, helm, images, process, requirements, sweeper};
+use crate::{detector, helm, images, process, requirements, sweeper};
 
 mod etcd;
 mod launch;
 mod leaders;
+mod programs;
 
 pub use launch::Launcher;
 use launch::SupervisorHandle;
 pub use leaders::Leaders;
+pub use programs::{Programs, has_kubernetes};
 
 /// Time limit for a healed node to register, to start its pods' sandboxes and to become Ready.
 const HEAL_LIMIT: Duration = Duration::from_secs(90);
@@ -65,7 +67,7 @@ impl Lab {
         let folder = images::images(&cache, progress)?;
         let mut setup = Setup {
             options: options.clone(),
-            binary: go_program::find(go_program::CONTROL_PLANE)?,
+            programs: Programs::find(options.kubernetes.as_deref())?,
             images: vec![
                 (images::PAUSE.to_owned(), folder.join("pause.tar")),
                 (images::NGINX.to_owned(), folder.join("nginx.tar")),
@@ -221,7 +223,7 @@ impl Lab {
     /// Gives every kube-proxy other settings, and restarts it.
     ///
     /// # Errors
-    /// Fails if the lab has ended.
+    /// Fails if the lab has ended, or if its Kubernetes lacks the mode.
     pub fn set_proxy(&self, options: ProxyOptions) -> Result<()> {
         send_request(&self.layout, &Request::Proxy(options))
     }
@@ -266,7 +268,7 @@ impl Lab {
     /// # Errors
     /// Fails if the lab has ended.
     pub fn kubectl_command(&self) -> Result<Command> {
-        let mut command = detector::kubectl(&self.state()?.binary, &self.layout);
+        let mut command = detector::kubectl(&self.state()?.programs, &self.layout);
         self.hub()?.enter_command(&mut command);
         Ok(command)
     }
@@ -276,7 +278,7 @@ impl Lab {
     /// # Errors
     /// Fails if the lab has ended, or if helm is not built.
     pub fn helm_command(&self) -> Result<Command> {
-        let mut command = helm::administrator(&self.layout)?;
+        let mut command = helm::administrator(&self.state()?.programs, &self.layout)?;
         self.hub()?.enter_command(&mut command);
         Ok(command)
     }
@@ -318,9 +320,9 @@ impl Lab {
     /// # Errors
     /// Fails if kubectl fails.
     pub fn apply_deploy(&self) -> Result<()> {
-        let binary = self.state()?.binary;
+        let programs = self.state()?.programs;
         self.hub()?
-            .enter(|| detector::apply(&binary, &self.layout, None))?
+            .enter(|| detector::apply(&programs, &self.layout, None))?
     }
 
     /// Runs a closure with a client that has a service account's token, on a thread in the hub's network.

@@ -57,7 +57,7 @@ impl Machine {
             host,
             power: Power::On,
             boot_id,
- booted: SystemTime::now(),
+            booted: SystemTime::now(),
             namespace,
             init,
         })

@@ -7,6 +7,8 @@ use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use xtask_options::MAX_API_DELAY_MS;
 
+use crate::lab::has_kubernetes;
+use crate::progress::Progress;
 use crate::topology::{Host, MAX_HOLLOW, MAX_REAL, STACKED};
 
 /// Size and parts of a lab.
@@ -30,6 +32,8 @@ pub struct Options {
     /// scheduler and the lab's own API clients run in the hub, so they are not delayed. With any value, even
     /// zero, [`crate::lab::Lab::set_api_delay`] can change it.
     pub api_delay: Option<Duration>,
+    /// A release of Kubernetes, set by [`Options::with_kubernetes`]. `None`: the compiled control plane.
+    pub kubernetes: Option<String>,
     /// Agents and stewards, if the lab runs any.
     pub detector: Option<DetectorOptions>,
     /// Settings of every kube-proxy.
@@ -133,9 +137,45 @@ impl Options {
             api_servers: 1,
             stacked: false,
             api_delay: None,
+            kubernetes: None,
             detector: None,
             proxy: ProxyOptions::default(),
         }
+    }
+
+    /// These options with a release of Kubernetes, such as `1.30`, and a mode of kube-proxy that it has.
+    #[must_use]
+    pub fn with_kubernetes(mut self, version: &str) -> Self {
+        self.kubernetes = Some(version.to_owned());
+        if !self.has_nftables() {
+            self.proxy.mode = ProxyMode::Iptables;
+        }
+        self
+    }
+
+    /// These options with the release that the user asked for, if the lab can run it. Otherwise it says why not.
+    pub(crate) fn prefer_kubernetes(self, wanted: Option<&str>, progress: &mut Progress) -> Self {
+        let Some(version) = wanted else { return self };
+        let reason = if self.hollow > 0 {
+            "has no hollow nodes"
+        } else if !has_kubernetes(version) {
+            "needs micromamba, mamba or conda on the PATH"
+        } else {
+            return self.with_kubernetes(version);
+        };
+        progress.print(format!(
+            "Kubernetes {version} {reason}: the lab runs the compiled version instead"
+        ));
+        self
+    }
+
+    /// Whether kube-proxy has the mode nftables without a feature gate, as it has since 1.31.
+    fn has_nftables(&self) -> bool {
+        let minor = self
+            .kubernetes
+            .as_ref()
+            .and_then(|version| version.split('.').nth(1));
+        minor != Some("30")
     }
 
     /// Checks that these options are allowed.
@@ -166,6 +206,14 @@ impl Options {
         }
         if self.stacked && (self.guests || self.api_servers == 2) {
             bail!("--stacked: it has three API servers, and allows neither --api-servers 2 nor guests");
+        }
+        if let Some(version) = &self.kubernetes {
+            if self.hollow > 0 || self.guests {
+                bail!("--kubernetes {version}: hollow nodes and guests need the compiled control plane");
+            }
+            if self.proxy.mode == ProxyMode::Nftables && !self.has_nftables() {
+                bail!("--kubernetes {version}: its kube-proxy has no mode nftables; use iptables");
+            }
         }
         if let Some(delay) = self.api_delay {
             if delay > Duration::from_millis(MAX_API_DELAY_MS) {
@@ -225,6 +273,14 @@ mod tests {
         assert_eq!(error(|lab| lab.stacked = true), "");
         assert!(error(|lab| (lab.stacked, lab.real) = (true, 2)).contains("--real 2: at least 3"));
         assert!(error(|lab| (lab.stacked, lab.api_servers) = (true, 2)).contains("--api-servers 2"));
+    }
+
+    #[test]
+    fn only_kubernetes_1_30_falls_back_to_iptables() {
+        let mode = |version| Options::new("test").with_kubernetes(version).proxy.mode;
+        assert_eq!([mode("1.30"), mode("1.30.3")], [ProxyMode::Iptables; 2]);
+        assert_eq!(mode("1.34.30"), ProxyMode::Nftables);
+        assert!(error(|lab| lab.kubernetes = Some("1.30".to_owned())).contains("no mode nftables"));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::{PROFILES, absolute_path};
+use crate::{PROFILES, absolute_path, kubernetes_release};
 
 /// Cuts the power of a node in a lab, and shows a timeline of the reaction.
 #[derive(Debug, Args)]
@@ -15,6 +15,10 @@ pub struct DemoOptions {
     /// Prints a short result, while the control plane is built (internal)
     #[arg(long, requires = "without_kubernetes", conflicts_with = "json", hide = true)]
     pub first: bool,
+    /// Runs this release of Kubernetes from conda-forge; default: the compiled version if it is built, else a
+    /// release if micromamba, mamba or conda can install it
+    #[arg(long, value_name = "VERSION", value_parser = kubernetes_release, conflicts_with = "without_kubernetes")]
+    pub kubernetes: Option<String>,
     /// Path of another detector; default: the detector of this checkout
     #[arg(long, value_parser = absolute_path)]
     pub detector: Option<PathBuf>,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use crate::absolute_path;
+use crate::{absolute_path, kubernetes_release};
 
 /// The longest round-trip time between the nodes and the API server.
 pub const MAX_API_DELAY_MS: u64 = 1_000;
@@ -132,6 +132,10 @@ pub struct UpOptions {
     /// Round-trip time between the nodes and the control plane in ms, 0 to 1000
     #[arg(long, value_name = "MS", conflicts_with = "stacked", value_parser = clap::value_parser!(u64).range(..=MAX_API_DELAY_MS))]
     pub api_delay: Option<u64>,
+    /// Runs this release of Kubernetes from conda-forge, for example 1.30 or 1.34.3. Without micromamba, mamba or
+    /// conda, and with hollow nodes, the lab runs the compiled version
+    #[arg(long, value_name = "VERSION", value_parser = kubernetes_release)]
+    pub kubernetes: Option<String>,
     /// Path of the detector for agents and stewards; default: the detector of this checkout
     #[arg(long, value_parser = absolute_path)]
     pub detector: Option<PathBuf>,

@@ -34,6 +34,29 @@ pub const PROFILES: [&str; 4] = ["lan", "fast", "cloud", "wan"];
 /// Values of the detector's `--softirq` that `bench softirq` compares.
 pub const SOFTIRQ_MODES: [&str; 3] = ["leave", "fifo", "threaded"];
 
+/// The oldest Kubernetes that the detector supports.
+pub const OLDEST_KUBERNETES: &str = "1.30";
+
+/// Checks a release of Kubernetes, such as `1.30` or `1.34.3`. It becomes part of paths and of package names.
+fn kubernetes_release(text: &str) -> Result<String, String> {
+    let numbers = |text: &str| -> Option<Vec<u16>> {
+        let is_plain = !text.contains('+');
+        text.split('.')
+            .map(|part| part.parse().ok().filter(|_| is_plain))
+            .collect()
+    };
+    match numbers(text) {
+        Some(release)
+            if matches!(*release, [1, _] | [1, _, _]) && numbers(text) >= numbers(OLDEST_KUBERNETES) =>
+        {
+            Ok(text.to_owned())
+        }
+        _ => Err(format!(
+            "{OLDEST_KUBERNETES} and later are allowed, as 1.MINOR or 1.MINOR.PATCH"
+        )),
+    }
+}
+
 /// Makes a path absolute, as the programs of a lab run in other folders than the user's.
 fn absolute_path(text: &str) -> Result<PathBuf, String> {
     std::path::absolute(text).map_err(|error| error.to_string())
@@ -43,7 +66,19 @@ fn absolute_path(text: &str) -> Result<PathBuf, String> {
 mod tests {
     use clap::{Args, Command};
 
-    use super::{BenchOptions, DemoOptions, GuestOptions, LabOptions};
+    use super::{BenchOptions, DemoOptions, GuestOptions, LabOptions, kubernetes_release};
+
+    #[test]
+    fn only_supported_releases_of_kubernetes_are_allowed() {
+        for good in ["1.30", "1.30.0", "1.34.3", "1.100"] {
+            assert_eq!(kubernetes_release(good).as_deref(), Ok(good));
+        }
+        for bad in [
+            "", "1", "1.29.9", "1.4", "2.0", "v1.34", "1.34.", "1.+34", "1.34.3.1", "../1.34",
+        ] {
+            assert!(kubernetes_release(bad).is_err(), "{bad}");
+        }
+    }
 
     /// clap finds contradictions between options only when it builds the command line.
     #[test]

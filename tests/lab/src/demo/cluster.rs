@@ -40,7 +40,8 @@ pub(super) fn run(demo: &DemoOptions, detector: &Path) -> Result<ExitCode> {
     let options = Options {
         detector: Some(DetectorOptions::new(detector, &demo.profile, "enforce")),
         ..Options::new(&format!("demo-{}", std::process::id()))
-    };
+    }
+    .prefer_kubernetes(demo.kubernetes.as_deref(), &mut progress);
     progress.print(
         "a cluster in namespaces of this machine: control plane and three nodes, installed from deploy/",
     );

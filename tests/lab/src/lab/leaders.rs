@@ -80,7 +80,9 @@ impl Lab {
         thread::scope(|scope| {
             let scheduler = scope.spawn(|| take(SCHEDULER));
             take(CONTROLLER_MANAGER)?;
-            scheduler.join().map_err(|_| anyhow!("moving the scheduler panicked"))?
+            scheduler
+                .join()
+                .map_err(|_| anyhow!("moving the scheduler panicked"))?
         })?;
         self.with_cluster(|cluster| {
             await_controllers(cluster)?;
@@ -107,7 +109,13 @@ impl Lab {
     }
 
     /// Stops the other candidates, and releases the Lease, so that only `target` can take it.
-    fn move_lease(&self, cluster: &Cluster, hosts: &[HostState], name: &str, target: &HostState) -> Result<()> {
+    fn move_lease(
+        &self,
+        cluster: &Cluster,
+        hosts: &[HostState],
+        name: &str,
+        target: &HostState,
+    ) -> Result<()> {
         let rivals = hosts.iter().filter(|host| host.name != target.name);
         let rivals: Vec<_> = rivals
             .map(|host| Rival::stop(self, host, name))

@@ -263,8 +263,8 @@ impl Supervisor {
         let options = self.options();
         let detector = options.detector.as_ref();
         match detector.and_then(|detector| detector.chart.as_ref()) {
-            Some(values) => helm::install(&self.layout, values)?,
-            None => detector::apply(&self.setup.binary, &self.layout, detector)?,
+            Some(values) => helm::install(&self.setup.programs, &self.layout, values)?,
+            None => detector::apply(&self.setup.programs, &self.layout, detector)?,
         }
         if options.guests {
             // They boot later.

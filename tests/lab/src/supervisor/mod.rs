@@ -27,7 +27,7 @@ use crate::api::Cluster;
 use crate::components::Components;
 use crate::control::Notice;
 use crate::kubeconfig::write_json;
-use crate::lab::Launcher;
+use crate::lab::{Launcher, Programs};
 use crate::layout::Layout;
 use crate::link::LinkSwitch;
 use crate::machine::{Machine, MachineContext, Power, services_file};
@@ -47,8 +47,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Setup {
     pub(crate) options: Options,
-    /// The program that contains all Kubernetes components.
-    pub(crate) binary: PathBuf,
+    pub(crate) programs: Programs,
     /// Names and archives of all images.
     pub(crate) images: Vec<(String, PathBuf)>,
 }
@@ -156,7 +155,7 @@ impl Supervisor {
 
     fn components(&self) -> Components<'_> {
         Components {
-            binary: &self.setup.binary,
+            programs: &self.setup.programs,
             layout: &self.layout,
             options: self.options(),
         }

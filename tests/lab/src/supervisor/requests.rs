@@ -3,7 +3,7 @@
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -54,7 +54,7 @@ impl Supervisor {
             }
             Request::Detector(options) => self.reconfigure(options),
             Request::Proxy(options) => {
-                self.setup.options.proxy = *options;
+                self.change(|lab| lab.proxy = *options)?;
                 self.reload()?;
                 Ok(Value::Null)
             }
@@ -98,17 +98,24 @@ impl Supervisor {
         Ok(json!(count))
     }
 
-    fn set_api_delay(&self, round_trip: Duration) -> Result<Value> {
-        let relay = self
-            .relay
-            .as_ref()
-            .context("this lab cannot delay its API server: start it with --api-delay 0")?;
-        Options {
-            api_delay: Some(round_trip),
-            ..self.options().clone()
+    /// Changes the lab's options, unless they would be invalid then.
+    fn change(&mut self, change: impl FnOnce(&mut Options)) -> Result<()> {
+        let mut options = self.options().clone();
+        change(&mut options);
+        options.check()?;
+        self.setup.options = options;
+        Ok(())
+    }
+
+    fn set_api_delay(&mut self, round_trip: Duration) -> Result<Value> {
+        ensure!(
+            self.relay.is_some(),
+            "this lab cannot delay its API server: start it with --api-delay 0"
+        );
+        self.change(|lab| lab.api_delay = Some(round_trip))?;
+        if let Some(relay) = &self.relay {
+            relay.set_delay(hub_delay(round_trip))?;
         }
-        .check()?;
-        relay.set_delay(hub_delay(round_trip))?;
         Ok(Value::Null)
     }
 
@@ -133,7 +140,7 @@ impl Supervisor {
             bail!("this lab was brought up without agents and stewards");
         }
         self.setup.options.detector = Some(options.clone());
-        detector::apply(&self.setup.binary, &self.layout, Some(options))?;
+        detector::apply(&self.setup.programs, &self.layout, Some(options))?;
         Ok(Value::Null)
     }
 
@@ -154,7 +161,7 @@ impl Supervisor {
             roles: roles(machine.host),
             power: machine.power,
             boot_id: machine.boot_id.clone(),
-booted: machine.booted,
+            booted: machine.booted,
             init: machine.init(),
             network: machine.network(),
         };
@@ -173,7 +180,7 @@ booted: machine.booted,
             hosts,
             ended: ended.map(|error| error.to_string()).collect(),
             client: self.client.path(),
-            binary: self.setup.binary.clone(),
+            programs: self.setup.programs.clone(),
         }
     }
 }
