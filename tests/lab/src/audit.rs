@@ -62,6 +62,8 @@ pub struct Comparison {
     pub granted: BTreeSet<Right>,
     /// Rights that allowed requests used.
     pub used: BTreeSet<Right>,
+    /// Rights that allowed dry runs needed. A dry run does not show that a right is of use.
+    pub rehearsed: BTreeSet<Right>,
     /// Rights that refused requests needed. The roles lack them.
     pub refused: BTreeSet<Right>,
 }
@@ -78,13 +80,18 @@ impl Comparison {
         };
         for line in logs.iter().flat_map(|log| log.lines()) {
             let event = serde_json::from_str(line).context("a line of the audit log")?;
-            match use_of(&event) {
-                Some((right, true)) => comparison.used.insert(right),
-                Some((right, false)) => comparison.refused.insert(right),
-                None => false,
-            };
+            comparison.add(&event);
         }
         Ok(comparison)
+    }
+
+    fn add(&mut self, event: &Value) {
+        match use_of(event) {
+            Some((right, true)) if is_dry_run(event) => self.rehearsed.insert(right),
+            Some((right, true)) => self.used.insert(right),
+            Some((right, false)) => self.refused.insert(right),
+            None => false,
+        };
     }
 
     /// Rights that are granted but were never used.
@@ -100,7 +107,7 @@ impl Comparison {
     #[must_use]
     pub fn not_ours(&self) -> Vec<&Right> {
         self.used
-            .iter()
+            .union(&self.rehearsed)
             .filter(|used| !self.granted.iter().any(|grant| grant.covers(used)))
             .collect()
     }
@@ -111,6 +118,7 @@ impl fmt::Display for Comparison {
         for (title, rights) in [
             ("granted", &self.granted),
             ("used", &self.used),
+            ("rehearsed", &self.rehearsed),
             ("refused", &self.refused),
         ] {
             writeln!(formatter, "{title}:")?;
@@ -120,6 +128,14 @@ impl fmt::Display for Comparison {
         }
         Ok(())
     }
+}
+
+/// Whether an event of the audit log is a request with `dryRun=All`.
+#[must_use]
+pub fn is_dry_run(event: &Value) -> bool {
+    let uri = event.get("requestURI").and_then(Value::as_str);
+    uri.and_then(|uri| uri.split_once('?'))
+        .is_some_and(|(_, query)| query.split('&').any(|pair| pair == "dryRun=All"))
 }
 
 /// Returns all rights that bindings give to our service accounts.
@@ -278,12 +294,8 @@ mod tests {
             event("patch", "configmaps", "other", "allow"),
             event("get", "secrets", "s", "forbid"),
         ];
-        for (right, allowed) in events.iter().filter_map(use_of) {
-            if allowed {
-                comparison.used.insert(right)
-            } else {
-                comparison.refused.insert(right)
-            };
+        for event in &events {
+            comparison.add(event);
         }
         let shown = |rights: Vec<&Right>| rights.into_iter().map(ToString::to_string).collect::<Vec<_>>();
         assert_eq!(
@@ -295,6 +307,27 @@ mod tests {
             ["steward patch /configmaps in a (other)"]
         );
         assert_eq!(comparison.refused.len(), 1);
+    }
+
+    #[test]
+    fn dry_run_needs_a_right_but_does_not_use_it() -> Result<()> {
+        let mut comparison = Comparison {
+            granted: flatten("steward", None, &[rule("pods", &["patch"], &[])])
+                .into_iter()
+                .collect(),
+            ..Comparison::default()
+        };
+        for resource in ["pods", "nodes"] {
+            let mut event = event("patch", resource, "x", "allow");
+            let uri = json!(format!("/api/v1/{resource}/x?fieldManager=steward&dryRun=All"));
+            event
+                .as_object_mut()
+                .context("no object")?
+                .insert("requestURI".to_owned(), uri);
+            comparison.add(&event);
+        }
+        assert_eq!((comparison.unused().len(), comparison.not_ours().len()), (1, 1));
+        Ok(())
     }
 
     #[test]
