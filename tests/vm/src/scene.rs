@@ -55,7 +55,7 @@ const ESSENTIAL_KEYS: [&str; 2] = ["key::new_key_causes_no_false_verdict", KEPT]
 const KEPT: &str = "key::key_survives_an_upgrade_a_cleanup_and_a_reboot";
 
 /// Kernel modules for networks and disks.
-const MODULES: [&str; 24] = [
+const MODULES: [&str; 25] = [
     "tun",
     "veth",
     "bridge",
@@ -68,6 +68,7 @@ const MODULES: [&str; 24] = [
     "nft_reject_inet",
     "af_packet",
     "ipv6",
+    "tcp_diag",
     "sch_netem",
     "sch_tbf",
     "virtio_pci",

@@ -22,13 +22,14 @@ const MEMORY: u32 = 2_048;
 const COPY_LIMIT: Duration = Duration::from_secs(120);
 
 /// Modules for the network card, the disk, pods and kube-proxy. A guest cannot load more later.
-const MODULES: [&str; 29] = [
+const MODULES: [&str; 30] = [
     "virtio_pci",
     "virtio_net",
     "virtio_blk",
     "ext4",
     "overlay",
     "ipv6",
+    "tcp_diag",
     "af_packet",
     "veth",
     "bridge",
