@@ -18,12 +18,12 @@ use crate::host::problems::{HostCondition, HostProblem};
 use crate::kube::client::Servers;
 use crate::kube::conditions::{self, ConditionNames};
 use crate::kube::view::NodeView;
-use crate::kube::writer::pause;
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::profile::{ALIVE_REPEAT, WRITE_TIMEOUT};
 use detector_core::remediation::api::http::{self, Http, node_path};
 use detector_core::remediation::api::objects::EventObject;
+use detector_core::remediation::api::tries::pause;
 use detector_core::roster::PublicKey;
 use detector_core::time::Wall;
 

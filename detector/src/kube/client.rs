@@ -42,6 +42,17 @@ pub(super) const PING_PATH: &str = "/version";
 /// new connection.
 const OPEN_CONNECTIONS: usize = 4;
 
+/// Number of connections that are opened to a far server when a host is suspected. A TLS handshake would cost each of
+/// its handovers two more round trips.
+const CONNECTIONS_FOR_PODS: usize = 16;
+
+/// A server is far if even its fastest ping takes this long.
+const FAR: Duration = Duration::from_millis(20);
+
+/// A call without an answer after this time is accompanied by a ping. The ping's answer arrives before the shortest
+/// time limit, even over a new connection to a far server.
+const PING_AFTER: Duration = Duration::from_millis(150);
+
 /// Interval at which the list of API servers is read again.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -128,6 +139,12 @@ pub struct Server {
     healthy: AtomicBool,
     /// When the last late answer arrived, as [`Instant`]. 0: there was none.
     late_at: AtomicU64,
+    /// When the last request was sent that got an answer, as [`Instant`].
+    reached_at: AtomicU64,
+    /// Whether the server was [`FAR`] at its last pings.
+    is_far: AtomicBool,
+    /// Held while extra pings are in flight, so that many calls or suspicions cause no more of them than one.
+    extra_pings: tokio::sync::Mutex<()>,
     clock: ApiClock,
 }
 
@@ -139,6 +156,9 @@ impl Server {
             renewed: watch::Sender::new(0),
             healthy: AtomicBool::new(true),
             late_at: AtomicU64::new(0),
+            reached_at: AtomicU64::new(0),
+            is_far: AtomicBool::new(false),
+            extra_pings: tokio::sync::Mutex::default(),
             clock: ApiClock::default(),
             config,
         })
@@ -230,6 +250,49 @@ impl Server {
         self.wait_for(exchange, limit).await
     }
 
+    /// The same as [`Self::send_within`], but if the answer takes long, a ping finds out whether the server lives. It is
+    /// then a webhook or etcd that is slow, and the other connections and the watches stay.
+    ///
+    /// # Errors
+    /// The same as for [`Self::send_within`].
+    pub async fn send_watched(&self, http: &Http, limit: Duration) -> Result<Reply, String> {
+        let began = clock::now();
+        let ping = async {
+            tokio::time::sleep(PING_AFTER).await;
+            let guard = self.extra_pings.lock().await;
+            if !self.was_reached_after(began) {
+                let _logged_by_the_call = self.ping().await;
+            }
+            drop(guard);
+            std::future::pending().await
+        };
+        tokio::select! {
+            reply = self.send_within(http, limit) => reply,
+            never = ping => never,
+        }
+    }
+
+    fn was_reached_after(&self, at: Instant) -> bool {
+        Instant(self.reached_at.load(Ordering::Relaxed)) > at + PING_AFTER / 2
+    }
+
+    /// Sends so many pings at once, and so keeps as many connections open. Returns the time of the fastest answer.
+    async fn ping_all(&self, connections: usize) -> Option<Duration> {
+        let began = clock::now();
+        let pings =
+            (0..connections).map(|_| async { self.ping().await.ok().map(|()| clock::now().since(began)) });
+        futures::future::join_all(pings).await.into_iter().flatten().min()
+    }
+
+    /// Opens the connections for the pods of a suspected host, if this server is far.
+    pub async fn warm_up(self: Arc<Self>) {
+        if self.is_far.load(Ordering::Relaxed)
+            && let Ok(_only_one) = self.extra_pings.try_lock()
+        {
+            self.ping_all(CONNECTIONS_FOR_PODS).await;
+        }
+    }
+
     /// Starts a watch. Waits at most for this time until the server answers.
     ///
     /// # Errors
@@ -248,23 +311,24 @@ impl Server {
     }
 
     /// Waits for an answer. Any answer shows that the connections work, also a refusal. Without one, they are replaced,
-    /// unless the server is only slow. In any case, the end of `exchange` closes its own connection.
+    /// unless the server is only slow, or has answered a later request. In any case, the end of `exchange` closes its own connection.
     async fn wait_for<T>(
         &self,
         exchange: impl Future<Output = Result<T, kube::Error>>,
         limit: Duration,
     ) -> Result<T, String> {
-        let renewed = *self.renewed.borrow();
+        let (renewed, began) = (*self.renewed.borrow(), clock::now());
         let (problem, is_late) = match tokio::time::timeout(limit, exchange).await {
             Ok(Ok(answer)) => {
                 self.healthy.store(true, Ordering::Relaxed);
+                self.reached_at.fetch_max(began.0, Ordering::Relaxed);
                 return Ok(answer);
             }
             Ok(Err(error)) => (error_with_causes(&error), false),
             Err(_) => (format!("no answer within {} ms", limit.as_millis()), true),
         };
         // If another call has replaced the connections since then, the new ones stay.
-        if *self.renewed.borrow() == renewed {
+        if *self.renewed.borrow() == renewed && !(is_late && self.was_reached_after(began)) {
             self.healthy.store(false, Ordering::Relaxed);
             if !(is_late && self.is_slow()) {
                 self.renew();
@@ -398,10 +462,11 @@ impl Servers {
                 }
             }
             let pings = self.all().into_iter().map(|server| async move {
-                let all = (0..OPEN_CONNECTIONS).map(|_| server.ping());
-                let answers = futures::future::join_all(all).await;
-                let alive = answers.iter().any(Result::is_ok);
-                server.healthy.store(alive, Ordering::Relaxed);
+                let fastest = server.ping_all(OPEN_CONNECTIONS).await;
+                server.healthy.store(fastest.is_some(), Ordering::Relaxed);
+                server
+                    .is_far
+                    .store(fastest.is_some_and(|time| time >= FAR), Ordering::Relaxed);
             });
             futures::future::join_all(pings).await;
             tokio::time::sleep(PING_INTERVAL).await;

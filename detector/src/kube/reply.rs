@@ -7,8 +7,8 @@ use kube::core::Status;
 use serde::de::DeserializeOwned;
 
 use crate::kube::view::{
-    ClaimView, ConfigMapView, DeploymentView, NamespaceView, NodeView, Object, Page, PodView, ReplicaSetView,
-    SliceView,
+    ClaimView, ConfigMapView, DeploymentView, LeaseView, NamespaceView, NodeView, Page, PodView,
+    ReplicaSetView, SliceView,
 };
 use detector_core::remediation::api::{Answer, Call, Outcome};
 use detector_core::remediation::scope::Scope;
@@ -84,11 +84,16 @@ fn answer(call: &Call, body: &[u8], scope: &Scope) -> Result<Answer, String> {
             let page: Page<PodView> = parse(body)?;
             Answer::Pods(page.items.iter().map(PodView::pod).collect())
         }
+        Call::ListLeases => {
+            let page: Page<LeaseView> = parse(body)?;
+            Answer::Leases(page.items.iter().map(LeaseView::lease).collect())
+        }
         Call::ReadNamespace { .. } => {
             let namespace = parse::<NamespaceView>(body)?;
             Answer::Namespace {
                 opted_out: namespace.opted_out(),
                 is_observed: scope.observes_namespace(namespace.labels()),
+                labels: namespace.metadata.labels,
             }
         }
         Call::ReadClaim { .. } => Answer::Claim {
@@ -97,19 +102,19 @@ fn answer(call: &Call, body: &[u8], scope: &Scope) -> Result<Answer, String> {
         Call::ReadReplicaSet { .. } => Answer::ReplicaSet(parse::<ReplicaSetView>(body)?.replica_set()),
         Call::ReadDeployment { .. } => Answer::Deployment(parse::<DeploymentView>(body)?.deployment()),
         Call::Slice { .. } => Answer::Slice(parse::<SliceView>(body)?.slice()),
-        Call::Mark { .. } | Call::ChangePod { .. } => {
-            Answer::Version(parse::<PodView>(body)?.meta().resource_version.clone())
-        }
-        Call::Delete { .. } | Call::Evict { .. } | Call::Condition { .. } | Call::Event { .. } => {
-            Answer::Nothing
-        }
+        Call::Mark { .. } | Call::ChangePod { .. } => Answer::Pod(Box::new(parse::<PodView>(body)?.pod())),
+        Call::Delete { .. }
+        | Call::ReleaseLease { .. }
+        | Call::Evict { .. }
+        | Call::Condition { .. }
+        | Call::Event { .. } => Answer::Nothing,
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detector_core::remediation::api::objects::{EventObject, PodRef};
+    use detector_core::remediation::api::objects::{EventObject, Pod, PodRef};
 
     fn read_reply(call: &Call, code: u16, body: &[u8]) -> TryResult {
         read(call, code, body, &Scope::default())
@@ -180,7 +185,11 @@ mod tests {
     #[test]
     fn answer_to_mark_has_the_new_version() {
         let body = br#"{"metadata":{"resourceVersion":"17"}}"#;
-        let done = TryResult::Final(Outcome::Done(Answer::Version("17".into())));
+        let pod = Pod {
+            resource_version: "17".into(),
+            ..Pod::default()
+        };
+        let done = TryResult::Final(Outcome::Done(Answer::Pod(Box::new(pod))));
         assert_eq!(read_reply(&mark(), 200, body), done);
     }
 

@@ -228,6 +228,7 @@ impl RemediationLoop {
                     && let Some(member) = self.members.members.get(subject)
                 {
                     self.servers.avoid(&member.addresses);
+                    tokio::spawn(self.servers.pick(0).warm_up());
                 }
             }
             StewardInput::Steward(steward) => self.publisher.handle_heard(steward, now),
@@ -360,6 +361,7 @@ impl RemediationLoop {
         while let Some(command) = self.remediator.poll_command() {
             match command {
                 Command::Call(request) => self.writer.execute(request),
+                Command::Cancel(id) => self.writer.cancel(id),
                 Command::DryRun(request) => {
                     tracing::info!(incident = %request.incident, call = ?request.call, "dry run: this write is not sent");
                 }

@@ -256,6 +256,7 @@ impl Cluster {
             namespace: "shop".to_owned(),
             name: "web".to_owned(),
             endpoints: vec![Some(endpoint)],
+            service: String::new(),
         };
         let mut cluster = Self {
             remedy: Remediator::new(config, Wall { at: START, ms: WALL }),
@@ -329,6 +330,7 @@ impl Cluster {
                     Call::ReadNamespace { .. } => Outcome::Done(Answer::Namespace {
                         opted_out: false,
                         is_observed: false,
+                        labels: BTreeMap::new(),
                     }),
                     _ => Outcome::Missing,
                 };
@@ -350,7 +352,7 @@ impl Cluster {
                 };
                 self.remedy.handle_judge_event(&judgement, self.now);
             }
-            Command::Ask(_) | Command::Record(_) | Command::Alarm(_) => {}
+            Command::Cancel(_) | Command::Ask(_) | Command::Record(_) | Command::Alarm(_) => {}
         }
     }
 

@@ -50,6 +50,7 @@ fn rebooting_entry() -> LedgerEntry {
         deaf: true,
         waits: true,
         verdict_ms: 1_767_225_600_000,
+        unknown: serde_json::Map::new(),
     }
 }
 
@@ -67,11 +68,16 @@ fn dead_entry() -> LedgerEntry {
         deaf: false,
         waits: false,
         verdict_ms: 1_767_225_600_001,
+        unknown: serde_json::Map::new(),
     }
 }
 
 fn ledger_of(entries: Vec<LedgerEntry>) -> Ledger {
-    Ledger { v: 1, entries }
+    Ledger {
+        v: 1,
+        entries,
+        unknown: serde_json::Map::new(),
+    }
 }
 
 #[test]
@@ -87,10 +93,9 @@ fn ledger_keeps_its_text() {
 
 #[test]
 fn ledger_accepts_entries_of_other_versions() {
-    assert_eq!(
-        Ledger::parse(Some(OTHER_LEDGER)),
-        Ok(ledger_of(vec![dead_entry()]))
-    );
+    let mut entry = dead_entry();
+    entry.unknown.insert("later".into(), 1.into());
+    assert_eq!(Ledger::parse(Some(OTHER_LEDGER)), Ok(ledger_of(vec![entry])));
 }
 
 #[test]

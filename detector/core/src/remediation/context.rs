@@ -7,22 +7,24 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 
 use crate::identity::{BootId, IncidentId, MemberId};
-use crate::incident::{IncidentRecord, SCHEMA, Step};
+use crate::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
 use crate::profile::OBSERVERS;
-use crate::remediation::api::http::reachable_condition;
+use crate::remediation::api::http::{self, reachable_condition};
 use crate::remediation::api::objects::{EventObject, Node, OwnTaint, Owner, Taint};
 use crate::remediation::api::{Call, Command, Outcome, Precondition, Request, RequestId, RequiredVerdict};
 use crate::remediation::ledger::Progress;
 use crate::remediation::ledger::budget::ClusterSize;
 use crate::remediation::ledger::store::LedgerStore;
 use crate::remediation::policy::hold_of_node;
-use crate::remediation::purpose::Purpose;
+use crate::remediation::purpose::{NodeCall, Purpose, TaintChange};
 use crate::remediation::schedule;
 use crate::remediation::settings::{Config, Mode};
+use crate::remediation::stalls::{CallEnd, StallChange, Stalls};
 use crate::remediation::stores::nodes::Nodes;
 use crate::remediation::stores::owners::Owners;
 use crate::remediation::stores::slices::SliceIndex;
 use crate::remediation::stores::verdicts::Verdicts;
+use crate::remediation::stores::webhooks::Webhooks;
 use crate::roster::{Member, Roster, StewardEntry};
 use crate::time::{Instant, Wall};
 use crate::verdict::{Hold, JudgeRequest};
@@ -68,6 +70,9 @@ pub(super) struct PendingCall {
     pub(super) purpose: Purpose,
     /// Name of the object, for logs.
     object: String,
+    sent_at: Instant,
+    /// Whether the part that asked has cancelled it, and expects no answer.
+    pub(super) is_cancelled: bool,
 }
 
 /// Everything that the parts share.
@@ -87,7 +92,9 @@ pub(super) struct Context {
     pub(super) nodes: Nodes,
     pub(super) slices: SliceIndex,
     pub(super) owners: Owners,
+    pub(super) webhooks: Webhooks,
     pub(super) ledger: LedgerStore,
+    pub(super) stalls: Stalls,
     last_call: RequestId,
     pub(super) pending: BTreeMap<RequestId, PendingCall>,
     pub(super) dry_run_writes: Vec<(RequestId, Call)>,
@@ -110,7 +117,9 @@ impl Context {
             nodes: Nodes::default(),
             slices: SliceIndex::default(),
             owners: Owners::default(),
+            webhooks: Webhooks::default(),
             ledger: LedgerStore::default(),
+            stalls: Stalls::default(),
             last_call: RequestId(0),
             pending: BTreeMap::new(),
             dry_run_writes: Vec::new(),
@@ -160,16 +169,29 @@ impl Context {
         if at > self.now { at } else { Instant::NEVER }
     }
 
+    /// The earliest [`Self::timer`] for these times.
+    pub(super) fn first_timer(&self, times: impl IntoIterator<Item = Instant>) -> Instant {
+        times
+            .into_iter()
+            .map(|at| self.timer(at))
+            .min()
+            .unwrap_or(Instant::NEVER)
+    }
+
     /// Whether the Node is deleted, and the roster does not contain it any more. Then nothing can recover.
     pub(super) fn is_gone(&self, subject: MemberId) -> bool {
         let is_known = self.members.contains_key(&subject) || self.nodes.get(subject).is_some();
         !self.members.is_empty() && !is_known
     }
 
-    /// The members whose remediation is complete, and that Kubernetes does not hear either.
+    /// The members whose pods have had their remediation, and that Kubernetes does not hear either.
     pub(super) fn lost_members(&self) -> impl Iterator<Item = MemberId> {
         let done = self.ledger.entries().iter();
-        let done = done.filter(|entry| entry.progress == Progress::Done);
+        let done = done.filter(|entry| match entry.progress {
+            // Writes that fail are repeated for minutes in this state.
+            Progress::Deleted => !entry.deaf,
+            progress => progress == Progress::Done,
+        });
         let is_lost = |subject: MemberId| self.nodes.get(subject).is_some_and(|node| node.is_lost);
         done.map(|entry| entry.subject)
             .filter(move |&subject| is_lost(subject))
@@ -225,8 +247,9 @@ impl Context {
         incident: &Incident,
         guard: Option<Precondition>,
         call: Call,
-        purpose: Purpose,
+        purpose: impl Into<Purpose>,
     ) {
+        let purpose = purpose.into();
         self.last_call.0 += 1;
         let id = self.last_call;
         let is_dry_run = match purpose {
@@ -265,8 +288,22 @@ impl Context {
             incident: incident.clone(),
             purpose,
             object,
+            sent_at: self.now,
+            is_cancelled: false,
         };
         self.pending.insert(id, pending);
+    }
+
+    /// Cancels those calls of the remediation of a node that `selects` chooses. Their end is still recorded.
+    pub(super) fn cancel(&mut self, subject: MemberId, selects: impl Fn(&NodeCall) -> bool) {
+        for (&id, pending) in &mut self.pending {
+            if pending.incident.subject == subject
+                && matches!(&pending.purpose, Purpose::Node(call) if selects(call))
+                && !std::mem::replace(&mut pending.is_cancelled, true)
+            {
+                self.commands.push_back(Command::Cancel(id));
+            }
+        }
     }
 
     /// Handles that the API server was restored from a backup.
@@ -294,6 +331,21 @@ impl Context {
     /// Takes a call that has ended, and records how a write ended.
     pub(super) fn end_call(&mut self, id: RequestId, tries: u32, outcome: &Outcome) -> Option<PendingCall> {
         let pending = self.pending.remove(&id)?;
+        let end = match outcome {
+            Outcome::Done(_) | Outcome::Missing => Some(CallEnd::Over),
+            _ if pending.is_cancelled => None,
+            Outcome::Conflict => Some(CallEnd::Conflict),
+            Outcome::Refused(reason) | Outcome::GaveUp(reason) => Some(CallEnd::Failed(reason.clone())),
+            Outcome::Stale => (tries > 0).then(|| CallEnd::Failed(String::from("no answer in time"))),
+        };
+        let is_repetition = pending.purpose.blocks().zip(end).is_some_and(|(write, end)| {
+            self.stalls.note(
+                &pending.incident,
+                (write, &pending.object),
+                end,
+                (pending.sent_at, self.now),
+            )
+        });
         if let Some(write) = pending.purpose.write_kind() {
             let object = pending.object.clone();
             let step = match outcome {
@@ -301,18 +353,56 @@ impl Context {
                 other => Step::Failed {
                     write,
                     object,
-                    reason: other.describe(),
+                    reason: if pending.is_cancelled {
+                        String::from("cancelled")
+                    } else {
+                        other.describe()
+                    },
                 },
             };
             self.record(&pending.incident, step, self.now);
-            if let Outcome::GaveUp(reason) | Outcome::Refused(reason) = outcome {
+            if let Outcome::GaveUp(reason) | Outcome::Refused(reason) = outcome
+                && !is_repetition
+            {
                 self.alarm(format!("{write:?} of {} failed: {reason}", pending.object));
             }
         }
         Some(pending)
     }
 
-    /// Adds this taint of ours to the Node. Returns false if the Node is not known.
+    /// Records that a write has arrived, although its call has failed.
+    pub(super) fn record_unanswered(&mut self, incident: &Incident, write: WriteKind, object: String) {
+        self.stalls
+            .note(incident, (write, &object), CallEnd::Over, (self.now, self.now));
+        self.record(
+            incident,
+            Step::Written {
+                write,
+                object,
+                tries: 1,
+            },
+            self.now,
+        );
+    }
+
+    /// Records the start and the end of each stall. The start also gets an alarm and an Event.
+    pub(super) fn report_stalls(&mut self) {
+        for StallChange {
+            incident,
+            write,
+            reason,
+        } in self.stalls.take_changes(self.now)
+        {
+            if let Some(reason) = &reason {
+                let note = format!("the step {write:?} makes no progress: {reason}");
+                self.alarm(format!("{}: {note}", incident.node));
+                self.create_event(&incident, true, "RemediationStalled", note);
+            }
+            self.record(&incident, Step::Stalled { write, reason }, self.now);
+        }
+    }
+
+    /// Adds this taint of ours to the Node, or writes it anew. Returns false if the Node is not known.
     pub(super) fn add_taint(&mut self, incident: &Incident, own: OwnTaint) -> bool {
         let Some(node) = self.nodes.get(incident.subject) else {
             return false;
@@ -321,9 +411,16 @@ impl Context {
             OwnTaint::Dead => RequiredVerdict::NeedsRemediation,
             OwnTaint::Degraded => RequiredVerdict::StartsNoPod,
         };
-        let call = write_taints(node, own.add_to(&node.taints, incident.id));
+        let mut taints = own.add_to(&node.taints, incident.id);
+        // Only a write that changes the Node gives it a new version, and so stops a removal that is still on its way.
+        if taints == node.taints
+            && let Some(taint) = taints.last_mut()
+        {
+            taint.time_added = Some(http::time(self.wall_ms(self.now)));
+        }
+        let call = write_taints(node, taints);
         let guard = incident.guard(standing, Instant::NEVER);
-        self.send(incident, Some(guard), call, Purpose::AddTaint(own));
+        self.send(incident, Some(guard), call, taint_purpose(own, TaintChange::Add));
         true
     }
 
@@ -350,7 +447,12 @@ impl Context {
             self.alarm(alarm);
         }
         let guard = incident.guard(standing, Instant::NEVER);
-        self.send(incident, Some(guard), call, Purpose::RemoveTaint(own));
+        self.send(
+            incident,
+            Some(guard),
+            call,
+            taint_purpose(own, TaintChange::Remove),
+        );
         true
     }
 
@@ -475,18 +577,31 @@ impl Context {
     pub(super) fn end_dry_run_write(&mut self, id: RequestId, call: &Call) -> Option<PendingCall> {
         let pending = self.pending.remove(&id)?;
         let subject = pending.incident.subject;
-        match &pending.purpose {
-            Purpose::AddTaint(own) => self.nodes.note_dry_run_taint(subject, *own, true),
-            Purpose::RemoveTaint(own) => self.nodes.note_dry_run_taint(subject, *own, false),
-            Purpose::Condition(verdict) => {
+        match call {
+            Call::Taints { taints, .. } => {
+                let is_degraded = matches!(pending.purpose, Purpose::DegradedTaint(_));
+                let own = if is_degraded {
+                    OwnTaint::Degraded
+                } else {
+                    OwnTaint::Dead
+                };
+                self.nodes
+                    .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
+            }
+            Call::Condition { verdict, .. } => {
                 let (reason, _) = reachable_condition(*verdict);
                 self.nodes.note_dry_run_condition(subject, reason);
             }
-            Purpose::PatchSlice(slice) => {
-                if let Call::Slice { positions, .. } = call {
-                    self.slices.note_dry_run(slice, positions);
-                }
+            Call::Slice {
+                namespace,
+                name,
+                positions,
+                ..
+            } => {
+                self.slices
+                    .note_dry_run(&(namespace.clone(), name.clone()), positions);
             }
+            // No store shows the result of the others.
             _ => {}
         }
         Some(pending)
@@ -504,6 +619,13 @@ impl Context {
         self.nodes.forget_dry_run();
         self.slices.forget_dry_run();
         self.ledger.forget_dry_run();
+    }
+}
+
+const fn taint_purpose(own: OwnTaint, change: TaintChange) -> Purpose {
+    match own {
+        OwnTaint::Dead => Purpose::Node(NodeCall::Taint(change)),
+        OwnTaint::Degraded => Purpose::DegradedTaint(change),
     }
 }
 

@@ -16,6 +16,9 @@
 //! 5. After the confirmation, delete the pods that cannot be handed over.
 //! 6. List the pods again, as Kubernetes assigns some of them late.
 //!
+//! Steps 3 to 5 are done for each pod on its own. A write that fails is repeated with growing pauses, until each pod has
+//! its result or a named reason. Meanwhile the steward renews its ledger entry, and reports [`stalls`].
+//!
 //! When the node is heard again, its [`node::recovery`] removes the taint and the ledger entry. Then its pods
 //! return to their ReplicaSets ([`pods::handovers`]).
 //!
@@ -46,6 +49,7 @@ mod node;
 mod pods;
 mod purpose;
 mod settings;
+mod stalls;
 
 pub mod api;
 pub mod ledger;
@@ -63,7 +67,7 @@ mod tests;
 use crate::identity::{BootId, MemberId};
 use crate::incident::{Step, WriteKind};
 use crate::remediation::api::objects::{EndpointSlice, Node, OwnTaint, is_older};
-use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, RequestId};
+use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome};
 use crate::remediation::context::{Context, Incident, PendingCall};
 use crate::remediation::ledger::budget;
 use crate::remediation::ledger::store::{LedgerCall, LedgerNews};
@@ -76,6 +80,7 @@ use crate::remediation::pods::rebalance::Rebalancer;
 use crate::remediation::pods::stuck::StuckPods;
 use crate::remediation::purpose::Purpose;
 pub use crate::remediation::settings::{Config, Mode, Settings};
+use crate::remediation::stalls::CallEnd;
 use crate::remediation::stores::verdicts::{self, Verdicts};
 use crate::roster::Roster;
 use crate::time::{Instant, Wall};
@@ -164,6 +169,10 @@ impl Remediator {
 
     /// Handles an event from the judge.
     pub fn handle_judge_event(&mut self, event: &JudgeEvent, now: Instant) {
+        let before = match event {
+            JudgeEvent::Changed { subject, .. } => self.remediations.verdict_of(*subject),
+            _ => None,
+        };
         // The writer may start a try at any time. So its verdicts come first.
         self.context.verdicts.note(event);
         self.context.now = now;
@@ -180,7 +189,7 @@ impl Remediator {
                 if self.context.members.contains_key(subject) {
                     self.conditions.check(*subject, &self.context);
                 }
-                self.remediations.handle_verdict(event, &mut self.context);
+                self.remediations.handle_verdict(event, before, &mut self.context);
                 self.degraded.handle_verdict(*subject, event, &mut self.context);
             }
             JudgeEvent::Held { subject, hold, at } => {
@@ -228,6 +237,14 @@ impl Remediator {
                 self.handovers.handle_pod(*pod);
             }
             ApiEvent::HandedOverPodGone { node, uid } => self.handovers.handle_pod_gone(&node, &uid),
+            ApiEvent::Webhooks {
+                phase,
+                name,
+                webhooks,
+            } => {
+                self.context.webhooks.set(phase, name, webhooks);
+                self.remediations.touch_all();
+            }
             ApiEvent::Ledger(state) => {
                 let news = self.context.ledger.handle_object(&state);
                 self.handle_ledger_news(news);
@@ -236,7 +253,7 @@ impl Remediator {
             ApiEvent::Paused(value) => self.handle_pause_switch(value.as_deref()),
             ApiEvent::Answered { id, tries, outcome } => {
                 if let Some(call) = self.context.end_call(id, tries, &outcome) {
-                    self.route(id, call, tries, outcome);
+                    self.route(call, tries, outcome);
                 }
             }
         }
@@ -262,6 +279,7 @@ impl Remediator {
             .min(self.rebalancer.deadline())
             .min(self.stuck_pods.due())
             .min(self.context.ledger.deadline())
+            .min(self.context.stalls.deadline())
     }
 
     /// Returns the next command.
@@ -281,6 +299,7 @@ impl Remediator {
             self.rebalancer.advance(&mut self.context);
             self.stuck_pods.search(&mut self.context);
             self.write_ledger();
+            self.context.report_stalls();
             if !self.answer_dry_run() && self.remediations.is_idle() {
                 break;
             }
@@ -336,7 +355,7 @@ impl Remediator {
     /// Drops the results of a dry run about this node, and starts its remediation again from the beginning.
     fn start_again(&mut self, subject: MemberId) {
         self.context.forget_dry_run_on(subject);
-        self.remediations.restart(subject, &self.context);
+        self.remediations.restart(subject, &mut self.context);
     }
 
     /// Handles the annotation `alive`: the host says that it lives. A host that gets no probes but reaches
@@ -346,9 +365,9 @@ impl Remediator {
         let Some(boot) = boot.and_then(|boot| boot.parse::<BootId>().ok()) else {
             return;
         };
-        self.context.verdicts.says_alive(subject, boot);
-        if let Some(remediation) = self.remediations.touch(subject) {
-            remediation.handle_alive(boot, &mut self.context);
+        let is_revoked = self.context.verdicts.says_alive(subject, boot);
+        if let Some(remediation) = self.remediations.touch(subject).filter(|_| is_revoked) {
+            remediation.handle_alive(&mut self.context);
         }
         self.context.ask(JudgeRequest::AliveByApi { subject, boot });
     }
@@ -375,7 +394,7 @@ impl Remediator {
             .filter(|_| nodes.has_taint(subject, OwnTaint::Dead));
         if let Some(taint) = node.and_then(|node| node.own_taint(OwnTaint::Dead)) {
             let id = taint.incident().unwrap_or_default();
-            self.remediations.adopt(id, subject, BootId(0), &self.context);
+            self.remediations.adopt(id, subject, BootId(0), &mut self.context);
         }
         self.conditions.check(subject, &self.context);
         self.degraded.check(subject, &mut self.context);
@@ -392,7 +411,7 @@ impl Remediator {
         // The pause has ended. All writes that were only recorded are now done, from the beginning and with
         // new timers.
         self.context.forget_dry_run();
-        self.remediations.restart_all(&self.context);
+        self.remediations.restart_all(&mut self.context);
         for subject in self.context.nodes.members() {
             self.check_node(subject);
         }
@@ -406,37 +425,44 @@ impl Remediator {
     }
 
     /// Hands an answer to the part that asked.
-    fn route(&mut self, id: RequestId, call: PendingCall, tries: u32, outcome: Outcome) {
+    fn route(&mut self, call: PendingCall, tries: u32, outcome: Outcome) {
         let PendingCall {
-            incident, purpose, ..
+            incident,
+            purpose,
+            is_cancelled,
+            ..
         } = call;
-        match &outcome {
-            Outcome::Done(Answer::Node(node)) => {
-                self.context.nodes.end_reading(incident.subject);
-                self.handle_node(node.clone());
-            }
-            Outcome::Done(Answer::Slice(slice)) => self.context.slices.insert(slice.clone()),
-            _ => {}
+        if let Outcome::Done(Answer::Node(node)) = &outcome {
+            self.context.nodes.end_reading(incident.subject);
+            self.handle_node(node.clone());
+        } else if let Outcome::Done(Answer::Slice(slice)) = &outcome {
+            self.context.slices.insert(slice.clone());
         }
         let context = &mut self.context;
         match purpose {
             Purpose::Ledger(call) => {
                 // In mode `observe`, no steward creates the ConfigMap.
                 let is_optional = context.config.settings.mode == Mode::Observe;
-                let now = context.now;
-                let ledger = &mut context.ledger;
-                let news = ledger.handle_answer(call, tries, outcome, is_optional, now);
+                let news = context
+                    .ledger
+                    .handle_answer(call, tries, outcome, is_optional, context.now);
                 self.handle_ledger_news(news);
+            }
+            Purpose::Node(call) => {
+                if let Some(remediation) = self
+                    .remediations
+                    .touch(incident.subject)
+                    .filter(|_| !is_cancelled)
+                {
+                    remediation.handle_answer(call, outcome, context);
+                }
             }
             // Nothing waits for an Event.
             Purpose::Event => {}
-            Purpose::Condition(verdict) => {
-                self.conditions
-                    .handle_answer(&incident, verdict, &outcome, context);
-            }
-            Purpose::AddTaint(OwnTaint::Degraded) | Purpose::RemoveTaint(OwnTaint::Degraded) => {
-                self.degraded.handle_answer(&incident, &outcome, context);
-            }
+            Purpose::Condition(verdict) => self
+                .conditions
+                .handle_answer(&incident, verdict, &outcome, context),
+            Purpose::DegradedTaint(_) => self.degraded.handle_answer(&incident, &outcome, context),
             Purpose::ReadOwner(key) => {
                 if let Some(call) = context.owners.handle_answer(&key, outcome) {
                     context.send(&incident, None, call, Purpose::ReadOwner(key));
@@ -445,15 +471,9 @@ impl Remediator {
                     self.remediations.touch_all();
                 }
             }
-            Purpose::EndHandover(call) => {
-                self.handovers.handle_answer(&incident, call, &outcome, context);
-            }
+            Purpose::EndHandover(call) => self.handovers.handle_answer(&incident, call, &outcome, context),
             Purpose::Rebalance | Purpose::Evict => self.rebalancer.handle_answer(&outcome, context),
             Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
-            purpose => {
-                self.remediations
-                    .handle_answer(id, incident.subject, purpose, outcome, context);
-            }
         }
     }
 
@@ -515,16 +535,27 @@ impl Remediator {
             self.context.alarm(alarm);
         }
         for (subject, step) in news.steps {
-            let incident = self.incident_of(subject);
-            self.context.record(&incident, step, self.context.now);
+            let (incident, now) = (self.incident_of(subject), self.context.now);
+            let end = match &step {
+                Step::Failed { reason, .. } => CallEnd::Failed(reason.clone()),
+                _ => CallEnd::Over,
+            };
+            self.context
+                .stalls
+                .note(&incident, (WriteKind::Ledger, "ledger"), end, (now, now));
+            self.context.record(&incident, step, now);
         }
         if news.is_new {
             for subject in self.context.ended_dry_runs() {
                 self.start_again(subject);
             }
-            for entry in self.context.ledger.entries() {
+            let entries = self.context.ledger.entries().iter();
+            let entries: Vec<_> = entries
+                .map(|entry| (entry.incident, entry.subject, entry.boot))
+                .collect();
+            for (incident, subject, boot) in entries {
                 self.remediations
-                    .adopt(entry.incident, entry.subject, entry.boot, &self.context);
+                    .adopt(incident, subject, boot, &mut self.context);
             }
             self.touch_all();
         }
@@ -550,7 +581,7 @@ impl Remediator {
                 let news = self.context.ledger.handle_dry_run();
                 self.handle_ledger_news(news);
             } else {
-                self.route(id, pending, 1, Outcome::Done(Answer::Nothing));
+                self.route(pending, 1, Outcome::Done(Answer::Nothing));
             }
         }
         has_written

@@ -14,7 +14,7 @@ use crate::remediation::api::{Answer, Call, Command, Outcome, Request, RequestId
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::pods::facts::PodFacts;
 use crate::remediation::policy::{self, DeleteReason, PodAction};
-use crate::remediation::purpose::Purpose;
+use crate::remediation::purpose::{NodeCall, Purpose};
 use crate::remediation::{Config, Settings};
 use crate::time::{Instant, Wall};
 use crate::verdict::Hold;
@@ -112,7 +112,7 @@ impl NodePlan {
         };
         let mut context = Context::new(config, wall);
         let name = node.to_owned();
-        context.send(&incident, None, Call::ReadNode { name }, Purpose::ReadNode);
+        context.send(&incident, None, Call::ReadNode { name }, NodeCall::ReadNode);
         Self {
             context,
             incident,
@@ -149,7 +149,7 @@ impl NodePlan {
             self.note_unreadable(call, &pending.purpose);
         }
         match pending.purpose {
-            Purpose::ReadNode => {
+            Purpose::Node(NodeCall::ReadNode) => {
                 if let Outcome::Done(Answer::Node(node)) = outcome {
                     self.left_alone = why_left_alone(&node);
                     self.has_agent = node.has_key;
@@ -159,18 +159,17 @@ impl NodePlan {
                 }
                 self.facts.list(&self.incident, &mut self.context);
             }
-            Purpose::ListPods => {
-                self.facts.handle_list(&self.incident, outcome, &mut self.context);
+            Purpose::Node(NodeCall::Fact(call)) => {
+                self.facts
+                    .handle_answer(call, outcome, &self.incident, &mut self.context);
             }
-            Purpose::ReadNamespace(name) => self.facts.handle_namespace(name, &outcome),
-            Purpose::ReadClaim(namespace, name) => self.facts.handle_claim(namespace, name, &outcome),
             Purpose::ReadOwner(key) => {
                 if let Some(call) = self.context.owners.handle_answer(&key, outcome) {
                     self.context
                         .send(&self.incident, None, call, Purpose::ReadOwner(key));
                 }
             }
-            _ => {}
+            other => debug_assert!(false, "a plan sends no call for {other:?}"),
         }
     }
 
@@ -223,7 +222,7 @@ impl NodePlan {
     /// The plan for each pod, by namespace and name. None: an answer is still missing.
     #[must_use]
     pub fn pods(&self) -> Option<Vec<PlannedPod>> {
-        if !self.open.is_empty() || !self.facts.has_list() {
+        if !self.open.is_empty() || !self.facts.has_fresh_list(self.context.now) {
             return None;
         }
         let pods = self.facts.listed().iter();
@@ -304,6 +303,7 @@ fn why_deleted(pod: &Pod, reason: &DeleteReason) -> String {
     let reason = match reason {
         DeleteReason::NoSurge(name) => format!("Deployment {name} allows no new pod beside the old one"),
         DeleteReason::NoDeployment => format!("{} {} belongs to no Deployment", owner.kind, owner.name),
+        DeleteReason::HandoverRefused => "the API server refuses the handover".to_owned(),
         DeleteReason::OwnerGone => "its ReplicaSet or Deployment does not exist any more".to_owned(),
         DeleteReason::OwnerUnreadable => "its ReplicaSet or Deployment could not be read".to_owned(),
     };

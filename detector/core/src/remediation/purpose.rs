@@ -1,33 +1,22 @@
-//! Why a call was sent. The answer goes to the part that asked.
+//! Why a call was sent. Each part has an enum of its own calls, so every answer has exactly one receiver.
 
 use crate::incident::WriteKind;
-use crate::remediation::api::objects::{OwnTaint, Owner, PodRef};
+use crate::leases::LeaseName;
+use crate::remediation::api::objects::{Owner, PodRef};
 use crate::remediation::ledger::store::LedgerCall;
 use crate::remediation::stores::owners::SetKey;
 use crate::remediation::stores::slices::SliceKey;
 use crate::verdict::Verdict;
 
-/// Why a call was sent. Texts are UIDs of pods, unless the name says something else.
+/// Why a call was sent.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Purpose {
     Ledger(LedgerCall),
-    /// A read of the Node, to get its newest state.
-    ReadNode,
-    /// The read of the Node that accompanies a confirmation.
-    CheckNode,
-    ListPods,
-    FindStuckPods,
-    ReadNamespace(String),
-    ReadClaim(String, String),
-    ReadOwner(SetKey),
-    AddTaint(OwnTaint),
-    RemoveTaint(OwnTaint),
-    PatchSlice(SliceKey),
-    Mark(String),
-    HandOver(String),
-    Delete(String),
-    /// A call at the end of a handover.
+    Node(NodeCall),
     EndHandover(HandoverCall),
+    DegradedTaint(TaintChange),
+    ReadOwner(SetKey),
+    FindStuckPods,
     /// A list for the search of pods that return to a node.
     Rebalance,
     Evict,
@@ -35,7 +24,47 @@ pub(super) enum Purpose {
     Event,
 }
 
-/// The calls at the end of a handover.
+/// A write of one of our taints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TaintChange {
+    Add,
+    Remove,
+}
+
+/// The calls of the remediation of one node.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum NodeCall {
+    /// A read of the Node, to get its newest state.
+    ReadNode,
+    /// The read of the Node that accompanies a confirmation.
+    CheckNode,
+    Taint(TaintChange),
+    PatchSlice(SliceKey),
+    Fact(FactCall),
+    /// A write to the pod with this UID.
+    Pod(PodWrite, String),
+    ListLeases,
+    ReleaseLease(LeaseName),
+}
+
+/// The reads that decide about the pods of one node.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum FactCall {
+    ListPods,
+    Namespace(String),
+    /// Namespace and name.
+    Claim(String, String),
+}
+
+/// The writes to a pod of a dead node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PodWrite {
+    HandOver,
+    Mark,
+    Delete,
+}
+
+/// The calls at the end of a handover. Texts are UIDs of pods.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum HandoverCall {
     CheckNode,
@@ -47,35 +76,60 @@ pub(super) enum HandoverCall {
     Delete(String),
 }
 
+impl From<NodeCall> for Purpose {
+    fn from(call: NodeCall) -> Self {
+        Self::Node(call)
+    }
+}
+
 impl Purpose {
     /// The kind of this write in the incident log. None: the end of the call is not recorded as one write.
     pub(super) const fn write_kind(&self) -> Option<WriteKind> {
-        match self {
-            Self::AddTaint(OwnTaint::Dead) => Some(WriteKind::Taint),
-            Self::RemoveTaint(OwnTaint::Dead) => Some(WriteKind::Untaint),
-            Self::AddTaint(OwnTaint::Degraded) => Some(WriteKind::DegradedTaint),
-            Self::RemoveTaint(OwnTaint::Degraded) => Some(WriteKind::DegradedUntaint),
-            Self::PatchSlice(_) => Some(WriteKind::Slice),
-            Self::Mark(_) | Self::EndHandover(HandoverCall::Mark(_)) => Some(WriteKind::Mark),
-            Self::HandOver(_) => Some(WriteKind::HandOver),
-            Self::EndHandover(HandoverCall::GiveBack(..) | HandoverCall::Release(_)) => {
-                Some(WriteKind::GiveBack)
+        Some(match self {
+            Self::Node(NodeCall::Taint(TaintChange::Add)) => WriteKind::Taint,
+            Self::Node(NodeCall::Taint(TaintChange::Remove)) => WriteKind::Untaint,
+            Self::Node(NodeCall::PatchSlice(_)) => WriteKind::Slice,
+            Self::Node(NodeCall::ReleaseLease(_)) => WriteKind::Lease,
+            Self::Node(NodeCall::Pod(PodWrite::HandOver, _)) => WriteKind::HandOver,
+            Self::Node(NodeCall::Pod(PodWrite::Mark, _)) | Self::EndHandover(HandoverCall::Mark(_)) => {
+                WriteKind::Mark
             }
-            Self::Delete(_) | Self::EndHandover(HandoverCall::Delete(_)) => Some(WriteKind::Delete),
-            Self::Evict => Some(WriteKind::Evict),
-            Self::Condition(_) => Some(WriteKind::Condition),
-            Self::Event => Some(WriteKind::Event),
+            Self::Node(NodeCall::Pod(PodWrite::Delete, _)) | Self::EndHandover(HandoverCall::Delete(_)) => {
+                WriteKind::Delete
+            }
+            Self::EndHandover(HandoverCall::GiveBack(..) | HandoverCall::Release(_)) => WriteKind::GiveBack,
+            Self::DegradedTaint(TaintChange::Add) => WriteKind::DegradedTaint,
+            Self::DegradedTaint(TaintChange::Remove) => WriteKind::DegradedUntaint,
+            Self::Evict => WriteKind::Evict,
+            Self::Condition(_) => WriteKind::Condition,
+            Self::Event => WriteKind::Event,
             // A write of the ledger is recorded once for each member in it.
             Self::Ledger(_)
-            | Self::ReadNode
-            | Self::CheckNode
+            | Self::Node(
+                NodeCall::ReadNode | NodeCall::CheckNode | NodeCall::Fact(_) | NodeCall::ListLeases,
+            )
             | Self::EndHandover(HandoverCall::CheckNode)
-            | Self::ListPods
-            | Self::FindStuckPods
-            | Self::ReadNamespace(_)
-            | Self::ReadClaim(..)
             | Self::ReadOwner(_)
-            | Self::Rebalance => None,
+            | Self::FindStuckPods
+            | Self::Rebalance => return None,
+        })
+    }
+
+    /// The kind of write that cannot succeed while this call fails. None: no remediation or recovery depends on it.
+    pub(super) const fn blocks(&self) -> Option<WriteKind> {
+        match self {
+            Self::Node(NodeCall::Fact(_)) | Self::ReadOwner(_) => Some(WriteKind::HandOver),
+            Self::Node(NodeCall::CheckNode) | Self::EndHandover(HandoverCall::CheckNode) => {
+                Some(WriteKind::Delete)
+            }
+            Self::Node(NodeCall::ListLeases) => Some(WriteKind::Lease),
+            Self::Node(_) | Self::EndHandover(_) | Self::DegradedTaint(_) => self.write_kind(),
+            Self::Ledger(_)
+            | Self::FindStuckPods
+            | Self::Rebalance
+            | Self::Evict
+            | Self::Condition(_)
+            | Self::Event => None,
         }
     }
 }

@@ -31,6 +31,26 @@ pub fn conflict_wait(conflicts: u32) -> Duration {
     })
 }
 
+/// Longest pause between two attempts at a write that fails.
+const MAX_RETRY: Duration = Duration::from_secs(10);
+
+/// Pause after so many failed attempts in a row. The second one follows at once, as the writer has made its own pauses.
+#[must_use]
+pub fn retry_pause(failures: u32) -> Duration {
+    match failures.checked_sub(2) {
+        None => Duration::ZERO,
+        Some(doublings) => (WRITE_TIMEOUT * (1 << doublings.min(8))).min(MAX_RETRY),
+    }
+}
+
+/// A node keeps its place in the budget for this time after its work has begun, and after each of its pods has a result.
+/// That is until the last list of its pods. Later, it has a place only while its pods are handed over or deleted.
+pub const BUDGET_KEPT: Duration = Duration::from_secs(6);
+
+/// Kubernetes cannot notice a death earlier (`node-monitor-grace-period`). If it has lost the node before, the node
+/// may only be paused now.
+pub const KUBERNETES_NOTICES_AFTER: Duration = Duration::from_secs(40);
+
 /// A mark counts for this time. If the pod is not deleted within two minutes, Kubernetes removes `DisruptionTarget`.
 pub const MARK_VALID: Duration = Duration::from_secs(100);
 
@@ -63,8 +83,8 @@ pub fn turn_at(due: Instant, rank: u32) -> Instant {
 /// The ledger last changed at `since`. The deletes may begin at `deletes`, and the confirmation before them
 /// takes at most `confirmation`.
 ///
-/// An unnecessary takeover is harmless, as every write is idempotent. But it doubles the load of a slow API
-/// server. So each step has the time that it takes on a machine with two cores.
+/// Each step has the time that it takes on a machine with two cores. A steward that needs longer renews its entry
+/// ([`renewal_due`]). Stewards of all versions must agree on these times.
 #[must_use]
 pub fn next_step_due(
     progress: Progress,
@@ -84,6 +104,16 @@ pub fn next_step_due(
         Progress::Deleted => since + last_list() + WRITE_TIMEOUT * 4,
         Progress::Done | Progress::Revoked => Instant::NEVER,
     }
+}
+
+/// When the working steward renews an entry that last changed at `since`, so that the others see the renewal before
+/// the next step is `due`.
+#[must_use]
+pub fn renewal_due(since: Instant, due: Instant) -> Instant {
+    if due == Instant::NEVER {
+        return due;
+    }
+    due.before(WRITE_TIMEOUT).max(since + TAINT_ENTRY_DELAY)
 }
 
 fn last_list() -> Duration {

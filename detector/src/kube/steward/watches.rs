@@ -10,11 +10,14 @@ use tokio::task::JoinHandle;
 use crate::kube::client::Servers;
 use crate::kube::incident_objects::IncidentAnswer;
 use crate::kube::steward::progress::RosterPart;
-use crate::kube::view::{ConfigMapView, MANAGED_BY, NodeView, Object, PodView, SLICE_CONTROLLER, SliceView};
+use crate::kube::view::{
+    ConfigMapView, MANAGED_BY, NodeView, Object, PodView, SLICE_CONTROLLER, SliceView, WebhooksView,
+};
 use crate::kube::watch::{WatchEvent, WatchTarget, follow};
 use detector_core::names;
 use detector_core::remediation::api::ApiEvent;
 use detector_core::remediation::api::objects::Pod;
+use detector_core::remediation::api::webhook::Phase;
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
 pub(in crate::kube) enum WatchUpdate {
@@ -78,6 +81,17 @@ pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>
             send_all(sender.clone(), events)
         },
     )));
+    for phase in [Phase::Mutating, Phase::Validating] {
+        let target = WatchTarget {
+            path: format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource()),
+            selectors: String::new(),
+            known: None,
+        };
+        let (sender, mut known) = (seen.clone(), BTreeSet::new());
+        tasks.push(tokio::spawn(follow(Arc::clone(servers), target, move |change| {
+            send_all(sender.clone(), webhook_events(phase, change, &mut known))
+        })));
+    }
     let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         let sender = seen.clone();
@@ -193,6 +207,45 @@ fn pod_events(change: WatchEvent<PodView>, known: &mut BTreeSet<(String, String)
             let key = key(&pod.pod());
             known.remove(&key);
             vec![gone(key)]
+        }
+    }
+}
+
+/// The same as [`node_events`], for the configurations of webhooks. `known` has their names.
+fn webhook_events(
+    phase: Phase,
+    change: WatchEvent<WebhooksView>,
+    known: &mut BTreeSet<String>,
+) -> Vec<WatchUpdate> {
+    let event = |name, webhooks| {
+        WatchUpdate::Api(ApiEvent::Webhooks {
+            phase,
+            name,
+            webhooks,
+        })
+    };
+    match change {
+        WatchEvent::Restored => vec![RESTORED],
+        WatchEvent::Complete(_) => vec![],
+        WatchEvent::All(all) => {
+            let now: BTreeSet<_> = all.iter().map(|view| view.metadata.name.clone()).collect();
+            let gone = known.difference(&now).map(|name| event(name.clone(), Vec::new()));
+            let events = gone
+                .chain(
+                    all.into_iter()
+                        .map(|view| event(view.metadata.name, view.webhooks)),
+                )
+                .collect();
+            *known = now;
+            events
+        }
+        WatchEvent::Applied(view) => {
+            known.insert(view.metadata.name.clone());
+            vec![event(view.metadata.name, view.webhooks)]
+        }
+        WatchEvent::Gone(view) => {
+            known.remove(&view.metadata.name);
+            vec![event(view.metadata.name, Vec::new())]
         }
     }
 }

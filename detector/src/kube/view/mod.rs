@@ -8,6 +8,7 @@ use serde::Deserialize;
 use detector_core::names;
 use detector_core::remediation::api::LedgerObject;
 use detector_core::remediation::api::objects::Owner;
+use detector_core::remediation::api::webhook::Webhook;
 use detector_core::remediation::ledger;
 
 macro_rules! object {
@@ -185,6 +186,17 @@ impl ClaimView {
                 .all(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
     }
 }
+
+/// A `MutatingWebhookConfiguration` or `ValidatingWebhookConfiguration`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct WebhooksView {
+    /// Metadata.
+    pub metadata: Meta,
+    /// Its webhooks.
+    pub webhooks: Vec<Webhook>,
+}
+object!(WebhooksView);
 
 /// One page of a list.
 #[derive(Clone, Debug, Deserialize)]

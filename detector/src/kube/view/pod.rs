@@ -167,6 +167,7 @@ impl PodView {
             },
             resource_version: meta.resource_version.clone(),
             node: self.spec.node_name.clone(),
+            labels: meta.labels.clone(),
             owner: meta.controller(),
             is_static: meta.annotations.contains_key(MIRROR)
                 || meta.annotations.get(SOURCE).is_some_and(|source| source != "api"),

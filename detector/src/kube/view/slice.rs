@@ -10,6 +10,9 @@ use detector_core::remediation::api::objects::{Endpoint, EndpointSlice};
 /// Label with the controller that manages an EndpointSlice.
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 
+/// Label with the Service of an EndpointSlice.
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
 /// The only controller whose EndpointSlices are patched, as it corrects our mistakes.
 pub const SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
 
@@ -74,6 +77,12 @@ impl SliceView {
         EndpointSlice {
             namespace: self.metadata.namespace.clone(),
             name: self.metadata.name.clone(),
+            service: self
+                .metadata
+                .labels
+                .get(SERVICE_NAME)
+                .cloned()
+                .unwrap_or_default(),
             endpoints: self.endpoints.iter().flatten().map(endpoint).collect(),
         }
     }

@@ -5,7 +5,7 @@ use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{Profile, WRITE_TIMEOUT};
-use detector_core::remediation::api::objects::PodRef;
+use detector_core::remediation::api::objects::{Pod, PodRef};
 use detector_core::remediation::api::{Answer, Precondition, RequestId, RequiredVerdict};
 use detector_core::remediation::{Config, Mode, Remediator, Settings};
 use detector_core::time::Instant;
@@ -52,6 +52,19 @@ fn mark(not_after: Instant) -> Request {
             },
             at_ms: 0,
         },
+    }
+}
+
+fn delete(may_be_late: bool) -> Request {
+    let call = Call::Delete {
+        pod: PodRef::default(),
+        resource_version: "1".into(),
+        has_no_grace: false,
+        may_be_late,
+    };
+    Request {
+        call,
+        ..mark(Instant::NEVER)
     }
 }
 
@@ -102,6 +115,21 @@ impl Bench {
         self.next_outcome().await
     }
 
+    async fn await_requests(&self, count: usize) {
+        while self.double.requests().len() < count {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Number of marks that have arrived. Pings accompany those that take long.
+    fn marks(&self) -> usize {
+        self.double
+            .requests()
+            .iter()
+            .filter(|request| *request == MARK)
+            .count()
+    }
+
     async fn next_outcome(&mut self) -> (u32, Outcome) {
         match self.answers.recv().await.unwrap() {
             ApiEvent::Answered { tries, outcome, .. } => (tries, outcome),
@@ -115,7 +143,10 @@ fn ok() -> Scenario {
 }
 
 fn done() -> Outcome {
-    Outcome::Done(Answer::Version("9".into()))
+    Outcome::Done(Answer::Pod(Box::new(Pod {
+        resource_version: "9".into(),
+        ..Pod::default()
+    })))
 }
 
 #[tokio::test]
@@ -155,7 +186,7 @@ async fn busy_server_gets_the_next_try_after_the_time_it_asks_for() {
 }
 
 #[tokio::test]
-async fn slow_server_answers_a_read_at_last_but_no_write() {
+async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
     let slow = Scenario::Late(
         WRITE_TIMEOUT * 3,
         200,
@@ -172,9 +203,19 @@ async fn slow_server_answers_a_read_at_last_but_no_write() {
         tries == 3 && matches!(outcome, Outcome::Done(_)),
         "{tries} {outcome:?}"
     );
-    let time_limit = clock::now() + WRITE_TIMEOUT * 5;
-    let (_, outcome) = bench.outcome(mark(time_limit)).await;
+    assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (3, done()));
+    let guard = mark(clock::now() + WRITE_TIMEOUT * 5).guard;
+    let (_, outcome) = bench
+        .outcome(Request {
+            guard,
+            ..delete(false)
+        })
+        .await;
     assert_eq!(outcome, Outcome::Stale);
+    assert_eq!(
+        bench.outcome(delete(true)).await,
+        (1, Outcome::Done(Answer::Nothing))
+    );
 }
 
 #[tokio::test]
@@ -188,25 +229,23 @@ async fn slow_handshake_is_not_part_of_a_try() {
 async fn verdict_is_checked_before_every_try() {
     let mut bench = bench(vec![Scenario::Silence]).await;
     bench.writer.execute(mark(Instant::NEVER));
-    tokio::time::sleep(WRITE_TIMEOUT / 2).await;
+    bench.await_requests(1).await;
     bench
         .remediator
         .handle_judge_event(&changed(Verdict::Alive), clock::now());
     assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
-    assert_eq!(bench.double.requests().len(), 1);
+    assert_eq!(bench.marks(), 1);
     // The verdict is also checked before the first try.
     assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (0, Outcome::Stale));
-    assert_eq!(bench.double.requests().len(), 1);
+    assert_eq!(bench.marks(), 1);
 }
 
 #[tokio::test]
 async fn verdict_is_checked_after_a_connection_was_opened() {
     let slow = Scenario::Late(Duration::from_secs(1), 200, String::new());
-    let mut bench = bench(vec![Scenario::Silence, slow]).await;
+    let mut bench = bench(vec![Scenario::Close, slow]).await;
     bench.writer.execute(mark(Instant::NEVER));
-    while bench.double.requests().len() < 2 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    bench.await_requests(2).await;
     bench
         .remediator
         .handle_judge_event(&changed(Verdict::Alive), clock::now());
@@ -219,7 +258,7 @@ async fn no_try_starts_after_the_time_limit() {
     let mut bench = bench(vec![Scenario::Silence]).await;
     let time_limit = clock::now() + Duration::from_millis(250);
     assert_eq!(bench.outcome(mark(time_limit)).await, (1, Outcome::Stale));
-    assert_eq!(bench.double.requests().len(), 1);
+    assert_eq!(bench.marks(), 1);
 }
 
 #[tokio::test]
@@ -231,8 +270,7 @@ async fn call_fails_after_six_tries() {
     .await;
     let (tries, outcome) = bench.outcome(mark(Instant::NEVER)).await;
     assert_eq!((tries, outcome), (6, Outcome::GaveUp("503 etcd".into())));
-    let requests = bench.double.requests();
-    assert_eq!(requests.iter().filter(|request| *request == MARK).count(), 6);
+    assert_eq!(bench.marks(), 6);
 }
 
 #[tokio::test]
@@ -244,12 +282,64 @@ async fn call_is_not_tried_again_after_a_final_answer() {
     }
 }
 
-#[test]
-fn pauses_grow_up_to_the_maximum() {
-    for n in 1..40 {
-        let (least, most) = (pause(n, 0), pause(n, u64::MAX - 1));
-        assert!(least <= most && most <= MAX_PAUSE, "{n}: {least:?} {most:?}");
+#[tokio::test]
+async fn cancelled_call_ends_at_once() {
+    let mut bench = bench(vec![Scenario::Silence]).await;
+    bench.writer.execute(mark(Instant::NEVER));
+    bench.await_requests(1).await;
+    bench.writer.cancel(RequestId(3));
+    assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
+}
+
+#[tokio::test]
+async fn long_try_ends_with_its_verdict() {
+    let mut bench = bench(vec![Scenario::Silence, ok()]).await;
+    bench.writer.execute(delete(true));
+    bench.await_requests(1).await;
+    let begin = clock::now();
+    bench
+        .remediator
+        .handle_judge_event(&changed(Verdict::Alive), begin);
+    assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
+    assert!(clock::now() - begin < tries::LONGEST_TRY / 2);
+}
+
+#[tokio::test]
+async fn slow_webhook_replaces_no_connection() {
+    let mut bench = bench(vec![Scenario::Silence, ok()]).await;
+    let renewed = bench.double.servers.pick(0).renewed();
+    assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (2, done()));
+    assert_eq!(*renewed.borrow(), 0, "the server has answered a ping");
+}
+
+#[tokio::test]
+async fn silent_server_loses_its_connections() {
+    let mut bench = bench(vec![Scenario::Silence, Scenario::Silence, ok()]).await;
+    let renewed = bench.double.servers.pick(0).renewed();
+    assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (2, done()));
+    assert_eq!(*renewed.borrow(), 1);
+}
+
+#[tokio::test]
+async fn hanging_namespace_delays_no_other() {
+    let bench = bench(vec![Scenario::Silence]).await;
+    let mark_in = |namespace: &str, id| {
+        let mut request = mark(Instant::NEVER);
+        request.id = RequestId(id);
+        if let Call::Mark { pod, .. } = &mut request.call {
+            pod.namespace = namespace.into();
+        }
+        request
+    };
+    for id in 0..100 {
+        bench.writer.execute(mark_in("slow", id));
     }
-    assert_eq!(pause(1, 0), PAUSE);
-    assert!(pause(5, 0) > pause(4, 0));
+    bench.writer.execute(mark_in("d", 100));
+    while !bench.double.requests().iter().any(|request| request == MARK) {
+        assert!(
+            bench.answers.is_empty(),
+            "it has waited for a call of the slow namespace"
+        );
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }

@@ -237,6 +237,7 @@ impl Api {
             namespace: self.workload(set).namespace.to_owned(),
             name: set.to_owned(),
             endpoints,
+            service: String::new(),
         });
     }
 }

@@ -74,7 +74,7 @@ impl Cluster {
                         }
                     });
                 }
-                Command::DryRun(_) => {}
+                Command::Cancel(_) | Command::DryRun(_) => {}
                 Command::Record(record) => {
                     let now = self.world.now();
                     self.results.incident_records.push((now, steward, record));

@@ -4,6 +4,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::leases;
 use crate::names;
 use crate::remediation::api::objects::{EventObject, Owner, Taint};
 use crate::remediation::api::{Call, CostChange, PodChange};
@@ -126,6 +127,7 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
             segment(node)
         )),
         Call::ListNamespace { namespace } => get(format!("/api/v1/namespaces/{}/pods", segment(namespace))),
+        Call::ListLeases => get(leases::LIST_PATH.to_owned()),
         Call::ReadNamespace { name } => get(format!("/api/v1/namespaces/{}", segment(name))),
         Call::ReadClaim { namespace, name } => {
             get(namespaced("api/v1", namespace, "persistentvolumeclaims", name))
@@ -184,12 +186,30 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
             pod,
             resource_version,
             has_no_grace,
+            ..
         } => Http {
             method: "DELETE",
             path: namespaced("api/v1", &pod.namespace, "pods", &pod.name),
             content_type: Some(JSON),
             body: delete_body(&pod.uid, resource_version, *has_no_grace),
         },
+        // A leader that steps down writes the same. Candidates then take the Lease at their next poll.
+        Call::ReleaseLease {
+            lease,
+            resource_version,
+        } => patch(
+            namespaced(
+                "apis/coordination.k8s.io/v1",
+                &lease.namespace,
+                "leases",
+                &lease.name,
+            ),
+            MERGE,
+            json!({
+                "metadata": {"resourceVersion": resource_version},
+                "spec": {"holderIdentity": "", "leaseDurationSeconds": 1},
+            }),
+        ),
         Call::Evict { pod } => Http {
             method: "POST",
             path: format!(

@@ -2,12 +2,16 @@
 
 pub mod http;
 pub mod objects;
+pub mod tries;
+pub mod webhook;
 
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::IncidentRecord;
+use crate::leases::{Lease, LeaseName};
 use crate::remediation::api::objects::{
     Deployment, EndpointSlice, EventObject, Handover, Node, Owner, Pod, PodRef, ReplicaSet, Taint,
 };
+use crate::remediation::api::webhook::{Labels, Phase, Webhook};
 use crate::remediation::ledger::Ledger;
 use crate::time::Instant;
 use crate::verdict::{JudgeRequest, Verdict};
@@ -21,6 +25,8 @@ pub struct RequestId(pub u64);
 pub enum Command {
     /// Execute this request, and answer with [`ApiEvent::Answered`].
     Call(Request),
+    /// Stop trying this request. It still gets its one answer: [`Outcome::Stale`], unless it has just ended.
+    Cancel(RequestId),
     /// Exactly the request that mode `enforce` would send. It must not be executed and gets no answer.
     DryRun(Request),
     /// A request to the judge.
@@ -38,7 +44,7 @@ pub struct Request {
     pub id: RequestId,
     /// The incident that the call belongs to; 0: none.
     pub incident: IncidentId,
-    /// Checked again before each try. None: the call is always valid.
+    /// Checked again before each try, and during a long one. None: the call is always valid.
     pub guard: Option<Precondition>,
     /// The call to execute.
     pub call: Call,
@@ -95,6 +101,8 @@ pub enum Call {
         /// Name of the namespace.
         namespace: String,
     },
+    /// List the Leases of all leader elections.
+    ListLeases,
     /// Read whether a namespace has opted out.
     ReadNamespace {
         /// Name of the namespace.
@@ -176,6 +184,16 @@ pub enum Call {
         resource_version: String,
         /// Whether the pod has a grace period of 0. The delete then has one of a second, as we never force a delete.
         has_no_grace: bool,
+        /// Whether Kubernetes has noticed the death, too. Only then may the delete take longer than
+        /// [`crate::profile::WRITE_TIMEOUT`].
+        may_be_late: bool,
+    },
+    /// Empty the holder of a Lease, if it still has this version. A living holder changes it with each renewal.
+    ReleaseLease {
+        /// The Lease.
+        lease: LeaseName,
+        /// The version that was read after the verdict.
+        resource_version: String,
     },
     /// Evict a pod, if its PodDisruptionBudget allows it.
     Evict {
@@ -280,6 +298,7 @@ impl Call {
             | Self::ReadNode { .. }
             | Self::ListPods { .. }
             | Self::ListNamespace { .. }
+            | Self::ListLeases
             | Self::ReadNamespace { .. }
             | Self::ReadClaim { .. }
             | Self::ReadReplicaSet { .. }
@@ -290,6 +309,7 @@ impl Call {
             | Self::Mark { .. }
             | Self::ChangePod { .. }
             | Self::Delete { .. }
+            | Self::ReleaseLease { .. }
             | Self::Evict { .. }
             | Self::Condition { .. }
             | Self::Event { .. } => true,
@@ -305,6 +325,8 @@ impl Call {
                 node.clone()
             }
             Self::ListNamespace { namespace } => namespace.clone(),
+            Self::ListLeases => String::from("leases"),
+            Self::ReleaseLease { lease, .. } => lease.to_string(),
             Self::Event { object, .. } => object.name.clone(),
             Self::ReadClaim { namespace, name }
             | Self::ReadReplicaSet { namespace, name }
@@ -345,6 +367,15 @@ pub enum ApiEvent {
         node: String,
         /// UID of the pod.
         uid: String,
+    },
+    /// The watch shows a configuration of webhooks.
+    Webhooks {
+        /// Its kind.
+        phase: Phase,
+        /// Its name.
+        name: String,
+        /// Its webhooks. There are none if it was deleted.
+        webhooks: Vec<Webhook>,
     },
     /// The watch shows the ledger.
     Ledger(LedgerObject),
@@ -387,7 +418,7 @@ pub enum Outcome {
     Refused(String),
     /// The writer gave up after several tries. The write may have been done or not.
     GaveUp(String),
-    /// The precondition did not hold, so there was no further try.
+    /// The precondition did not hold or the call was cancelled, so there was no further try.
     Stale,
 }
 
@@ -423,7 +454,11 @@ pub enum Answer {
         opted_out: bool,
         /// Whether an option limits the remediation to other namespaces.
         is_observed: bool,
+        /// Its labels.
+        labels: Labels,
     },
+    /// Answer to [`Call::ListLeases`].
+    Leases(Vec<Lease>),
     /// Answer to [`Call::ReadClaim`].
     Claim {
         /// Whether several nodes can use the claim at once, by each of its access modes.
@@ -435,6 +470,6 @@ pub enum Answer {
     Deployment(Deployment),
     /// Answer to [`Call::Slice`].
     Slice(EndpointSlice),
-    /// Answer to [`Call::Mark`] and [`Call::ChangePod`]: the new resourceVersion of the pod.
-    Version(String),
+    /// Answer to [`Call::Mark`] and [`Call::ChangePod`]: the pod after the write.
+    Pod(Box<Pod>),
 }

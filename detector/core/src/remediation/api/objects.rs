@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{BootId, IncidentId};
 use crate::names;
+use crate::remediation::api::webhook::{Labels, ServiceName};
 
 /// Whether one resourceVersion is older than another. Since 1.35, Kubernetes promises that they are numbers in
 /// the order of etcd. Others are never older.
@@ -315,6 +316,8 @@ pub struct Pod {
     pub resource_version: String,
     /// Name of its node. Empty: it has none yet.
     pub node: String,
+    /// Its labels, which its replacement gets too.
+    pub labels: Labels,
     /// Controller of the pod; None: it has no controller.
     pub owner: Option<Owner>,
     /// Whether the pod belongs to the kubelet: it has the annotation `kubernetes.io/config.mirror`, or its
@@ -387,6 +390,16 @@ pub struct EndpointSlice {
     pub namespace: String,
     /// Name of the EndpointSlice.
     pub name: String,
+    /// Name of its Service.
+    pub service: String,
     /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
     pub endpoints: Vec<Option<Endpoint>>,
+}
+
+impl EndpointSlice {
+    /// Whether it has endpoints of this Service.
+    #[must_use]
+    pub fn belongs_to(&self, service: &ServiceName) -> bool {
+        self.namespace == service.namespace && self.service == service.name
+    }
 }

@@ -33,6 +33,8 @@ pub enum Resource {
     ReplicaSets,
     /// `deployments`.
     Deployments,
+    /// `leases`.
+    Leases,
 }
 
 /// What a request does to its resource.
@@ -79,6 +81,8 @@ impl<'a> Access<'a> {
             Call::ReadNode { name } => new(Read, R::Nodes, "", name),
             Call::ListPods { .. } => new(Read, R::Pods, "", ""),
             Call::ListNamespace { namespace } => new(Read, R::Pods, namespace, ""),
+            Call::ListLeases => new(Read, R::Leases, "", ""),
+            Call::ReleaseLease { lease, .. } => new(Update, R::Leases, &lease.namespace, &lease.name),
             Call::ReadNamespace { name } => new(Read, R::Namespaces, name, name),
             Call::ReadClaim { namespace, name } => new(Read, R::Claims, namespace, name),
             Call::ReadReplicaSet { namespace, name } => new(Read, R::ReplicaSets, namespace, name),

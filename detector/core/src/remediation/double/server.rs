@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::leases::{Lease, LeaseName};
 use crate::names;
 use crate::remediation::api::http::reachable_condition;
 use crate::remediation::api::objects::{Deployment, EndpointSlice, Node, Pod, PodRef, ReplicaSet, Taint};
@@ -50,6 +51,8 @@ pub struct ApiServer {
     pub claims: BTreeMap<String, bool>,
     /// `minAvailable` of each PodDisruptionBudget, by the [`key`] of the ReplicaSet whose pods it selects.
     pub disruption_budgets: BTreeMap<String, usize>,
+    /// Leases.
+    pub leases: BTreeMap<LeaseName, Lease>,
     /// The faults that a try meets on its arrival. [`Self::execute`] comes after them.
     pub faults: Faults,
     events: Vec<ApiEvent>,
@@ -161,7 +164,13 @@ impl ApiServer {
             Call::ReadNamespace { name } => get(&self.namespaces, name).map(|namespace| Answer::Namespace {
                 opted_out: namespace.opted_out,
                 is_observed: namespace.is_observed,
+                labels: [("kubernetes.io/metadata.name".to_owned(), name.clone())].into(),
             }),
+            Call::ListLeases => Ok(Answer::Leases(self.leases.values().cloned().collect())),
+            Call::ReleaseLease {
+                lease,
+                resource_version,
+            } => self.release_lease(lease, resource_version),
             Call::ReadClaim { namespace, name } => {
                 get(&self.claims, &key(namespace, name)).map(|shared| Answer::Claim { shared })
             }
@@ -226,10 +235,18 @@ impl ApiServer {
         )
     }
 
-    /// Changes a pod, and answers with its new version.
+    /// Changes a pod, and answers with its new state.
     fn patch_pod(&mut self, id: &PodRef, change: impl FnOnce(&mut Pod)) -> Executed {
         let pod = self.update_pod(&id.uid, change).ok_or(Rejection::Missing)?;
-        Ok(Answer::Version(pod.resource_version.clone()))
+        Ok(Answer::Pod(Box::new(pod.clone())))
+    }
+
+    fn release_lease(&mut self, name: &LeaseName, version: &str) -> Executed {
+        let next_version = self.next_version();
+        let lease = self.leases.get_mut(name).ok_or(Rejection::Missing)?;
+        require(lease.resource_version == version, Rejection::Conflict)?;
+        (lease.holder, lease.resource_version) = (String::new(), next_version);
+        Ok(Answer::Nothing)
     }
 
     fn write_ledger(&mut self, version: &str, ledger: &Ledger) -> Executed {
@@ -254,6 +271,10 @@ impl ApiServer {
                 && ours.iter().all(|taint| taint.effect == names::NO_SCHEDULE),
             Rejection::Invalid("admission: only our own taints, with the effect NoSchedule"),
         )?;
+        if node.taints == taints {
+            // A write that changes nothing leaves the version as it is.
+            return Ok(Answer::Node(node));
+        }
         let node = self.update_node(name, |node| node.taints = taints.to_vec());
         node.cloned().map(Answer::Node).ok_or(Rejection::Missing)
     }

@@ -44,6 +44,7 @@ fn delete(pod: PodRef) -> Call {
         pod,
         resource_version: String::new(),
         has_no_grace: false,
+        may_be_late: false,
     }
 }
 

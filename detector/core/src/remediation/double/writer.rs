@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
-use crate::profile::WRITE_TIMEOUT;
+use crate::remediation::api::tries::{MAX_TRIES, pause_before, time_limit};
 use crate::remediation::api::{Call, Outcome};
 use crate::remediation::double::Effect;
-use crate::time::nanos;
-
-const MAX_TRIES: u32 = 6;
 
 /// The course of one try. Times count from its arrival at the server.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +40,7 @@ impl Try {
         };
         let fails = |after: Duration, reason: &str| {
             if tried + 1 < MAX_TRIES {
-                ends(after + pause(tried, random), TryEnd::Again)
+                ends(after + pause_before(tried + 1, random), TryEnd::Again)
             } else {
                 ends(after, TryEnd::Answer(Outcome::GaveUp(reason.to_owned())))
             }
@@ -60,22 +57,4 @@ impl Try {
             Some(Effect::Answer(outcome)) => ends(Duration::ZERO, TryEnd::Answer(outcome.clone())),
         }
     }
-}
-
-fn time_limit(call: &Call, tried: u32) -> Duration {
-    let may_be_late = !call.is_write()
-        || matches!(
-            call,
-            Call::Event { .. } | Call::Condition { .. } | Call::Ledger { .. }
-        );
-    WRITE_TIMEOUT * if may_be_late { 1 << tried.min(3) } else { 1 }
-}
-
-/// The pause after a failed try. The second try follows at once.
-fn pause(tried: u32, random: u64) -> Duration {
-    if tried == 0 {
-        return Duration::ZERO;
-    }
-    let half = Duration::from_millis(10 << tried);
-    half + Duration::from_nanos(random % nanos(half))
 }

@@ -37,7 +37,7 @@ enum Budget {
 }
 
 /// The budget that an entry uses. A leaving node needs none, as it has lost nothing yet. A node that waits for
-/// an announced reboot needs none either, because it would delay the remediation of a dead node for minutes.
+/// an announced reboot or for a webhook needs none either, because it would delay other dead nodes for minutes.
 const fn budget(entry: &LedgerEntry) -> Option<Budget> {
     match entry.progress {
         Progress::Done | Progress::Revoked => None,
@@ -170,6 +170,7 @@ mod tests {
             deaf: false,
             waits: false,
             verdict_ms: 0,
+            unknown: serde_json::Map::new(),
         }
     }
 

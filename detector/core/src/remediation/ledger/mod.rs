@@ -1,12 +1,16 @@
 //! The ledger of all nodes in remediation. It is one API object. A steward enters a node here before it writes
 //! anything else, and the API server refuses the write if the ledger has changed. So budget, takeover order and
 //! the one steward for each node are decided here, even if the stewards have different rosters.
+//!
+//! Fields and steps that a later version has written are kept. This version must write nothing that the stewards of
+//! version 0.1.0 cannot read: an unknown step, or an unknown field outside the entries, stops all their work.
 
 pub mod budget;
 pub(super) mod ownership;
 pub(super) mod store;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
 
 use crate::identity::{BootId, IncidentId, MemberId};
 
@@ -33,7 +37,8 @@ pub enum Progress {
     Tainted,
     /// The pods are marked. The next steps are the confirmation and the deletes.
     Marked,
-    /// The pods are deleted. The steward still looks for pods that were assigned late.
+    /// The first pass over the pods has ended. The steward still looks for pods that were assigned late, and repeats the
+    /// writes that have failed.
     Deleted,
     /// Only the recovery is left.
     Done,
@@ -69,22 +74,77 @@ pub struct LedgerEntry {
     /// The host is deaf. Deaf hosts have a separate budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deaf: bool,
-    /// The remediation waits until the time for the reboot is over. It then uses no budget.
+    /// The remediation only waits: for the end of a reboot, for a webhook, or for its next attempt. It then uses no
+    /// budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits: bool,
-    /// Time of the verdict: wall clock in ms since the epoch. It is for humans, and never compared between
-    /// hosts.
+    /// Time of the verdict: wall clock in ms since the epoch. It is for humans. [`Self::renew`] changes its last bit.
     pub verdict_ms: u64,
+    /// Fields of a later version. A step of a later version is among them, and counts as [`Progress::Done`].
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
+}
+
+/// Name of the field [`LedgerEntry::progress`].
+const PROGRESS: &str = "progress";
+
+impl LedgerEntry {
+    /// Shows that the steward still works. Others take over if an entry does not change, and stewards of all versions
+    /// compare this field.
+    pub const fn renew(&mut self) {
+        self.verdict_ms ^= 1;
+    }
+
+    fn from_json(mut fields: Map<String, Value>) -> serde_json::Result<Self> {
+        let is_later_step = |step: &Value| step.is_string() && Progress::deserialize(step).is_err();
+        let later_step = fields.get(PROGRESS).filter(|step| is_later_step(step)).cloned();
+        if later_step.is_some() {
+            fields.insert(PROGRESS.to_owned(), serde_json::to_value(Progress::Done)?);
+        }
+        let mut entry = Self::deserialize(Value::Object(fields))?;
+        entry
+            .unknown
+            .extend(later_step.map(|step| (PROGRESS.to_owned(), step)));
+        Ok(entry)
+    }
+}
+
+fn read_entries<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<LedgerEntry>, D::Error> {
+    let entries = Vec::deserialize(input)?.into_iter().map(LedgerEntry::from_json);
+    entries
+        .collect::<Result<_, _>>()
+        .map_err(serde::de::Error::custom)
+}
+
+/// Writes the step of a later version in place of [`Progress::Done`], unless this version has gone on from there.
+fn write_entries<S: Serializer>(entries: &[LedgerEntry], output: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Written {
+        Known(Box<LedgerEntry>),
+        Later(Value),
+    }
+    output.collect_seq(entries.iter().cloned().map(|mut entry| {
+        if entry.progress == Progress::Done && entry.unknown.contains_key(PROGRESS) {
+            // In a JSON value, the later of two fields with one name counts.
+            return Written::Later(serde_json::to_value(entry).unwrap_or_default());
+        }
+        entry.unknown.remove(PROGRESS);
+        Written::Known(Box::new(entry))
+    }))
 }
 
 /// All nodes in remediation. Each member has at most one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Ledger {
     /// [`SCHEMA`].
     pub v: u32,
     /// Entries, sorted by member id.
+    #[serde(deserialize_with = "read_entries", serialize_with = "write_entries")]
     pub entries: Vec<LedgerEntry>,
+    /// Fields of a later version.
+    #[serde(flatten)]
+    pub unknown: Map<String, Value>,
 }
 
 /// Why the text of a ledger is invalid. The remediation then stops until an operator has repaired the
@@ -108,10 +168,10 @@ pub enum LedgerError {
 impl Ledger {
     /// Creates a ledger without entries.
     #[must_use]
-    pub const fn empty() -> Self {
+    pub fn empty() -> Self {
         Self {
             v: SCHEMA,
-            entries: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -144,7 +204,7 @@ impl Ledger {
     /// The text for the ConfigMap.
     #[must_use]
     pub fn text(&self) -> String {
-        // Plain data without maps or floats always serializes.
+        // Plain data and JSON values always serialize.
         serde_json::to_string(self).unwrap_or_default()
     }
 
@@ -200,6 +260,7 @@ mod tests {
             deaf: false,
             waits: false,
             verdict_ms: 4,
+            unknown: Map::new(),
         }
     }
 
@@ -221,14 +282,17 @@ mod tests {
         let doubled = Ledger {
             v: SCHEMA,
             entries: vec![entry(1), entry(1)],
+            ..Ledger::empty()
         };
         let other = Ledger {
             v: SCHEMA + 1,
             entries: vec![],
+            ..Ledger::empty()
         };
         let many = Ledger {
             v: SCHEMA,
             entries: (0..=MAX_ENTRIES as u64).map(entry).collect(),
+            ..Ledger::empty()
         };
         assert_eq!(
             Ledger::parse(Some(&doubled.text())),
@@ -245,6 +309,7 @@ mod tests {
         let text = Ledger {
             v: SCHEMA,
             entries: vec![entry(1)],
+            ..Ledger::empty()
         }
         .text();
         for cut in 0..text.len() {
@@ -253,9 +318,32 @@ mod tests {
                 "{cut}"
             );
         }
-        for text in ["[]", "null", "{\"v\":1}", "{\"v\":1,\"entries\":[],\"x\":1}"] {
+        for text in ["[]", "null", "{\"v\":1}"] {
             assert!(Ledger::parse(Some(text)).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+    fn fields_and_steps_of_a_later_version_are_kept() {
+        let json = |ledger: &Ledger| serde_json::from_str::<Value>(&ledger.text()).unwrap();
+        let later = serde_json::json!({"v": 1, "epoch": 7, "entries": [{
+            "subject": MemberId(1), "node": "n1", "uid": "u", "zone": "", "boot": BootId(1), "incident": IncidentId(2),
+            "steward": MemberId(3), "progress": "fenced", "verdict_ms": 4, "proof": {"kind": "off"},
+        }]});
+        let mut ledger = Ledger::parse(Some(&later.to_string())).unwrap();
+        let mut fenced = ledger.get(MemberId(1)).unwrap().clone();
+        assert_eq!(fenced.progress, Progress::Done);
+        assert_eq!(json(&ledger), later);
+
+        fenced.progress = Progress::Revoked;
+        ledger.put(fenced);
+        let text = ledger.text();
+        assert!(
+            text.contains("\"revoked\"") && text.contains("\"proof\""),
+            "{text}"
+        );
+        assert!(!text.contains("fenced"), "{text}");
     }
 
     #[test]

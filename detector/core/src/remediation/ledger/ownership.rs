@@ -18,6 +18,17 @@ use crate::verdict::{Hold, Verdict};
 /// If the judge says nothing about a node for this time, the node's ledger entry gives its budget back.
 const RELEASE_BUDGET_AFTER: Duration = Duration::from_secs(60);
 
+/// What the steward that works on a node is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    /// It needs its place in the budget.
+    Working,
+    /// It only waits, so another node can have its place in the budget.
+    Waiting,
+    /// It does not get on, and another steward may do better.
+    Failing,
+}
+
 /// This steward's knowledge of the ledger entry of one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ownership {
@@ -27,20 +38,19 @@ pub(crate) struct Ownership {
     entry: Option<(LedgerEntry, Instant)>,
     /// Why this steward does not act, as it was recorded last.
     hold: Option<Hold>,
+    /// When this steward renews its entry.
+    renew_at: Instant,
 }
 
-/// Returns `entry` with the current state of the node. `is_waiting`: there is nothing to do before the
-/// confirmation.
-fn updated_entry(entry: &LedgerEntry, node: &FailedNode, is_waiting: bool, now: Instant) -> LedgerEntry {
+/// Returns `entry` with the current state of the node. `waits`: the remediation needs no budget now.
+fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerEntry {
     let mut next = entry.clone();
     if node.is_dead() {
         next.progress = next.progress.max(Progress::Condemned).max(node.progress);
     }
-    let grace = schedule::reboot_grace_end(node.goodbye);
-    let is_moved = node.progress >= Progress::Marked;
-    next.waits = (is_waiting || is_moved) && grace.is_some_and(|grace| now < grace);
-    next.reboot |= grace.is_some();
-    next.deaf = node.verdict == Some(Verdict::Deaf);
+    next.waits = waits && node.is_dead() && next.progress != Progress::Done;
+    next.reboot |= node.is_rebooting();
+    next.deaf = node.verdict() == Some(Verdict::Deaf);
     next
 }
 
@@ -64,7 +74,7 @@ impl Ownership {
         if entry != self.entry.as_ref().map(|(entry, _)| entry) {
             self.entry = entry.map(|entry| (entry.clone(), context.now));
         }
-        let is_heard = node.verdict.is_some_and(|verdict| !verdict.needs_remediation());
+        let is_heard = node.verdict().is_some_and(|verdict| !verdict.needs_remediation());
         let announces_reboot = entry.is_some_and(|entry| {
             entry.reboot && entry.boot == node.incident.boot && entry.progress != Progress::Revoked
         });
@@ -88,10 +98,7 @@ impl Ownership {
     /// Enters the node in the ledger. This is the first write of each remediation.
     pub(crate) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
-        if context.now < enter_at(node, context)
-            || context.now < node.retry_at
-            || context.ledger.is_busy(subject)
-        {
+        if context.now < enter_at(node, context) || context.ledger.is_busy(subject) {
             return;
         }
         if !context.ledger.is_readable() {
@@ -116,15 +123,16 @@ impl Ownership {
                 Progress::Leaving
             },
             reboot: schedule::reboot_grace_end(node.goodbye).is_some(),
-            deaf: node.verdict == Some(Verdict::Deaf),
+            deaf: node.verdict() == Some(Verdict::Deaf),
             waits: false,
             verdict_ms: node.failed_ms,
+            unknown: serde_json::Map::new(),
         };
         self.queue(entry, node, context);
     }
 
-    /// Queues an entry, if the budget allows it.
-    fn queue(&mut self, entry: LedgerEntry, node: &FailedNode, context: &mut Context) {
+    /// Queues an entry, if the budget allows it. Returns whether it does.
+    fn queue(&mut self, entry: LedgerEntry, node: &FailedNode, context: &mut Context) -> bool {
         let is_dry_run = context.is_dry_run_on(entry.subject);
         let is_allowed = context.ledger.allows(&context.size, &entry, is_dry_run);
         let hold = (!is_allowed).then_some(Hold::Budget);
@@ -132,28 +140,43 @@ impl Ownership {
         if is_allowed {
             context.ledger.queue(entry.subject, LedgerChange::Put(entry));
         }
+        is_allowed
     }
 
-    /// Updates the ledger entry of this steward to what is done, as the next steward continues from there.
+    /// Updates the ledger entry of this steward to what is done, as the next steward continues from there. If nothing
+    /// has changed for too long, it renews the entry, so that no other steward takes over.
     pub(crate) fn update(
         &mut self,
         entry: &LedgerEntry,
-        is_waiting: bool,
+        activity: Activity,
         node: &FailedNode,
         context: &mut Context,
     ) {
-        if context.ledger.is_busy(entry.subject) || context.now < node.retry_at {
+        self.renew_at = Instant::NEVER;
+        if context.ledger.is_busy(entry.subject) {
             return;
         }
-        let next = updated_entry(entry, node, is_waiting, context.now);
+        let next = updated_entry(entry, node, activity == Activity::Waiting);
         let is_only_tainted = next.progress == Progress::Tainted
             && *entry
                 == LedgerEntry {
                     progress: entry.progress,
                     ..next.clone()
                 };
-        if next != *entry && !(is_only_tainted && context.now < self.enter_taint_at()) {
-            self.queue(next, node, context);
+        let has_news = next != *entry && !(is_only_tainted && context.now < self.enter_taint_at());
+        // Without a place in the budget, others can only take over an entry that waits.
+        if has_news && (self.queue(next, node, context) || !entry.waits) {
+            return;
+        }
+        if activity == Activity::Failing || context.is_dry_run_on(entry.subject) {
+            return;
+        }
+        self.renew_at =
+            schedule::renewal_due(self.changed_at(node), self.next_step_due(entry, node, context));
+        if context.now >= self.renew_at {
+            let mut renewed = entry.clone();
+            renewed.renew();
+            context.ledger.queue(entry.subject, LedgerChange::Put(renewed));
         }
     }
 
@@ -175,30 +198,39 @@ impl Ownership {
             self.set_hold(None, node, context);
             return false;
         }
-        if context.now < node.retry_at || context.ledger.is_busy(entry.subject) {
+        if context.ledger.is_busy(entry.subject) {
             return false;
         }
         // The other steward may only be waiting for the budget, which is the same for all. So this steward
         // takes over together with a place in the budget, or not at all.
-        let mut next = updated_entry(entry, node, entry.waits, context.now);
+        let mut next = updated_entry(entry, node, entry.waits);
         next.steward = context.config.own;
         self.queue(next, node, context);
         true
     }
 
-    fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
+    /// Since when the entry has stood still for this verdict.
+    fn changed_at(&self, node: &FailedNode) -> Instant {
+        let changed_at = self.entry.as_ref().map(|(_, since)| *since);
+        changed_at.unwrap_or_default().max(node.failed_at)
+    }
+
+    /// When the other stewards expect the next change of the entry.
+    fn next_step_due(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
         if !node.is_dead() && context.nodes.has_taint(entry.subject, OwnTaint::Dead) {
             return Instant::NEVER;
         }
-        let changed_at = self.entry.as_ref().map(|(_, since)| *since);
-        let since = changed_at.unwrap_or_default().max(node.failed_at);
         let profile = &context.config.profile;
-        let due = schedule::next_step_due(
+        schedule::next_step_due(
             entry.progress,
-            since,
+            self.changed_at(node),
             node.confirmation_due(profile),
             schedule::confirmation_timeout(profile),
-        );
+        )
+    }
+
+    fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
+        let due = self.next_step_due(entry, node, context);
         // A steward whose own confirmations have failed first leaves the node to the others.
         let others_first_until = node
             .unconfirmed_since
@@ -226,7 +258,7 @@ impl Ownership {
         };
         // A steward with other options may still work on a node that is left out here.
         let may_continue = entry.steward != context.config.own && context.is_left_out(node.incident.subject);
-        let after = if node.verdict.is_none() || may_continue {
+        let after = if node.verdict().is_none() || may_continue {
             RELEASE_BUDGET_AFTER
         } else {
             Duration::ZERO
@@ -285,7 +317,9 @@ impl Ownership {
         }
         if let Some(entry) = entry {
             at = at.min(context.timer(if entry.steward == context.config.own {
-                self.enter_taint_at()
+                context
+                    .timer(self.enter_taint_at())
+                    .min(context.timer(self.renew_at))
             } else {
                 self.take_over_at(entry, node, context)
             }));

@@ -97,6 +97,18 @@ impl LedgerStore {
         self.queued.contains_key(&subject) || self.in_flight.contains_key(&subject)
     }
 
+    /// Whether a member has a place in the budget for dead nodes, and no change on its way gives it up.
+    pub(crate) fn has_death_budget(&self, subject: MemberId) -> bool {
+        let mut changes = self
+            .queued
+            .get(&subject)
+            .into_iter()
+            .chain(self.in_flight.get(&subject));
+        self.get(subject).is_some_and(budget::needs_death_budget)
+            && changes
+                .all(|change| matches!(change, LedgerChange::Put(entry) if budget::needs_death_budget(entry)))
+    }
+
     /// Whether the ConfigMap has an entry of this member.
     pub(crate) fn has_written(&self, subject: MemberId) -> bool {
         matches!(&self.read, Some(Ok(read)) if read.get(subject).is_some())

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::profile::SLICE_CHECKS;
+use crate::profile::{SLICE_CHECKS, WRITE_TIMEOUT};
 use crate::remediation::api::Call;
 use crate::remediation::stores::slices::{SliceIndex, SliceKey};
 use crate::time::Instant;
@@ -12,6 +12,9 @@ use crate::time::Instant;
 pub(crate) struct EndpointPatches {
     /// When the endpoints were first patched, and the index of their next check in [`SLICE_CHECKS`].
     checks: Option<(Instant, usize)>,
+    checked_at: Instant,
+    /// Whether the checks go on after the last of [`SLICE_CHECKS`].
+    pub(crate) keeps_checking: bool,
     in_flight: BTreeSet<SliceKey>,
 }
 
@@ -26,7 +29,8 @@ impl EndpointPatches {
         let next_check = self
             .checks
             .and_then(|(since, next)| SLICE_CHECKS.get(next).map(|&wait| since + wait));
-        next_check.unwrap_or(Instant::NEVER)
+        let later_check = self.keeps_checking.then(|| self.checked_at + WRITE_TIMEOUT);
+        next_check.or(later_check).unwrap_or(Instant::NEVER)
     }
 
     /// Returns whether a check is due. It is then done.
@@ -34,6 +38,7 @@ impl EndpointPatches {
         let is_due = self.check_due() <= now;
         if let Some((_, next)) = self.checks.as_mut().filter(|_| is_due) {
             *next += 1;
+            self.checked_at = now;
         }
         is_due
     }

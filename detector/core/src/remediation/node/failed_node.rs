@@ -9,8 +9,9 @@ use crate::remediation::api::objects::{OwnTaint, Taint};
 use crate::remediation::api::{Call, Outcome};
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::ledger::Progress;
-use crate::remediation::purpose::Purpose;
+use crate::remediation::purpose::NodeCall;
 use crate::remediation::schedule::{self, RETRY};
+use crate::remediation::stores::verdicts::Verdicts;
 use crate::time::Instant;
 use crate::verdict::Verdict;
 
@@ -19,8 +20,10 @@ use crate::verdict::Verdict;
 pub(crate) struct FailedNode {
     /// The incident that began with the suspicion, and the boot that it is about.
     pub(crate) incident: Incident,
-    /// None: the node is only suspected, or was found in the ledger or by its taint.
-    pub(crate) verdict: Option<Verdict>,
+    verdicts: Verdicts,
+    /// Whether the verdict counts for this remediation. It does not while the node is only suspected, or was only
+    /// found in the ledger or by its taint.
+    pub(crate) is_judged: bool,
     /// Whether this boot has needed remediation before.
     pub(crate) was_in_remediation: bool,
     /// Time of the verdict that needs remediation. Before it: when the node was suspected or found.
@@ -45,14 +48,17 @@ pub(crate) struct FailedNode {
     pub(crate) retry_at: Instant,
     /// Number of conflicts since the last write of the taints that succeeded.
     conflicts: u32,
+    /// Number of other failures since then.
+    failures: u32,
 }
 
 impl FailedNode {
     /// Creates the state for a suspicion, or for a node that was found in the ledger or by its taint.
-    pub(crate) const fn new(incident: Incident, at: Instant) -> Self {
+    pub(crate) fn new(incident: Incident, at: Instant, context: &Context) -> Self {
         Self {
             incident,
-            verdict: None,
+            verdicts: context.verdicts.clone(),
+            is_judged: false,
             was_in_remediation: false,
             failed_at: at,
             failed_ms: 0,
@@ -65,22 +71,40 @@ impl FailedNode {
             is_busy: false,
             retry_at: Instant(0),
             conflicts: 0,
+            failures: 0,
         }
+    }
+
+    /// The verdict about the node, if it counts.
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        let (_, verdict) = self.verdicts.get(self.incident.subject)?;
+        self.is_judged.then_some(verdict)
+    }
+
+    /// Takes up the current verdict if it needs no remediation. The recovery needs one, and perhaps no new one follows.
+    pub(crate) fn follow_healthy_verdict(&mut self) {
+        let verdict = self.verdicts.get(self.incident.subject);
+        self.is_judged = verdict.is_some_and(|(_, verdict)| !verdict.needs_remediation());
     }
 
     /// Whether the verdict needs remediation.
     pub(crate) fn needs_remediation(&self) -> bool {
-        self.verdict.is_some_and(Verdict::needs_remediation)
+        self.verdict().is_some_and(Verdict::needs_remediation)
     }
 
     /// Whether the verdict is `Dead`.
     pub(crate) fn is_dead(&self) -> bool {
-        self.verdict == Some(Verdict::Dead)
+        self.verdict() == Some(Verdict::Dead)
     }
 
     /// Whether the host announced a reboot.
     pub(crate) fn is_rebooting(&self) -> bool {
         schedule::reboot_grace_end(self.goodbye).is_some()
+    }
+
+    /// Whether the time for an announced reboot is still running.
+    pub(crate) fn is_in_reboot_grace(&self, now: Instant) -> bool {
+        schedule::reboot_grace_end(self.goodbye).is_some_and(|end| now < end)
     }
 
     /// Forgets what this steward has done for the node. The verdict stays. `at` counts as its time.
@@ -90,7 +114,7 @@ impl FailedNode {
         }
         (self.failed_at, self.heard_again_at) = (at, at);
         self.progress = Progress::Leaving;
-        (self.is_busy, self.retry_at) = (false, Instant(0));
+        self.try_again();
     }
 
     /// When the confirmation before the first deletes starts.
@@ -133,14 +157,25 @@ impl FailedNode {
 
     /// Handles a write of the taints that succeeded.
     pub(crate) const fn handle_written_taints(&mut self) {
-        self.conflicts = 0;
+        (self.conflicts, self.failures) = (0, 0);
+    }
+
+    /// Handles a write of the taints that failed.
+    pub(crate) fn handle_failed_taints(&mut self, now: Instant) {
+        self.failures = self.failures.saturating_add(1);
+        self.retry_at = now + schedule::retry_pause(self.failures).max(RETRY);
+    }
+
+    /// Ends the pause after failed writes of the taints, and forgets the call in flight, which was cancelled.
+    pub(crate) const fn try_again(&mut self) {
+        (self.is_busy, self.retry_at, self.failures) = (false, Instant(0), 0);
     }
 
     /// Reads the Node.
     pub(crate) fn read(&mut self, context: &mut Context) {
         self.is_busy = true;
         let name = self.incident.node.clone();
-        context.send(&self.incident, None, Call::ReadNode { name }, Purpose::ReadNode);
+        context.send(&self.incident, None, Call::ReadNode { name }, NodeCall::ReadNode);
     }
 
     /// Handles the answer to this read. The new state of the Node is already stored.

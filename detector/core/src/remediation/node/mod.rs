@@ -5,6 +5,7 @@ pub(super) mod conditions;
 pub(super) mod degraded;
 mod endpoints;
 pub(super) mod failed_node;
+mod leases;
 pub(super) mod recovery;
 mod refusals;
 pub(super) mod remediations;
@@ -14,37 +15,38 @@ use std::time::Duration;
 
 use crate::identity::BootId;
 use crate::incident::Step;
+use crate::profile::WRITE_TIMEOUT;
 use crate::remediation::api::objects::OwnTaint;
-use crate::remediation::api::{Outcome, RequestId, RequiredVerdict};
+use crate::remediation::api::{Outcome, RequiredVerdict};
+use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::ledger::budget;
-use crate::remediation::ledger::ownership::Ownership;
+use crate::remediation::ledger::ownership::{Activity, Ownership};
 use crate::remediation::ledger::{LedgerEntry, Progress};
 use crate::remediation::node::endpoints::EndpointPatches;
 use crate::remediation::node::failed_node::FailedNode;
+use crate::remediation::node::leases::NodeLeases;
 use crate::remediation::node::recovery::Recovery;
 use crate::remediation::node::refusals::NodeRefusals;
-use crate::remediation::pods::{NodePods, PodRound};
-use crate::remediation::purpose::Purpose;
-use crate::remediation::schedule::RETRY;
+use crate::remediation::pods::NodePods;
+use crate::remediation::purpose::{FactCall, NodeCall, TaintChange};
+use crate::remediation::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP};
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent, Verdict};
 
 /// A suspicion that led to nothing is forgotten after this time.
 const SUSPICION_MEMORY: Duration = Duration::from_secs(10);
 
-/// Phase of this steward's work on a node in remediation. It advances only while the ledger names this
-/// steward.
-#[derive(Clone, Debug, PartialEq)]
-enum Phase {
-    /// Another steward works on the node, or none does yet.
-    Watching,
-    /// The taint is being written.
-    Tainting,
-    /// The node has the taint. If it is `Deaf`, its pods are marked. Nothing more happens before it is `Dead`.
-    Tainted,
-    /// The pods are read, handed over, marked and deleted.
-    Pods(PodRound),
+/// What this steward has done since the ledger names it.
+#[derive(Clone, Debug)]
+struct Work {
+    since: Instant,
+    /// Whether the taint was written for this death. One from an earlier death does not count, as its removal may
+    /// still be on its way.
+    is_taint_written: bool,
+    endpoints: EndpointPatches,
+    leases: NodeLeases,
+    /// The confirmation for deletes and Leases, while one is due.
+    confirmation: Option<Confirmation>,
 }
 
 /// One node that is suspected, in remediation or in recovery, and this steward's work on it.
@@ -52,13 +54,11 @@ enum Phase {
 pub(crate) struct NodeRemediation {
     pub(crate) node: FailedNode,
     ownership: Ownership,
-    phase: Phase,
-    endpoints: EndpointPatches,
+    /// None: another steward works on the node, or none does.
+    work: Option<Work>,
     pods: NodePods,
     pub(crate) refusals: NodeRefusals,
     recovery: Recovery,
-    /// Answers to calls up to this one belong to an earlier start, and are dropped.
-    last_old_call: RequestId,
     /// When this node must be checked again.
     pub(crate) deadline: Instant,
 }
@@ -67,41 +67,58 @@ impl NodeRemediation {
     /// Creates the remediation for a suspicion, or for a node that was found in the ledger or by its taint.
     pub(crate) fn new(incident: Incident, at: Instant, context: &Context) -> Self {
         Self {
-            node: FailedNode::new(incident, at),
+            node: FailedNode::new(incident, at, context),
             ownership: Ownership::default(),
-            phase: Phase::Watching,
-            endpoints: EndpointPatches::default(),
+            work: None,
             pods: NodePods::default(),
             refusals: NodeRefusals::default(),
             recovery: Recovery::default(),
-            last_old_call: context.last_call(),
             deadline: Instant::NEVER,
         }
     }
 
-    /// Continues the remediation of an earlier boot. A verdict that needs no remediation is kept: the
-    /// recovery needs one, and perhaps no new verdict follows.
-    pub(crate) fn continue_from(&mut self, old: Self) {
+    /// Continues the remediation of an earlier boot.
+    pub(crate) fn continue_from(&mut self, mut old: Self, context: &mut Context) {
+        old.stop_work(context);
+        if old.node.is_judged {
+            self.node.follow_healthy_verdict();
+        }
         self.ownership = old.ownership.for_next_boot();
-        self.node.verdict = old.node.verdict.filter(|verdict| !verdict.needs_remediation());
         self.node.heard_again_at = old.node.heard_again_at;
         self.refusals = old.refusals.for_next_boot();
     }
 
-    /// Starts again from the beginning. Answers to pending calls are dropped, and everything is read again.
-    pub(crate) fn restart(&mut self, at: Instant, context: &Context) {
+    /// Cancels all calls, and forgets what was read and done.
+    fn stop_work(&mut self, context: &mut Context) {
+        context.cancel(self.node.incident.subject, |_| true);
+        context.stalls.forget(self.node.incident.subject);
+        self.node.try_again();
+        self.work = None;
+        self.pods = NodePods::default();
+    }
+
+    /// Starts again from the beginning.
+    pub(crate) fn restart(&mut self, at: Instant, context: &mut Context) {
+        self.stop_work(context);
         self.node.restart(at);
         self.ownership.is_own = false;
-        self.phase = Phase::Watching;
-        self.endpoints = EndpointPatches::default();
-        self.pods = NodePods::default();
         self.recovery = Recovery::default();
-        self.last_old_call = context.last_call();
+    }
+
+    /// Repeats the writes that have failed or hang, without a pause: a webhook has a new ready endpoint.
+    pub(crate) fn try_again(&mut self, context: &mut Context) {
+        let is_slow = |work: &Work| context.now >= work.since + WRITE_TIMEOUT;
+        if self.work.as_ref().is_none_or(is_slow) {
+            let is_about_taint = |call: &NodeCall| matches!(call, NodeCall::Taint(_) | NodeCall::ReadNode);
+            context.cancel(self.node.incident.subject, is_about_taint);
+            self.node.try_again();
+        }
+        self.pods.try_again(&self.node, context);
     }
 
     /// Reads the Node and its pods, so that no read delays the first write after the verdict.
     pub(crate) fn prefetch(&mut self, context: &mut Context) {
-        if !self.pods.facts.has_list() {
+        if self.work.is_none() && !self.pods.facts.has_fresh_list(context.now) {
             self.node.read(context);
             self.pods.facts.list(&self.node.incident, context);
         }
@@ -112,8 +129,13 @@ impl NodeRemediation {
         self.pods.facts.is_listing()
     }
 
-    /// Handles a new verdict.
-    pub(crate) fn handle_verdict(&mut self, event: &JudgeEvent, context: &Context) {
+    /// Handles a new verdict, which has replaced `before`.
+    pub(crate) fn handle_verdict(
+        &mut self,
+        event: &JudgeEvent,
+        before: Option<Verdict>,
+        context: &mut Context,
+    ) {
         let JudgeEvent::Changed {
             incident,
             verdict,
@@ -125,31 +147,35 @@ impl NodeRemediation {
         else {
             return;
         };
+        self.node.is_judged = true;
+        let needed_remediation = before.is_some_and(Verdict::needs_remediation);
         if !verdict.needs_remediation() {
-            if self.node.needs_remediation() || self.node.verdict.is_none() {
+            if needed_remediation {
+                self.stop_work(context);
+            }
+            if needed_remediation || before.is_none() {
                 self.node.heard_again_at = *at;
             }
             self.recovery.start();
             self.node.goodbye = None;
-            self.node.verdict = Some(*verdict);
             return;
         }
-        if !self.node.needs_remediation() && self.node.was_in_remediation {
+        if !needed_remediation && self.node.was_in_remediation {
             // This is a new death. Everything that was done and read for the last one is old.
             self.restart(*at, context);
         }
-        let is_dead = *verdict == Verdict::Dead;
-        if self.node.is_dead()
-            && !is_dead
-            && matches!(&self.phase, Phase::Pods(round) if !round.is_finished())
+        let (was_dead, is_dead) = (before == Some(Verdict::Dead), *verdict == Verdict::Dead);
+        if was_dead != is_dead
+            && let Some(work) = &mut self.work
         {
-            // The node was heard again, so it may lose its clients but no pod. If it dies after all, its pods
-            // are read again.
-            self.phase = Phase::Tainted;
-            self.pods.facts.take_list();
+            // A node that is heard may lose its clients but no pod. If it dies after all, everything is read again.
+            let is_lease = |call: &NodeCall| matches!(call, NodeCall::ListLeases | NodeCall::ReleaseLease(_));
+            context.cancel(self.node.incident.subject, is_lease);
+            work.leases = NodeLeases::default();
+            self.pods.reconsider(context.now);
         }
         let node = &mut self.node;
-        if !node.needs_remediation() || (is_dead && !node.is_dead()) {
+        if !needed_remediation || (is_dead && !was_dead) {
             (node.failed_at, node.failed_ms) = (*at, context.wall_ms(*at));
             node.unconfirmed_since = None;
         }
@@ -157,13 +183,12 @@ impl NodeRemediation {
         node.incident.id = incident.unwrap_or(node.incident.id);
         node.longest_silence = *longest_silence;
         node.goodbye = node.goodbye.or(farewell.map(|farewell| (farewell, *at)));
-        node.verdict = Some(*verdict);
     }
 
-    /// Handles the annotation `alive` for this boot: the host says that it lives.
-    pub(crate) fn handle_alive(&mut self, boot: BootId, context: &mut Context) {
-        if self.node.incident.boot == boot && self.node.needs_remediation() {
-            self.node.verdict = Some(Verdict::Partial);
+    /// Handles that the annotation `alive` has ended a verdict that needed remediation.
+    pub(crate) fn handle_alive(&mut self, context: &mut Context) {
+        if self.node.is_judged {
+            self.stop_work(context);
             self.node.heard_again_at = context.now;
             self.recovery.start();
             context.record(&self.node.incident, Step::Revoked, context.now);
@@ -186,11 +211,29 @@ impl NodeRemediation {
         at: Instant,
         context: &mut Context,
     ) {
-        if self.node.incident.boot == boot
-            && self.node.is_dead()
-            && let Phase::Pods(round) = &mut self.phase
+        let node = &mut self.node;
+        let Some(work) = self
+            .work
+            .as_mut()
+            .filter(|_| node.incident.boot == boot && node.is_dead())
+        else {
+            return;
+        };
+        let confirmation = work.confirmation.as_mut();
+        if !confirmation
+            .is_some_and(|confirmation| confirmation.handle_result(nonce, is_dead, at, context.now))
         {
-            round.handle_confirmation(nonce, is_dead, at, &mut self.node, context);
+            return;
+        }
+        if is_dead {
+            node.unconfirmed_since = None;
+        } else if context
+            .now
+            .since(*node.unconfirmed_since.get_or_insert(context.now))
+            >= CONFIRMATION_GIVEN_UP
+        {
+            work.leases.give_up();
+            self.pods.leave_to_kubernetes(node, context);
         }
     }
 
@@ -206,96 +249,95 @@ impl NodeRemediation {
         self.ownership.set_hold(Some(Hold::Budget), &self.node, context);
     }
 
-    /// Whether this call belongs to the current start.
-    pub(crate) fn has_sent(&self, id: RequestId) -> bool {
-        id > self.last_old_call
-    }
-
-    /// Handles the answer to a call of the current start.
-    pub(crate) fn handle_answer(&mut self, purpose: Purpose, outcome: Outcome, context: &mut Context) {
-        let facts = &mut self.pods.facts;
-        match purpose {
-            Purpose::AddTaint(_) => self.handle_added_taint(&outcome, context),
-            Purpose::RemoveTaint(_) => self.handle_removed_taint(&outcome, context),
-            Purpose::ReadNode => self.node.handle_read(&outcome, context.now),
-            Purpose::ListPods => {
-                if facts.handle_list(&self.node.incident, outcome, context) {
-                    self.refusals.handle_list(facts.listed(), context);
-                } else {
-                    self.node.retry_at = context.now + RETRY;
+    /// Handles the answer to a call that was not cancelled.
+    pub(crate) fn handle_answer(&mut self, call: NodeCall, outcome: Outcome, context: &mut Context) {
+        let node = &mut self.node;
+        match (call, &mut self.work) {
+            (NodeCall::ReadNode, _) => node.handle_read(&outcome, context.now),
+            (NodeCall::Taint(change), _) => self.handle_taints(change, &outcome, context),
+            (NodeCall::Fact(call), _) => {
+                let is_list = call == FactCall::ListPods && matches!(outcome, Outcome::Done(_));
+                self.pods.handle_fact(call, outcome, node, context);
+                if is_list {
+                    self.refusals.handle_list(self.pods.facts.listed(), context);
                 }
             }
-            Purpose::ReadNamespace(name) => facts.handle_namespace(name, &outcome),
-            Purpose::ReadClaim(namespace, name) => facts.handle_claim(namespace, name, &outcome),
-            Purpose::PatchSlice(slice) => self.endpoints.handle_answer(&slice),
-            Purpose::Mark(_) if self.phase == Phase::Tainted => {
-                if matches!(outcome, Outcome::GaveUp(_)) {
-                    self.pods.mark_deaf_pods_again();
-                    self.node.retry_at = context.now + RETRY;
+            (NodeCall::Pod(write, uid), _) => self.pods.handle_write(write, &uid, outcome, node, context),
+            (NodeCall::PatchSlice(slice), Some(work)) => work.endpoints.handle_answer(&slice),
+            (NodeCall::ListLeases, Some(work)) => work.leases.handle_list(outcome, node, context),
+            (NodeCall::ReleaseLease(name), Some(work)) => {
+                work.leases.handle_release(&name, &outcome, node, context);
+            }
+            (NodeCall::CheckNode, Some(work)) => {
+                if let Some(confirmation) = &mut work.confirmation {
+                    confirmation.handle_node_check(node.incident.subject, &outcome, context.now);
                 }
             }
-            purpose => {
-                if let Phase::Pods(round) = &mut self.phase {
-                    round.handle_answer(&purpose, outcome, &mut self.pods, &self.node, context);
-                }
-            }
+            // The state of the Node in this very answer has ended the work.
+            (
+                NodeCall::PatchSlice(_)
+                | NodeCall::ListLeases
+                | NodeCall::ReleaseLease(_)
+                | NodeCall::CheckNode,
+                None,
+            ) => {}
         }
     }
 
-    fn handle_added_taint(&mut self, outcome: &Outcome, context: &mut Context) {
+    fn handle_taints(&mut self, change: TaintChange, outcome: &Outcome, context: &mut Context) {
         self.node.is_busy = false;
+        let has_taint = context
+            .nodes
+            .has_taint(self.node.incident.subject, OwnTaint::Dead);
         match outcome {
-            Outcome::Done(_) => self.node.handle_written_taints(),
-            Outcome::Conflict => self.node.handle_conflict(context),
-            Outcome::Missing | Outcome::Refused(_) => {
-                // Without the taint, Kubernetes would assign replacement pods to this node. So no further
-                // step is done.
-                self.phase = Phase::Pods(PodRound::finished(context.now));
-                self.node.progress = Progress::Done;
+            // A mutating webhook has taken the taint out of the write.
+            Outcome::Done(_) if change == TaintChange::Add && !has_taint => {
+                self.node.handle_failed_taints(context.now);
             }
-            Outcome::GaveUp(_) | Outcome::Stale => self.node.retry_at = context.now + RETRY,
-        }
-    }
-
-    fn handle_removed_taint(&mut self, outcome: &Outcome, context: &mut Context) {
-        self.node.is_busy = false;
-        match outcome {
             Outcome::Done(_) => {
                 self.node.handle_written_taints();
-                self.recovery.handle_removed_taint(&self.node, context);
+                match (change, &mut self.work) {
+                    (TaintChange::Add, Some(work)) => work.is_taint_written = true,
+                    (TaintChange::Add, None) => {}
+                    (TaintChange::Remove, _) => self.recovery.handle_removed_taint(&self.node, context),
+                }
             }
             Outcome::Conflict => self.node.handle_conflict(context),
-            _ => self.node.retry_at = context.now + RETRY,
+            Outcome::Missing | Outcome::Refused(_) | Outcome::GaveUp(_) | Outcome::Stale => {
+                self.node.handle_failed_taints(context.now);
+            }
         }
     }
 
-    /// Does the next step. Returns whether another step may follow at once.
-    pub(crate) fn step(&mut self, context: &mut Context) -> bool {
+    /// Does all that is due.
+    pub(crate) fn step(&mut self, context: &mut Context) {
         let (subject, boot) = (self.node.incident.subject, self.node.incident.boot);
         self.ownership.note_entry(&mut self.node, context);
         self.node.note_taint(context);
         let is_gone = context.is_gone(subject);
-        if self.node.verdict.is_none() && !is_gone {
+        if self.node.verdict().is_none() && !is_gone {
             self.ownership.release_budget(&self.node, context);
-            return false;
+            return;
         }
         if !self.node.needs_remediation() || is_gone {
             self.refusals.end(&self.node.incident, context);
-            if context.now >= self.node.retry_at && !self.ownership.revoke(&self.node, context) {
-                let facts = &mut self.pods.facts;
-                self.recovery.step(&mut self.node, facts, context);
+            if !self.ownership.revoke(&self.node, context) && context.now >= self.node.retry_at {
+                self.recovery.step(&mut self.node, &mut self.pods.facts, context);
             }
-            return false;
+            return;
         }
         let hold = context.hold_of(subject);
         if hold.is_some() || context.nodes.get(subject).is_none() {
+            if self.work.is_some() {
+                self.stop_work(context);
+            }
             self.ownership.set_hold(hold, &self.node, context);
             self.refusals.end(&self.node.incident, context);
             // These reasons apply to all stewards, not only to this one.
             if matches!(hold, Some(Hold::OptedOut | Hold::ControlPlane)) {
                 self.ownership.release_budget(&self.node, context);
             }
-            return false;
+            return;
         }
         let entry = context.ledger.get(subject);
         let entry = entry.filter(|entry| entry.boot == boot && entry.progress != Progress::Revoked);
@@ -303,87 +345,83 @@ impl NodeRemediation {
         if entry.is_some() {
             self.refusals.update(&self.node, &self.pods, context);
         }
+        // If the taint has gone, this steward may have been paused. So the ledger must allow the work anew.
+        let has_lost_taint = self.work.as_ref().is_some_and(|work| work.is_taint_written)
+            && !context.nodes.has_taint(subject, OwnTaint::Dead)
+            && self.node.progress < Progress::Done;
         match entry {
-            Some(entry) if entry.steward != context.config.own => {
-                if self.phase != Phase::Watching {
-                    // Another steward has taken over from this one.
+            Some(entry)
+                if entry.steward == context.config.own && self.ownership.is_own && !has_lost_taint =>
+            {
+                self.work(&entry, context);
+            }
+            entry => {
+                if self.work.is_some() {
+                    // Another steward may have taken over, or revoked the entry.
                     self.restart(self.node.failed_at, context);
                 }
-                if self.ownership.take_over(&entry, &self.node, context) {
-                    // The list from the time of the suspicion may be old by now.
-                    self.pods.facts.take_list();
+                match entry.filter(|entry| entry.steward != context.config.own) {
+                    Some(entry) => {
+                        if self.ownership.take_over(&entry, &self.node, context) {
+                            // The list from the time of the suspicion may be old by now.
+                            self.pods.facts.take_list();
+                        }
+                    }
+                    None => self.ownership.enter(&self.node, context),
                 }
-                false
-            }
-            Some(entry) if self.ownership.is_own => self.work(&entry, context),
-            _ => {
-                self.phase = Phase::Watching;
-                self.ownership.enter(&self.node, context);
-                false
             }
         }
     }
 
-    /// The ledger names this steward. It does the next step.
-    fn work(&mut self, entry: &LedgerEntry, context: &mut Context) -> bool {
-        if self.endpoints.take_check(context.now) {
-            self.patch_endpoints(context);
+    /// The ledger names this steward. It compares the node and its pods with their goal, and writes what is missing.
+    fn work(&mut self, entry: &LedgerEntry, context: &mut Context) {
+        let (node, pods) = (&mut self.node, &mut self.pods);
+        let subject = node.incident.subject;
+        let is_new = self.work.is_none();
+        let work = self
+            .work
+            .get_or_insert_with(|| Work::new(entry, node, context.now));
+        if is_new || work.endpoints.take_check(context.now) {
+            work.patch_endpoints(pods, &node.incident, context);
         }
-        let is_waiting = matches!(&self.phase, Phase::Pods(round) if round.is_waiting());
-        self.ownership.update(entry, is_waiting, &self.node, context);
-        match &mut self.phase {
-            Phase::Watching => {
-                self.phase = Phase::Tainting;
-                self.endpoints.start(context.now);
-                self.patch_endpoints(context);
-                true
-            }
-            Phase::Tainting => self.taint(context),
-            Phase::Tainted => {
-                let continues = self.node.is_dead() && budget::needs_death_budget(entry);
-                if continues {
-                    self.node.progress = self.node.progress.max(Progress::Tainted);
-                    self.phase = Phase::Pods(PodRound::first(context.now));
-                } else if self.node.verdict == Some(Verdict::Deaf) {
-                    self.pods.mark_deaf_pods(&self.node, context);
-                }
-                continues
-            }
-            Phase::Pods(round) => round.step(&mut self.pods, &mut self.node, context),
-        }
-    }
-
-    /// Sets the endpoints to not ready.
-    fn patch_endpoints(&mut self, context: &mut Context) {
-        let incident = &self.node.incident;
-        let opted_out = self.pods.update_opted_out();
-        for (slice, call) in self.endpoints.patch(&context.slices, &incident.node, opted_out) {
-            let guard = incident.guard(RequiredVerdict::NeedsRemediation, Instant::NEVER);
-            context.send(incident, Some(guard), call, Purpose::PatchSlice(slice));
-        }
-    }
-
-    /// Sets the taint. Without it, Kubernetes would assign replacement pods to the dead node.
-    fn taint(&mut self, context: &mut Context) -> bool {
-        let is_tainted = context
-            .nodes
-            .has_taint(self.node.incident.subject, OwnTaint::Dead);
+        let is_tainted = work.taint(node, context);
         if is_tainted {
-            // The taint may be from an earlier death. The API server has just answered the write of the
-            // ledger.
-            self.node.tainted_at.get_or_insert(context.now);
-            self.phase = Phase::Tainted;
-        } else if !self.node.is_busy && context.now >= self.node.retry_at {
-            self.node.is_busy = context.add_taint(&self.node.incident, OwnTaint::Dead);
+            pods.step(node, context);
         }
-        is_tainted
+        if node.is_dead() {
+            work.leases.read(node, context);
+        }
+        work.confirm(pods, node, context);
+        let is_lost = context.nodes.get(subject).is_some_and(|object| object.is_lost);
+        // Kubernetes restores the endpoints of pods that are ready.
+        work.endpoints.keeps_checking =
+            node.verdict() != Some(Verdict::Leaving) && !is_lost && !pods.are_marked();
+
+        let is_overdue = context.now >= work.since + BUDGET_KEPT;
+        let is_waiting = if is_tainted {
+            pods.is_waiting(node, context)
+        } else {
+            is_overdue
+        };
+        let activity = if node.unconfirmed_since.is_some() || (!is_tainted && !node.is_dead() && is_overdue) {
+            Activity::Failing
+        } else if is_waiting {
+            Activity::Waiting
+        } else {
+            Activity::Working
+        };
+        if activity == Activity::Waiting && node.is_dead() && !node.is_in_reboot_grace(context.now) {
+            // From this step on, a renewal every few seconds is enough.
+            node.progress = node.progress.max(Progress::Deleted);
+        }
+        self.ownership.update(entry, activity, node, context);
     }
 
     /// Whether nothing is left to do for this node. The end of an incident is recorded.
     pub(crate) fn is_over(&self, context: &mut Context) -> bool {
         let node = &self.node;
         let subject = node.incident.subject;
-        let is_forgotten = match node.verdict {
+        let is_forgotten = match node.verdict() {
             None => self.is_suspicion_over(context.now),
             // Between suspicion and `Dead`, some observers may hear the node. The facts about its pods are
             // kept.
@@ -396,7 +434,7 @@ impl NodeRemediation {
             && !context.nodes.has_taint(subject, OwnTaint::Dead)
             && !node.is_busy
             && self.recovery.is_over();
-        if is_over && node.verdict.is_some() {
+        if is_over && node.is_judged {
             context.record(&node.incident, Step::Closed, context.now);
         }
         is_over
@@ -409,20 +447,89 @@ impl NodeRemediation {
     /// Calculates when this node must be checked again.
     pub(crate) fn update_deadline(&mut self, context: &Context) {
         let node = &self.node;
-        let mut at = context
-            .timer(node.retry_at)
-            .min(context.timer(self.endpoints.check_due()))
-            .min(context.timer(self.pods.facts.list_expires()))
-            .min(context.timer(self.refusals.deadline(node, context)))
-            .min(self.ownership.deadline(node, context));
+        let mut times = vec![
+            node.retry_at,
+            self.refusals.deadline(node, context),
+            self.ownership.deadline(node, context),
+        ];
         if !node.needs_remediation() {
-            at = at.min(self.recovery.deadline(context));
-            if matches!(node.verdict, None | Some(Verdict::Partial)) {
-                at = at.min(context.timer(node.failed_at + SUSPICION_MEMORY));
+            times.push(self.recovery.deadline(context));
+            if matches!(node.verdict(), None | Some(Verdict::Partial)) {
+                times.push(node.failed_at + SUSPICION_MEMORY);
             }
-        } else if let Phase::Pods(round) = &self.phase {
-            at = at.min(context.timer(round.deadline()));
+        } else if let Some(work) = &self.work {
+            times.extend([
+                work.since + BUDGET_KEPT,
+                work.endpoints.check_due(),
+                work.leases.read_at(),
+                work.leases.confirmation_due(node, context),
+                work.confirmation
+                    .as_ref()
+                    .map_or(Instant::NEVER, Confirmation::deadline),
+                self.pods.deadline(node, context),
+            ]);
         }
-        self.deadline = at;
+        self.deadline = context.first_timer(times);
+    }
+}
+
+impl Work {
+    fn new(entry: &LedgerEntry, node: &FailedNode, now: Instant) -> Self {
+        let mut endpoints = EndpointPatches::default();
+        endpoints.start(now);
+        Self {
+            since: now,
+            // After a takeover, the entry says whether the other steward has got past the taint.
+            is_taint_written: entry.progress >= Progress::Tainted && node.tainted_at.is_some(),
+            endpoints,
+            leases: NodeLeases::default(),
+            confirmation: None,
+        }
+    }
+
+    /// Sets the endpoints to not ready.
+    fn patch_endpoints(&mut self, pods: &NodePods, incident: &Incident, context: &mut Context) {
+        for (slice, call) in self
+            .endpoints
+            .patch(&context.slices, &incident.node, pods.opted_out())
+        {
+            let guard = incident.guard(RequiredVerdict::NeedsRemediation, Instant::NEVER);
+            context.send(incident, Some(guard), call, NodeCall::PatchSlice(slice));
+        }
+    }
+
+    /// Sets the taint, and returns whether it is there. Without it, Kubernetes would assign replacement pods to the
+    /// dead node.
+    fn taint(&self, node: &mut FailedNode, context: &mut Context) -> bool {
+        if self.is_taint_written {
+            node.tainted_at.get_or_insert(context.now);
+        } else if !node.is_busy && context.now >= node.retry_at {
+            node.is_busy = context.add_taint(&node.incident, OwnTaint::Dead);
+        }
+        self.is_taint_written
+    }
+
+    /// Runs a confirmation if pods or Leases wait for one. After it, deletes the pods and releases the Leases.
+    fn confirm(&mut self, pods: &mut NodePods, node: &FailedNode, context: &mut Context) {
+        let subject = node.incident.subject;
+        let may_delete = self.is_taint_written && pods.may_delete(node, context);
+        let is_due = may_delete || context.now >= self.leases.confirmation_due(node, context);
+        if !is_due || !node.is_dead() || context.is_quorum_reduced(subject) {
+            if self.confirmation.take().is_some() {
+                context.cancel(subject, |call| *call == NodeCall::CheckNode);
+            }
+            return;
+        }
+        let confirmation = self
+            .confirmation
+            .get_or_insert_with(|| Confirmation::at(context.now));
+        if let Some(not_after) = confirmation.step(true, &node.incident, NodeCall::CheckNode.into(), context)
+        {
+            self.confirmation = None;
+            self.leases.release(not_after, node, context);
+            if may_delete {
+                pods.delete(not_after, node, context);
+            }
+        }
     }
 }

@@ -144,8 +144,7 @@ impl Recovery {
     /// When the recovery continues.
     pub(crate) fn deadline(&self, context: &Context) -> Instant {
         let turn = self.recovered_at.map(|at| schedule::turn_at(at, context.rank));
-        let times = [turn, self.check_endpoints_at].into_iter().flatten();
-        times.map(|at| context.timer(at)).min().unwrap_or(Instant::NEVER)
+        context.first_timer([turn, self.check_endpoints_at].into_iter().flatten())
     }
 }
 

@@ -6,6 +6,9 @@
 //! - It has a replacement, and the time of the option `end-connections-after` is over.
 //! - It has none, and Kubernetes has noticed the death, too. This is a database, for example.
 //!
+//! Those of a pod that serves a webhook end at once. The API server keeps them open, and each replacement pod would
+//! wait in one of them.
+//!
 //! All stewards that find the node dead send the list, and not only the one that works on the node. So the refusals need
 //! no takeover if one of them dies.
 
@@ -34,6 +37,7 @@ struct DeadPod {
     is_open: bool,
     /// Whether it has a replacement, or gets one.
     is_replaced: bool,
+    serves_webhook: bool,
 }
 
 /// The list that the agents were told last.
@@ -76,6 +80,7 @@ impl NodeRefusals {
                 namespace: pod.id.namespace.clone(),
                 is_open: false,
                 is_replaced: pod.handover.is_some(),
+                serves_webhook: false,
             });
             let private = pod.addresses.iter().filter(|address| is_private(**address));
             self.addresses
@@ -110,15 +115,17 @@ impl NodeRefusals {
             self.end(&node.incident, context);
             return;
         }
+        let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
         for (uid, pod) in &mut self.pods {
+            pod.serves_webhook |= backends.contains(uid);
             pod.is_open |= pods.facts.is_open(&pod.namespace);
-            pod.is_replaced |= pods.replaced.contains(uid);
+            pod.is_replaced |= pods.is_replaced(uid);
         }
         let subject = node.incident.subject;
         let is_lost = context.nodes.get(subject).is_some_and(|node| node.is_lost);
         let refused = self.addresses.iter().filter_map(|(&address, uid)| {
             let pod = self.pods.get(uid)?;
-            let scope = if silence >= end_after && (pod.is_replaced || is_lost) {
+            let scope = if pod.serves_webhook || (silence >= end_after && (pod.is_replaced || is_lost)) {
                 RefusalScope::All
             } else {
                 RefusalScope::New

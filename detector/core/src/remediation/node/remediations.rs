@@ -6,17 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{ObserverVote, Step};
 use crate::remediation::api::objects::{EndpointSlice, Pod};
-use crate::remediation::api::{Outcome, RequestId};
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::ledger::budget;
 use crate::remediation::node::NodeRemediation;
 use crate::remediation::node::recovery::Deaths;
-use crate::remediation::purpose::Purpose;
 use crate::time::{Instant, nanos};
 use crate::verdict::{JudgeEvent, ObserverReport, Verdict};
-
-/// Maximum number of steps of one remediation without new input.
-const MAX_STEPS: usize = 32;
 
 /// The remediations of all nodes.
 #[derive(Debug, Default)]
@@ -40,7 +35,7 @@ impl Remediations {
     /// The members that are suspected or worse.
     pub(crate) fn suspected(&self) -> impl Iterator<Item = MemberId> {
         let suspected = self.by_member.iter().filter(|(_, remediation)| {
-            let verdict = remediation.node.verdict;
+            let verdict = remediation.node.verdict();
             verdict.is_none_or(|verdict| verdict >= Verdict::Partial)
         });
         suspected.map(|(&subject, _)| subject)
@@ -88,12 +83,9 @@ impl Remediations {
             let Some(remediation) = self.by_member.get_mut(&subject) else {
                 continue;
             };
-            for _ in 0..MAX_STEPS {
-                if !remediation.step(context) {
-                    break;
-                }
-            }
+            remediation.step(context);
             if remediation.is_over(context) {
+                context.cancel(subject, |_| true);
                 self.by_member.remove(&subject);
             } else {
                 remediation.update_deadline(context);
@@ -101,11 +93,21 @@ impl Remediations {
         }
     }
 
-    /// Stores the new state of an EndpointSlice. Another pod may use the address of a dead one now.
+    /// Stores the new state of an EndpointSlice. Another pod may use the address of a dead one now, or a webhook may
+    /// work again.
     pub(crate) fn handle_slice(&mut self, slice: EndpointSlice, context: &mut Context) {
+        let serves_webhook = !self.by_member.is_empty() && context.webhooks.are_served_by(&slice);
+        let is_dead = |name: &str| {
+            let mut nodes = self.by_member.values().map(|remediation| &remediation.node);
+            nodes.any(|node| node.incident.node == name && node.needs_remediation())
+        };
+        let is_webhook_back = serves_webhook && context.slices.gains_ready_pod(&slice, is_dead);
         for (&subject, remediation) in &mut self.by_member {
-            if remediation.refusals.handle_slice(&slice) {
+            if remediation.refusals.handle_slice(&slice) || serves_webhook {
                 self.dirty.insert(subject);
+            }
+            if is_webhook_back {
+                remediation.try_again(context);
             }
         }
         context.slices.insert(slice);
@@ -127,37 +129,36 @@ impl Remediations {
     }
 
     /// Starts the remediation of a member again from the beginning.
-    pub(crate) fn restart(&mut self, subject: MemberId, context: &Context) {
+    pub(crate) fn restart(&mut self, subject: MemberId, context: &mut Context) {
         if let Some(remediation) = self.touch(subject) {
             remediation.restart(context.now, context);
         }
     }
 
     /// Starts all remediations again from the beginning.
-    pub(crate) fn restart_all(&mut self, context: &Context) {
+    pub(crate) fn restart_all(&mut self, context: &mut Context) {
         for remediation in self.by_member.values_mut() {
             remediation.restart(context.now, context);
         }
     }
 
     /// Starts the remediation of a new boot.
-    fn start(&mut self, id: IncidentId, subject: MemberId, boot: BootId, at: Instant, context: &Context) {
+    fn start(&mut self, id: IncidentId, subject: MemberId, boot: BootId, at: Instant, context: &mut Context) {
         let incident = context.incident(id, subject, boot);
         let mut remediation = NodeRemediation::new(incident, at, context);
         if let Some(old) = self.by_member.remove(&subject) {
-            remediation.continue_from(old);
+            remediation.continue_from(old, context);
         }
         self.by_member.insert(subject, remediation);
     }
 
     /// Adopts a remediation that an earlier steward has left, and that no verdict of this steward has
     /// started. An earlier verdict counts only for the recovery.
-    pub(crate) fn adopt(&mut self, id: IncidentId, subject: MemberId, boot: BootId, context: &Context) {
+    pub(crate) fn adopt(&mut self, id: IncidentId, subject: MemberId, boot: BootId, context: &mut Context) {
         if !self.by_member.contains_key(&subject) {
             self.start(id, subject, boot, context.now, context);
-            let verdict = context.verdicts.get(subject).map(|(_, verdict)| verdict);
             if let Some(remediation) = self.by_member.get_mut(&subject) {
-                remediation.node.verdict = verdict.filter(|verdict| !verdict.needs_remediation());
+                remediation.node.follow_healthy_verdict();
             }
             self.dirty.insert(subject);
         }
@@ -200,8 +201,18 @@ impl Remediations {
         }
     }
 
-    /// Handles a new verdict about a node.
-    pub(crate) fn handle_verdict(&mut self, event: &JudgeEvent, context: &mut Context) {
+    /// The verdict that counts for the remediation of a member.
+    pub(crate) fn verdict_of(&self, subject: MemberId) -> Option<Verdict> {
+        self.by_member.get(&subject)?.node.verdict()
+    }
+
+    /// Handles a new verdict about a node. Until now, [`Self::verdict_of`] gave `before`.
+    pub(crate) fn handle_verdict(
+        &mut self,
+        event: &JudgeEvent,
+        mut before: Option<Verdict>,
+        context: &mut Context,
+    ) {
         let JudgeEvent::Changed {
             subject,
             boot,
@@ -224,10 +235,11 @@ impl Remediations {
         let needs_remediation = verdict.needs_remediation();
         let old = self.by_member.get(subject).map(|old| &old.node);
         let old_boot = old
-            .filter(|old| old.needs_remediation())
+            .filter(|_| before.is_some_and(Verdict::needs_remediation))
             .map(|old| old.incident.boot);
         if needs_remediation && old.is_none_or(|old| old.incident.boot != *boot) {
             self.start(incident.unwrap_or_default(), *subject, *boot, *at, context);
+            before = None;
         }
         let observer = heard_by.and_then(|observer| context.members.get(&observer));
         let step = Step::Verdict {
@@ -252,32 +264,16 @@ impl Remediations {
         if old_boot.is_some_and(|old_boot| !needs_remediation || old_boot != *boot) {
             context.record(&remediation.node.incident, Step::Revoked, *at);
         }
-        if *verdict == Verdict::Dead && !remediation.node.is_dead() {
+        if *verdict == Verdict::Dead && before != Some(Verdict::Dead) {
             self.deaths.note(*subject, *at);
         }
-        remediation.handle_verdict(event, context);
+        remediation.handle_verdict(event, before, context);
         // The verdict on a host that has started again is about its new boot.
         let incident = Incident {
             boot: *boot,
             ..remediation.node.incident.clone()
         };
         context.record(&incident, step, *at);
-    }
-
-    /// Handles the answer to a call of one remediation. The answer to a call of an earlier start is dropped.
-    pub(crate) fn handle_answer(
-        &mut self,
-        id: RequestId,
-        subject: MemberId,
-        purpose: Purpose,
-        outcome: Outcome,
-        context: &mut Context,
-    ) {
-        let remediation = self.by_member.get_mut(&subject);
-        if let Some(remediation) = remediation.filter(|remediation| remediation.has_sent(id)) {
-            remediation.handle_answer(purpose, outcome, context);
-            self.dirty.insert(subject);
-        }
     }
 
     /// Handles that the budget has no place for this member. The next change of the ledger may free one.

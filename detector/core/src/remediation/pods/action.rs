@@ -24,6 +24,8 @@ pub enum DeleteReason {
     OwnerGone,
     /// Its ReplicaSet or Deployment could not be read.
     OwnerUnreadable,
+    /// The API server has refused its handover.
+    HandoverRefused,
 }
 
 /// Why a pod gets no replacement.

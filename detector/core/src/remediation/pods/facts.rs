@@ -1,81 +1,152 @@
 //! The facts that decide about the pods of one node: a list of the pods, their namespaces and their claims.
-//! And the plan that follows from them.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::remediation::api::objects::{Owner, Pod, PodRef};
-use crate::remediation::api::{Answer, Call, Outcome};
+use crate::remediation::api::objects::Pod;
+use crate::remediation::api::webhook::Labels;
+use crate::remediation::api::{Answer, Call, Outcome, RequestId};
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::policy::{self, DeleteReason, NamespacePolicy, PodAction, StayReason, VolumeAccess};
-use crate::remediation::purpose::Purpose;
+use crate::remediation::purpose::{FactCall, NodeCall};
 use crate::remediation::stores::owners::{Owners, PodOwner};
 use crate::time::Instant;
 
-/// An older list is read again. A list from the time of the suspicion gets old if the node waits for the
+/// An older list starts no work. A list from the time of the suspicion gets old if the node waits for the
 /// budget or for the API server.
-const LIST_VALID: Duration = Duration::from_secs(2);
+pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
+
+/// The next list reads a namespace again after this time, as it may have opted out meanwhile.
+const NAMESPACE_VALID: Duration = Duration::from_secs(10);
+
+/// The answer to a list request.
+#[derive(Clone, Debug, PartialEq)]
+struct PodList {
+    pods: Vec<Pod>,
+    request: RequestId,
+    arrived_at: Instant,
+}
+
+/// The answer about a namespace.
+#[derive(Clone, Debug, PartialEq)]
+struct Namespace {
+    policy: NamespacePolicy,
+    labels: Labels,
+    read_at: Instant,
+}
 
 /// Answers of the API server about the pods of one node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PodFacts {
-    is_listing: bool,
-    /// The newest list, until somebody uses it, and when it arrived.
-    pods: Option<(Vec<Pod>, Instant)>,
+    /// The request for a list that is in flight.
+    listing: Option<RequestId>,
+    list: Option<PodList>,
     /// By name. None: the answer has not arrived yet.
-    namespaces: BTreeMap<String, Option<NamespacePolicy>>,
+    namespaces: BTreeMap<String, Option<Namespace>>,
     /// Access to each claim, by namespace and name. None: the answer has not arrived yet.
     claims: BTreeMap<(String, String), Option<VolumeAccess>>,
-}
-
-/// The planned action for each pod of one list.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct PodPlan {
-    /// Pods to mark, sorted by owner. Kubernetes then changes an EndpointSlice once, and not once per pod.
-    pub(crate) mark: Vec<Pod>,
-    /// Pods that are handed over to these Deployments, by UID. They are marked already, or will be.
-    pub(crate) hand_over: BTreeMap<String, (Pod, Owner)>,
-    /// Pods that may be deleted, by UID. They are marked already, or will be.
-    pub(crate) delete: BTreeMap<String, Pod>,
-    /// Pods that are not deleted, and why.
-    pub(crate) spare: Vec<(PodRef, StayReason)>,
 }
 
 impl PodFacts {
     /// Whether a request for a list is in flight.
     pub(crate) const fn is_listing(&self) -> bool {
-        self.is_listing
+        self.listing.is_some()
     }
 
-    /// Whether there is a list, or will be one.
-    pub(crate) const fn has_list(&self) -> bool {
-        self.pods.is_some() || self.is_listing
+    /// Whether there is a list that can start the work, or will be one.
+    pub(crate) fn has_fresh_list(&self, now: Instant) -> bool {
+        self.is_listing() || self.listed_as().is_some_and(|(_, at)| now.since(at) < LIST_VALID)
+    }
+
+    /// The request of the newest list, and when its answer arrived.
+    pub(crate) fn listed_as(&self) -> Option<(RequestId, Instant)> {
+        self.list.as_ref().map(|list| (list.request, list.arrived_at))
     }
 
     /// Lists the pods, if no request for a list is in flight.
     pub(crate) fn list(&mut self, incident: &Incident, context: &mut Context) {
-        if !std::mem::replace(&mut self.is_listing, true) {
+        if !self.is_listing() {
             let node = incident.node.clone();
-            context.send(incident, None, Call::ListPods { node }, Purpose::ListPods);
+            context.send(
+                incident,
+                None,
+                Call::ListPods { node },
+                NodeCall::Fact(FactCall::ListPods),
+            );
+            self.listing = Some(context.last_call());
         }
     }
 
-    /// Handles the answer to a list request, and reads what else decides about the pods. Returns whether it
-    /// has a list.
-    pub(crate) fn handle_list(
+    /// Handles the answer to a read. Returns false if it has failed. The next list then repeats it.
+    pub(crate) fn handle_answer(
         &mut self,
-        incident: &Incident,
+        call: FactCall,
         outcome: Outcome,
+        incident: &Incident,
         context: &mut Context,
     ) -> bool {
-        self.is_listing = false;
-        let Outcome::Done(Answer::Pods(pods)) = outcome else {
-            return false;
-        };
+        let is_answered = !matches!(outcome, Outcome::GaveUp(_) | Outcome::Stale);
+        match call {
+            FactCall::ListPods => {
+                let (Some(request), Outcome::Done(Answer::Pods(pods))) = (self.listing.take(), outcome)
+                else {
+                    return false;
+                };
+                self.read_facts_of(&pods, incident, context);
+                self.list = Some(PodList {
+                    pods,
+                    request,
+                    arrived_at: context.now,
+                });
+            }
+            FactCall::Namespace(name) if is_answered => {
+                let (policy, labels) = match outcome {
+                    Outcome::Done(Answer::Namespace {
+                        opted_out,
+                        is_observed,
+                        labels,
+                    }) => match (opted_out, is_observed) {
+                        (true, _) => (NamespacePolicy::OptedOut, labels),
+                        (false, true) => (NamespacePolicy::Observed, labels),
+                        (false, false) => (NamespacePolicy::Open, labels),
+                    },
+                    _ => (NamespacePolicy::Unreadable, Labels::new()),
+                };
+                self.namespaces.insert(
+                    name,
+                    Some(Namespace {
+                        policy,
+                        labels,
+                        read_at: context.now,
+                    }),
+                );
+            }
+            FactCall::Claim(namespace, name) if is_answered => {
+                let access = match outcome {
+                    Outcome::Done(Answer::Claim { shared: true }) => VolumeAccess::Shared,
+                    _ => VolumeAccess::Exclusive,
+                };
+                self.claims.insert((namespace, name), Some(access));
+            }
+            FactCall::Namespace(name) => {
+                self.namespaces.remove(&name);
+            }
+            FactCall::Claim(namespace, name) => {
+                self.claims.remove(&(namespace, name));
+            }
+        }
+        is_answered
+    }
+
+    /// Reads what else decides about these pods.
+    fn read_facts_of(&mut self, pods: &[Pod], incident: &Incident, context: &mut Context) {
+        let is_valid = |known: &Namespace| context.now.since(known.read_at) < NAMESPACE_VALID;
+        self.namespaces
+            .retain(|_, known| known.as_ref().is_none_or(is_valid));
         let mut namespaces = BTreeSet::new();
         let mut claims = BTreeSet::new();
-        for pod in &pods {
+        for pod in pods {
             namespaces.insert(pod.id.namespace.clone());
             if policy::needs_claims(pod, NamespacePolicy::Open) {
                 let of_pod = pod.claims.iter();
@@ -89,7 +160,7 @@ impl PodFacts {
             if let Entry::Vacant(fact) = self.namespaces.entry(name.clone()) {
                 fact.insert(None);
                 let call = Call::ReadNamespace { name: name.clone() };
-                context.send(incident, None, call, Purpose::ReadNamespace(name));
+                context.send(incident, None, call, NodeCall::Fact(FactCall::Namespace(name)));
             }
         }
         for (namespace, name) in claims {
@@ -99,66 +170,44 @@ impl PodFacts {
                     namespace: namespace.clone(),
                     name: name.clone(),
                 };
-                context.send(incident, None, call, Purpose::ReadClaim(namespace, name));
+                context.send(
+                    incident,
+                    None,
+                    call,
+                    NodeCall::Fact(FactCall::Claim(namespace, name)),
+                );
             }
         }
-        self.pods = Some((pods, context.now));
-        true
     }
 
-    /// Handles the answer about a namespace.
-    pub(crate) fn handle_namespace(&mut self, name: String, outcome: &Outcome) {
-        let namespace = match outcome {
-            Outcome::Done(Answer::Namespace { opted_out: true, .. }) => NamespacePolicy::OptedOut,
-            Outcome::Done(Answer::Namespace {
-                is_observed: true, ..
-            }) => NamespacePolicy::Observed,
-            Outcome::Done(Answer::Namespace { .. }) => NamespacePolicy::Open,
-            _ => NamespacePolicy::Unreadable,
-        };
-        self.namespaces.insert(name, Some(namespace));
-    }
-
-    /// Handles the answer about a claim.
-    pub(crate) fn handle_claim(&mut self, namespace: String, name: String, outcome: &Outcome) {
-        let access = match outcome {
-            Outcome::Done(Answer::Claim { shared: true }) => VolumeAccess::Shared,
-            _ => VolumeAccess::Exclusive,
-        };
-        self.claims.insert((namespace, name), Some(access));
-    }
-
-    /// The newest list, until somebody uses it.
+    /// The newest list.
     pub(crate) fn listed(&self) -> &[Pod] {
-        self.pods.as_ref().map_or(&[], |(pods, _)| pods)
-    }
-
-    /// Whether the namespace is known to allow remediation.
-    pub(crate) fn is_open(&self, namespace: &str) -> bool {
-        self.namespaces.get(namespace) == Some(&Some(NamespacePolicy::Open))
+        self.list.as_ref().map_or(&[], |list| &list.pods)
     }
 
     /// Takes the newest list. The next step then needs another one.
     pub(crate) fn take_list(&mut self) -> Option<Vec<Pod>> {
-        self.pods.take().map(|(pods, _)| pods)
+        self.list.take().map(|list| list.pods)
     }
 
-    /// When the list is too old. If an answer is still missing then, everything is read again.
-    pub(crate) fn list_expires(&self) -> Instant {
-        self.pods
-            .as_ref()
-            .map_or(Instant::NEVER, |(_, listed_at)| *listed_at + LIST_VALID)
+    fn known(&self, namespace: &str) -> Option<&Namespace> {
+        self.namespaces.get(namespace)?.as_ref()
     }
 
-    /// Drops the list if it is too old.
-    pub(crate) fn forget_old_list(&mut self, now: Instant) {
-        self.pods
-            .take_if(|(_, listed_at)| now.since(*listed_at) >= LIST_VALID);
+    /// Whether the namespace is known to allow remediation.
+    pub(crate) fn is_open(&self, namespace: &str) -> bool {
+        self.known(namespace)
+            .is_some_and(|known| known.policy == NamespacePolicy::Open)
+    }
+
+    /// The labels of a namespace. None: the answer has not arrived yet.
+    pub(crate) fn labels_of(&self, namespace: &str) -> Option<&Labels> {
+        self.known(namespace).map(|known| &known.labels)
     }
 
     /// UIDs of the pods that are known to have opted out, or whose namespaces are only observed.
     pub(crate) fn opted_out(&self) -> impl Iterator<Item = String> {
-        let pods = self.pods.iter().flat_map(|(pods, _)| pods);
+        let pods = self.listed().iter();
         let is_closed = |pod: &Pod| {
             let namespace = self.namespace(pod);
             matches!(
@@ -172,7 +221,7 @@ impl PodFacts {
 
     /// Policy of the namespace of a pod. None: the answer has not arrived yet.
     pub(crate) fn namespace(&self, pod: &Pod) -> Option<NamespacePolicy> {
-        self.namespaces.get(&pod.id.namespace).copied().flatten()
+        self.known(&pod.id.namespace).map(|known| known.policy)
     }
 
     /// Access to the claims of a pod. None: an answer has not arrived yet.
@@ -237,64 +286,12 @@ impl PodFacts {
             Some(PodOwner::Unreadable) => PodAction::Delete(DeleteReason::OwnerUnreadable),
         })
     }
-
-    /// Makes the plan for the newest list. None: there is no list, or a fact that decides about a pod has not
-    /// been read yet. `marks_again`: old marks do not count.
-    pub(crate) fn plan(
-        &self,
-        finished_pods: &BTreeSet<String>,
-        marked: &BTreeSet<String>,
-        marks_again: bool,
-        owners: &Owners,
-        now: Instant,
-    ) -> Option<PodPlan> {
-        let (pods, _) = self.pods.as_ref()?;
-        let mut plan = PodPlan::default();
-        for pod in pods {
-            let uid = &pod.id.uid;
-            if finished_pods.contains(uid) {
-                continue;
-            }
-            let needs_mark = pod.ready || !pod.marked || marks_again;
-            if policy::has_replacement(pod) {
-                plan.mark.extend(needs_mark.then(|| pod.clone()));
-                continue;
-            }
-            let mut action = self.decide(pod, owners, now)?;
-            // Only the kubelet sets a pod back to Ready, so this node is alive.
-            if pod.ready && marked.contains(uid) && !matches!(action, PodAction::Stay(_)) {
-                action = PodAction::Stay(StayReason::ReadyAgain);
-            }
-            if needs_mark && !matches!(action, PodAction::Stay(reason) if !reason.is_marked()) {
-                plan.mark.push(pod.clone());
-            }
-            match action {
-                PodAction::HandOver(deployment) => {
-                    plan.hand_over.insert(uid.clone(), (pod.clone(), deployment));
-                }
-                PodAction::Delete(_) => {
-                    plan.delete.insert(uid.clone(), pod.clone());
-                }
-                PodAction::Stay(reason) => plan.spare.push((pod.id.clone(), reason)),
-            }
-        }
-        plan.mark.sort_by_cached_key(|pod| {
-            let owner = pod.owner.as_ref().map(|owner| owner.uid.clone());
-            (pod.id.namespace.clone(), owner, pod.id.name.clone())
-        });
-        Some(plan)
-    }
 }
 
 #[cfg(test)]
-#[expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
 mod tests {
     use super::*;
-    use crate::remediation::api::objects::{Deployment, Handover, ReplicaSet};
+    use crate::remediation::api::objects::{Deployment, Owner, PodRef, ReplicaSet};
 
     fn pod(name: &str, owner: &str) -> Pod {
         Pod {
@@ -316,24 +313,22 @@ mod tests {
     }
 
     fn open() -> PodFacts {
+        let namespace = Namespace {
+            policy: NamespacePolicy::Open,
+            labels: Labels::new(),
+            read_at: Instant(1),
+        };
         PodFacts {
-            namespaces: [("d".to_owned(), Some(NamespacePolicy::Open))].into(),
+            namespaces: [("d".to_owned(), Some(namespace))].into(),
             ..PodFacts::default()
         }
     }
 
-    fn plan(
-        pods: &[Pod],
-        facts: &PodFacts,
-        finished_pods: &BTreeSet<String>,
-        marked: &BTreeSet<String>,
-    ) -> Option<PodPlan> {
-        let facts = PodFacts {
-            pods: Some((pods.to_vec(), Instant(1))),
-            ..facts.clone()
-        };
-        facts.plan(finished_pods, marked, false, &owners(), Instant(1))
+    fn decide(pod: &Pod, facts: &PodFacts) -> Option<PodAction> {
+        facts.decide(pod, &owners(), Instant(1))
     }
+
+    const DELETE: Option<PodAction> = Some(PodAction::Delete(DeleteReason::NoDeployment));
 
     /// The ReplicaSet `web` has a Deployment, and `x` and `y` have none.
     fn owners() -> Owners {
@@ -359,63 +354,35 @@ mod tests {
         Owners::known(known, Instant(1))
     }
 
-    fn names(pods: &[Pod]) -> Vec<&str> {
-        pods.iter().map(|pod| pod.id.name.as_str()).collect()
-    }
-
     #[test]
-    fn marks_are_sorted_by_owner() {
-        let pods = [pod("a", "y"), pod("b", "x"), pod("c", "y"), pod("d", "x")];
-        let plan = plan(&pods, &open(), &BTreeSet::new(), &BTreeSet::new()).unwrap();
-        assert_eq!(names(&plan.mark), ["b", "d", "a", "c"]);
-        assert_eq!(plan.delete.len(), 4);
-    }
-
-    #[test]
-    fn plan_waits_for_all_facts_that_decide() {
+    fn decision_waits_for_all_facts_that_decide() {
         let mut with_claim = pod("a", "x");
         with_claim.claims = vec!["data".into()];
-        let pods = [with_claim];
-        let none = BTreeSet::new();
         assert_eq!(
-            plan(&[pod("b", "x")], &PodFacts::default(), &none, &none),
+            decide(&pod("b", "x"), &PodFacts::default()),
             None,
             "the namespace is not read yet"
         );
-        assert_eq!(plan(&pods, &PodFacts::default(), &none, &none), None);
-        assert_eq!(plan(&pods, &open(), &none, &none), None);
-        for access in [VolumeAccess::Exclusive, VolumeAccess::Shared] {
+        assert_eq!(decide(&with_claim, &PodFacts::default()), None);
+        assert_eq!(decide(&with_claim, &open()), None);
+        for (access, action) in [
+            (
+                VolumeAccess::Exclusive,
+                Some(PodAction::Stay(StayReason::ExclusiveClaim)),
+            ),
+            (VolumeAccess::Shared, DELETE),
+        ] {
             let mut reads = open();
             reads.claims.insert(("d".into(), "data".into()), Some(access));
-            let plan = plan(&pods, &reads, &none, &none).unwrap();
-            assert_eq!(plan.delete.len(), usize::from(access == VolumeAccess::Shared));
-            assert_eq!(plan.mark.len(), 1, "marked in any case");
+            assert_eq!(decide(&with_claim, &reads), action);
         }
     }
 
     #[test]
-    fn plan_waits_for_the_owner_of_a_pod() {
-        let none = BTreeSet::new();
-        assert_eq!(plan(&[pod("a", "not read yet")], &open(), &none, &none), None);
-    }
-
-    #[test]
-    fn pod_is_handed_over_once_and_marked_again_when_ready() {
-        let none = BTreeSet::new();
-        let mut web = pod("a", "web");
-        let first = plan(&[web.clone()], &open(), &none, &none).unwrap();
-        assert_eq!(first.hand_over["uid-a"].1.kind, "Deployment");
-        assert_eq!((first.delete.len(), first.mark.len()), (0, 1));
-        web.handover = web.owner.clone().map(|owner| Handover {
-            owner,
-            boot: crate::identity::BootId(1),
-            incident: crate::identity::IncidentId(1),
-        });
-        let again = plan(&[web], &open(), &none, &none).unwrap();
-        assert_eq!(
-            (again.hand_over.len(), again.delete.len(), again.mark.len()),
-            (0, 0, 1)
-        );
+    fn decision_waits_for_the_owner_of_a_pod() {
+        assert_eq!(decide(&pod("a", "not read yet"), &open()), None);
+        let action = decide(&pod("a", "web"), &open());
+        assert!(matches!(action, Some(PodAction::HandOver(owner)) if owner.is_deployment()));
     }
 
     #[test]
@@ -432,10 +399,9 @@ mod tests {
 
     #[test]
     fn pod_that_writes_to_an_inline_volume_needs_a_twin() {
-        let none = BTreeSet::new();
         let mut writer = pod("a", "x");
         writer.writes_inline_volume = true;
-        let plan = |replicas| {
+        let decide = |replicas| {
             let set = ReplicaSet {
                 uid: "x".into(),
                 replicas,
@@ -443,34 +409,9 @@ mod tests {
             };
             let key = ("d".to_owned(), "x".to_owned());
             let owners = Owners::known([(key, PodOwner::Known(set, None))], Instant(1));
-            let facts = PodFacts {
-                pods: Some((vec![writer.clone()], Instant(1))),
-                ..open()
-            };
-            facts.plan(&none, &none, false, &owners, Instant(1)).unwrap()
+            open().decide(&writer, &owners, Instant(1))
         };
-        assert_eq!((plan(1).delete.len(), plan(1).spare.len()), (0, 1));
-        assert_eq!((plan(2).delete.len(), plan(2).spare.len()), (1, 0));
-    }
-
-    #[test]
-    fn plan_skips_finished_pods_and_marks_no_pod_twice() {
-        let mut marked = pod("a", "x");
-        (marked.marked, marked.ready) = (true, false);
-        let pods = [marked, pod("b", "x")];
-        let finished_pods = ["uid-b".to_owned()].into();
-        let plan = plan(&pods, &open(), &finished_pods, &BTreeSet::new()).unwrap();
-        assert_eq!(plan.mark, []);
-        assert_eq!(plan.delete["uid-a"].resource_version, "1");
-        assert_eq!(plan.delete.len(), 1);
-    }
-
-    #[test]
-    fn pod_that_is_ready_again_is_not_deleted() {
-        let again = [pod("a", "x")];
-        let marked = ["uid-a".to_owned()].into();
-        let plan = plan(&again, &open(), &BTreeSet::new(), &marked).unwrap();
-        assert!(plan.delete.is_empty() && plan.mark.is_empty());
-        assert_eq!(plan.spare.len(), 1);
+        assert_eq!(decide(1), Some(PodAction::Stay(StayReason::OnlyWriter)));
+        assert_eq!(decide(2), DELETE);
     }
 }

@@ -19,7 +19,7 @@ use crate::remediation::pods::handover_steps::{
 };
 use crate::remediation::pods::writes;
 use crate::remediation::purpose::{HandoverCall, Purpose};
-use crate::remediation::schedule::{CONFIRMATION_GIVEN_UP, RETRY, SLOW_TURN};
+use crate::remediation::schedule::{self, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, RETRY, SLOW_TURN};
 use crate::remediation::stores::owners::PodOwner;
 use crate::time::Instant;
 use crate::verdict::Verdict;
@@ -37,10 +37,6 @@ const ALARM_AFTER: Duration = Duration::from_secs(60);
 /// A refused write is repeated after this time. An operator must repair the roles or policies first.
 const REFUSED_RETRY: Duration = Duration::from_secs(60);
 
-/// Kubernetes cannot notice a death earlier (`node-monitor-grace-period`). If it has lost the node before, the node
-/// may only be paused now.
-const KUBERNETES_NOTICES_AFTER: Duration = Duration::from_secs(40);
-
 /// Delay from one steward to the next for deletes. Each one marks the pods anew, which would stop the deletes of
 /// another.
 const DELETE_TURN: Duration = Duration::from_secs(10);
@@ -56,13 +52,15 @@ struct NodeHandovers {
     next: BTreeMap<String, (NextStep, Instant)>,
     /// Pods with a write in flight.
     in_flight: BTreeSet<String>,
-    /// The versions of the pods that were marked for their deletion.
-    marked: BTreeMap<String, String>,
+    /// The pods that were marked for their deletion, as the mark has left them.
+    marked: BTreeMap<String, Pod>,
     confirmation: Option<Confirmation>,
     /// Since when no confirmation has found the node dead.
     unconfirmed_since: Option<Instant>,
     /// No write of these pods starts before this time. By then, the watch shows the result of the last one.
     retry_at: BTreeMap<String, Instant>,
+    /// Number of failed writes in a row, by pod.
+    failures: BTreeMap<String, u32>,
     has_alarm: bool,
 }
 
@@ -201,8 +199,10 @@ impl NodeHandovers {
             (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);
             self.marked.clear();
             self.next.clear();
+            self.failures.clear();
         }
         self.marked.retain(|uid, _| self.pods.contains_key(uid));
+        self.failures.retain(|uid, _| self.pods.contains_key(uid));
         self.retry_at.retain(|_, at| context.now < *at);
         self.read_owners(context);
         self.update_next_steps(subject, context);
@@ -390,14 +390,19 @@ impl NodeHandovers {
             return;
         };
         self.confirmation = None;
+        let may_be_late = context.now.since(self.state.1) >= KUBERNETES_NOTICES_AFTER
+            && context
+                .nodes
+                .get(incident.subject)
+                .is_some_and(|node| node.is_lost);
         for (pod, _) in doomed {
             let uid = pod.id.uid.clone();
-            let Some(version) = self.marked.remove(&uid) else {
+            let Some(marked) = self.marked.remove(&uid) else {
                 continue;
             };
             self.in_flight.insert(uid.clone());
             let purpose = Purpose::EndHandover(HandoverCall::Delete(uid));
-            writes::delete(&pod, version, not_after, purpose, &incident, context);
+            writes::delete(&marked, may_be_late, not_after, purpose, &incident, context);
         }
     }
 
@@ -410,9 +415,9 @@ impl NodeHandovers {
                 return;
             }
             HandoverCall::Mark(uid) => {
-                if let Outcome::Done(Answer::Version(version)) = outcome {
+                if let Outcome::Done(Answer::Pod(pod)) = outcome {
                     self.in_flight.remove(&uid);
-                    self.marked.insert(uid, version.clone());
+                    self.marked.insert(uid, Pod::clone(pod));
                     return;
                 }
                 uid
@@ -421,9 +426,18 @@ impl NodeHandovers {
             HandoverCall::Release(uid) | HandoverCall::Delete(uid) => uid,
         };
         self.in_flight.remove(&uid);
-        let is_refused = matches!(outcome, Outcome::Refused(_));
-        self.retry_at
-            .insert(uid, now + if is_refused { REFUSED_RETRY } else { RETRY });
+        let failures = self.failures.entry(uid.clone()).or_default();
+        *failures = if matches!(outcome, Outcome::Done(_)) {
+            0
+        } else {
+            failures.saturating_add(1)
+        };
+        let pause = if matches!(outcome, Outcome::Refused(_)) {
+            REFUSED_RETRY
+        } else {
+            schedule::retry_pause(*failures).max(RETRY)
+        };
+        self.retry_at.insert(uid, now + pause);
     }
 
     /// Raises an alarm about pods that wait for a steward that may write.

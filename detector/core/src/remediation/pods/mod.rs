@@ -1,9 +1,9 @@
-//! The pods of a dead node. In each round, this steward lists them. It hands most of them over to their Deployments,
-//! which can be undone. Then it marks all of them, and deletes the others after a confirmation. The first round follows
-//! the taint. Later rounds find the pods that were assigned late.
+//! The pods of a dead node. Each one is handed over to its Deployment, deleted after a confirmation, or stays for a named
+//! reason. All that may be changed are marked.
 //!
-//! No replacement pod waits for a mark. After each mark, the ReplicaSet controller updates a status, and creates no pod
-//! meanwhile.
+//! A list shows the pods, and each step sends the writes that they still need. After a failed write, the next list
+//! shows what has come of it. The pauses between these lists grow. When each pod has its result, two more lists find
+//! the pods that Kubernetes has assigned late.
 
 pub(super) mod action;
 pub(super) mod facts;
@@ -11,489 +11,546 @@ mod handover_steps;
 pub(super) mod handovers;
 pub(super) mod rebalance;
 pub(super) mod stuck;
+mod summary;
+mod work;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use crate::incident::Step;
-use crate::profile::LATE_PODS;
-use crate::remediation::api::objects::{EventObject, Owner, Pod, PodRef};
-use crate::remediation::api::{Answer, Outcome, RequiredVerdict};
-use crate::remediation::confirmation::Confirmation;
+use crate::incident::{Step, WriteKind};
+use crate::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS, WRITE_TIMEOUT};
+use crate::remediation::api::webhook::Admission;
+use crate::remediation::api::{Answer, Outcome, RequestId, RequiredVerdict};
 use crate::remediation::context::Context;
 use crate::remediation::ledger::Progress;
-use crate::remediation::ledger::budget;
 use crate::remediation::node::failed_node::FailedNode;
-use crate::remediation::pods::action::StayReason;
-use crate::remediation::pods::facts::PodFacts;
-use crate::remediation::purpose::Purpose;
-use crate::remediation::schedule::{CONFIRMATION_GIVEN_UP, MARK_VALID};
+use crate::remediation::pods::action::PodAction;
+use crate::remediation::pods::facts::{LIST_VALID, PodFacts};
+use crate::remediation::pods::summary::Summary;
+use crate::remediation::pods::work::{PodWork, Write};
+use crate::remediation::policy;
+use crate::remediation::purpose::{FactCall, NodeCall, PodWrite};
+use crate::remediation::schedule::{self, BUDGET_KEPT, KUBERNETES_NOTICES_AFTER};
+use crate::remediation::stores::webhooks::NeededWebhook;
 use crate::time::Instant;
+use crate::verdict::Verdict;
+
+/// No pod is handed over or deleted on the basis of an older list. A normal wait for a confirmation is shorter.
+const DECISION_VALID: Duration = Duration::from_secs(15);
+
+/// Longest time after the verdict for which replacements wait for a webhook that has died with the node.
+const WEBHOOK_WAIT: Duration = Duration::from_secs(30);
+
+/// A webhook that still has other backends is safe to call after this time. By then, the agents have ended the API
+/// server's connections to the dead one. It only delays pods that would silently miss a mutation.
+const CONNECTIONS_END: Duration = Duration::from_millis(200);
 
 /// The pods of one node, and this steward's work on them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodePods {
     pub(crate) facts: PodFacts,
-    /// UIDs of the pods that are known to have opted out. Their endpoints are left alone.
+    /// UIDs of the pods that are known to have opted out, now or in an earlier list. Their endpoints are left alone.
     opted_out: BTreeSet<String>,
-    /// UIDs of the pods that this steward has marked.
-    marked: BTreeSet<String>,
-    /// Whether the pods of a deaf node were marked.
-    are_deaf_pods_marked: bool,
-    /// UIDs of the pods whose handover got no answer. They are deleted if the next list still shows them with their
-    /// ReplicaSet.
-    without_answer: BTreeSet<String>,
-    /// UIDs of the pods for which nothing is left to do.
-    finished: BTreeSet<String>,
-    /// UIDs of the pods that have a replacement, or get one.
-    pub(crate) replaced: BTreeSet<String>,
-    /// Number of pods handed over so far.
-    handed_over: usize,
-    /// Number of pods deleted so far.
-    deleted: usize,
-    /// Number of pods spared so far, by reason.
-    spared: BTreeMap<StayReason, usize>,
+    /// Backends of webhooks come first. The rest is sorted by owner, so that Kubernetes changes an EndpointSlice once,
+    /// and not once per pod.
+    pods: Vec<PodWork>,
+    /// The last list that `pods` has taken in.
+    list: Option<RequestId>,
+    /// When the pods are listed again, as something has failed.
+    retry_at: Option<Instant>,
+    /// Number of such lists since nothing was left to do.
+    retries: u32,
+    /// When the work on the pods of the dead node began.
+    started_at: Option<Instant>,
+    /// When the API server last accepted a handover.
+    handed_over_at: Instant,
+    /// When each pod first had its result, and the number of [`LATE_PODS`] that were listed since.
+    settled: Option<(Instant, usize)>,
+    is_finished: bool,
+    summary: Summary,
 }
 
 impl NodePods {
-    /// UIDs of the pods that are known to have opted out, now or in an earlier list.
-    pub(crate) fn update_opted_out(&mut self) -> &BTreeSet<String> {
-        self.opted_out.extend(self.facts.opted_out());
+    /// UIDs of the pods whose endpoints are left alone.
+    pub(crate) const fn opted_out(&self) -> &BTreeSet<String> {
         &self.opted_out
     }
 
-    /// Marks the pods of a deaf node. Otherwise Kubernetes would set their endpoints to ready again after a second.
-    pub(crate) fn mark_deaf_pods(&mut self, node: &FailedNode, context: &mut Context) {
-        if self.are_deaf_pods_marked {
+    /// Whether this steward has got a replacement for the pod with this UID.
+    pub(crate) fn is_replaced(&self, uid: &str) -> bool {
+        self.pods
+            .iter()
+            .any(|work| work.is_replaced && work.pod.id.uid == uid)
+    }
+
+    /// Whether the pods were listed, and no mark is missing.
+    pub(crate) fn are_marked(&self) -> bool {
+        self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark == Write::Over))
+    }
+
+    /// Handles that the node has become dead, or is heard again. Its pods are read again.
+    pub(crate) fn reconsider(&mut self, now: Instant) {
+        if self.list.is_some() {
+            self.facts.take_list();
+            (self.retry_at, self.started_at) = (Some(now), None);
+        }
+    }
+
+    /// Repeats the writes that have failed or hang, without a pause.
+    pub(crate) fn try_again(&mut self, node: &FailedNode, context: &mut Context) {
+        let mut needs_list = self.retry_at.is_some();
+        for work in &mut self.pods {
+            if matches!(work.replace, Write::Sent(at) if context.now >= at + WRITE_TIMEOUT)
+                && matches!(work.action, Some(PodAction::HandOver(_)))
+            {
+                cancel_handover(work, node, context);
+                (work.replace, needs_list) = (Write::Failed, true);
+            }
+        }
+        if needs_list {
+            (self.retry_at, self.retries) = (Some(context.now), 0);
+        }
+    }
+
+    /// Sends all that is due, except deletes. The node has the taint.
+    pub(crate) fn step(&mut self, node: &mut FailedNode, context: &mut Context) {
+        let has_budget = context.ledger.has_death_budget(node.incident.subject);
+        if node.is_dead() && has_budget && self.started_at.is_none() {
+            self.started_at = Some(context.now);
+            node.progress = node.progress.max(Progress::Tainted);
+        }
+        let is_dead = node.is_dead() && self.started_at.is_some();
+        if self.is_finished || !(is_dead || node.verdict() == Some(Verdict::Deaf)) {
             return;
         }
-        self.update_opted_out();
-        self.facts.forget_old_list(context.now);
-        if !self.facts.has_list() && context.now >= node.retry_at {
+        self.take_in_list(node, context);
+        self.decide(is_dead, node, context);
+        let is_replacing = is_dead && has_budget && self.has_replacements_due(node, context);
+        if is_replacing && !self.is_list_valid(context.now) {
+            self.retry_at.get_or_insert(context.now);
+        } else if is_replacing {
+            self.hand_over(node, context);
+        }
+        self.mark(is_dead, node, context);
+        self.list_if_due(node, context);
+        if is_dead {
+            self.note_progress(node, context);
+        }
+    }
+
+    fn is_list_valid(&self, now: Instant) -> bool {
+        self.facts
+            .listed_as()
+            .is_some_and(|(_, at)| now.since(at) < DECISION_VALID)
+    }
+
+    /// Brings `pods` up to date with a new list.
+    fn take_in_list(&mut self, node: &FailedNode, context: &Context) {
+        let is_new = |&(list, at): &(RequestId, Instant)| {
+            self.list != Some(list) && context.now.since(at) < LIST_VALID
+        };
+        let Some((list, _)) = self.facts.listed_as().filter(is_new) else {
+            return;
+        };
+        self.list = Some(list);
+        let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
+        let known = std::mem::take(&mut self.pods).into_iter();
+        let mut known: BTreeMap<_, _> = known.map(|work| (work.pod.id.uid.clone(), work)).collect();
+        for pod in self.facts.listed() {
+            self.pods.push(match known.remove(&pod.id.uid) {
+                Some(mut work) => {
+                    work.handle_listed(pod, list, context.now);
+                    work
+                }
+                None => PodWork::new(pod.clone(), backends.contains(&pod.id.uid), context.now),
+            });
+        }
+        self.pods.sort_by_cached_key(|work| {
+            let id = work.pod.id.clone();
+            (
+                !work.serves_webhook,
+                id.namespace,
+                work.pod.owner.clone(),
+                id.name,
+            )
+        });
+    }
+
+    /// Decides about each pod whose facts are there, and notes the results that need no write.
+    fn decide(&mut self, is_dead: bool, node: &FailedNode, context: &mut Context) {
+        for work in &mut self.pods {
+            if work.is_undecided()
+                && let Some(action) = self.facts.decide(&work.pod, &context.owners, context.now)
+            {
+                work.decide(action);
+            }
+            if !is_dead || work.replace != Write::Due {
+                continue;
+            }
+            if policy::has_replacement(&work.pod) {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                if work.was_offered {
+                    // The handover has arrived, and only its answer was lost.
+                    let deployment = work.pod.owner.clone().unwrap_or_default();
+                    self.summary.note_handover(work.pod.id.clone(), deployment);
+                    context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
+                }
+            } else if let Some(PodAction::Stay(reason)) = work.action {
+                work.replace = Write::Over;
+                self.summary.note_spared(reason);
+                let step = Step::Spared {
+                    pod: work.pod.id.to_string(),
+                    reason: reason.text().to_owned(),
+                };
+                context.record(&node.incident, step, context.now);
+            }
+        }
+        if self.pods.iter().any(PodWork::is_undecided) && !self.facts.is_listing() {
+            // If a fact is still missing by then, the next list asks for it again.
+            let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
+            let listed_at = self.facts.listed_as().map_or(Instant(0), |(_, at)| at);
+            if context.now >= listed_at + pause {
+                self.retry_at.get_or_insert(context.now);
+            }
+        }
+    }
+
+    /// The webhooks for which replacements wait now.
+    fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
+        // In a dry run, the backend gets no replacement either.
+        if context.now >= node.failed_at + WEBHOOK_WAIT || context.is_dry_run_on(node.incident.subject) {
+            return Vec::new();
+        }
+        let are_connections_over = self
+            .started_at
+            .is_some_and(|at| context.now >= at + CONNECTIONS_END);
+        let mut needed = context.webhooks.needed_on(&node.incident.node, &context.slices);
+        needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
+        needed
+    }
+
+    /// Whether the replacement of this pod must pass one of these webhooks. Their own backends wait for none.
+    fn waits_for(&self, webhooks: &[NeededWebhook<'_>], work: &PodWork) -> bool {
+        let namespace = self.facts.labels_of(&work.pod.id.namespace);
+        let matches = |needed: &NeededWebhook<'_>| {
+            needed
+                .webhook
+                .matches(Admission::NEW_POD, Some(&work.pod.labels), namespace)
+        };
+        !work.serves_webhook && webhooks.iter().any(matches)
+    }
+
+    /// Positions of the pods whose handover is due.
+    fn due_handovers(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
+        self.due(PodWork::needs_handover, node, context)
+    }
+
+    /// Positions of the pods that are deleted if a confirmation finds the node dead now.
+    fn due_deletes(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
+        if context.is_quorum_reduced(node.incident.subject) {
+            return Vec::new();
+        }
+        self.due(
+            |work| work.needs_delete() && context.now >= delete_due(work, node, context),
+            node,
+            context,
+        )
+    }
+
+    fn due(&self, is_due: impl Fn(&PodWork) -> bool, node: &FailedNode, context: &Context) -> Vec<usize> {
+        let mut due: Vec<_> = self
+            .pods
+            .iter()
+            .enumerate()
+            .filter(|(_, work)| is_due(work))
+            .collect();
+        if !due.is_empty() {
+            let webhooks = self.awaited_webhooks(node, context);
+            due.retain(|(_, work)| !self.waits_for(&webhooks, work));
+        }
+        due.into_iter().map(|(position, _)| position).collect()
+    }
+
+    fn has_replacements_due(&self, node: &FailedNode, context: &Context) -> bool {
+        !self.due_handovers(node, context).is_empty() || !self.due_deletes(node, context).is_empty()
+    }
+
+    fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
+        for position in self.due_handovers(node, context) {
+            if let Some(work) = self.pods.get_mut(position)
+                && let Some(PodAction::HandOver(deployment)) = &work.action
+            {
+                writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
+                (work.replace, work.was_offered) = (Write::Sent(context.now), true);
+            }
+        }
+    }
+
+    /// Sends the marks that are due. Without them, Kubernetes would set the endpoints to ready again after a second.
+    fn mark(&mut self, is_dead: bool, node: &FailedNode, context: &mut Context) {
+        let required = if is_dead {
+            RequiredVerdict::Dead
+        } else {
+            RequiredVerdict::NeedsRemediation
+        };
+        for work in &mut self.pods {
+            if context.now >= work.mark_due(self.handed_over_at) {
+                work.mark = Write::Sent(context.now);
+                let purpose = NodeCall::Pod(PodWrite::Mark, work.pod.id.uid.clone());
+                writes::mark(
+                    work.pod.id.clone(),
+                    required,
+                    purpose.into(),
+                    &node.incident,
+                    context,
+                );
+            }
+        }
+    }
+
+    /// Whether pods wait only for a confirmation.
+    pub(crate) fn may_delete(&self, node: &FailedNode, context: &Context) -> bool {
+        !self.is_finished
+            && self.is_list_valid(context.now)
+            && context.ledger.has_death_budget(node.incident.subject)
+            && !self.due_deletes(node, context).is_empty()
+    }
+
+    /// Sends the deletes that are due. A confirmation allows them until `not_after`.
+    pub(crate) fn delete(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
+        let may_be_late = context.now >= node.failed_at + KUBERNETES_NOTICES_AFTER
+            && context
+                .nodes
+                .get(node.incident.subject)
+                .is_some_and(|object| object.is_lost);
+        for position in self.due_deletes(node, context) {
+            if let Some(work) = self.pods.get_mut(position) {
+                work.replace = Write::Sent(context.now);
+                let purpose = NodeCall::Pod(PodWrite::Delete, work.pod.id.uid.clone());
+                writes::delete(
+                    &work.pod,
+                    may_be_late,
+                    not_after,
+                    purpose.into(),
+                    &node.incident,
+                    context,
+                );
+            }
+        }
+    }
+
+    /// When the next of the lists for late pods is due.
+    fn late_list_at(&self) -> Option<Instant> {
+        let (since, lists) = self.settled?;
+        LATE_PODS.get(lists).map(|&wait| since + wait)
+    }
+
+    fn list_if_due(&mut self, node: &FailedNode, context: &mut Context) {
+        if self.facts.is_listing() {
+            return;
+        }
+        let is_first = self.list.is_none() && self.retry_at.is_none();
+        let is_retry = self.retry_at.take_if(|at| context.now >= *at).is_some();
+        let is_late = self.late_list_at().is_some_and(|at| context.now >= at);
+        self.retries = self.retries.saturating_add(is_retry.into());
+        if let Some((_, lists)) = self.settled.as_mut().filter(|_| is_late) {
+            *lists += 1;
+        }
+        if is_first || is_retry || is_late {
             self.facts.list(&node.incident, context);
         }
-        let plan = self
-            .facts
-            .plan(&self.finished, &self.marked, false, &context.owners, context.now);
-        if let Some(plan) = plan {
-            self.facts.take_list();
-            self.are_deaf_pods_marked = true;
-            send_marks(plan.mark, RequiredVerdict::NeedsRemediation, node, context);
-        }
     }
 
-    /// Some of these marks have failed.
-    pub(crate) const fn mark_deaf_pods_again(&mut self) {
-        self.are_deaf_pods_marked = false;
+    /// Schedules the list after which failed calls are repeated.
+    fn retry_later(&mut self, now: Instant) {
+        self.retry_at
+            .get_or_insert(now + schedule::retry_pause(self.retries.saturating_add(1)));
     }
 
-    /// Reason and text of the Event about the first round.
-    fn summary(&self) -> (&'static str, String) {
-        let spared = self
-            .spared
-            .iter()
-            .map(|(why, pods)| format!("{pods}: {}", why.text()));
-        let spared: Vec<String> = spared.collect();
-        let reason = if self.handed_over > 0 && self.deleted == 0 {
-            "PodsHandedOver"
-        } else {
-            "PodsDeleted"
-        };
-        let note = format!(
-            "{} pods handed over, {} deleted, {} spared ({})",
-            self.handed_over,
-            self.deleted,
-            self.spared.values().sum::<usize>(),
-            spared.join("; ")
-        );
-        (reason, note)
-    }
-}
-
-/// Sends all marks at once.
-fn send_marks(pods: Vec<Pod>, standing: RequiredVerdict, node: &FailedNode, context: &mut Context) {
-    for pod in pods {
-        let purpose = Purpose::Mark(pod.id.uid.clone());
-        writes::mark(pod.id, standing, purpose, &node.incident, context);
-    }
-}
-
-/// Stage of a round.
-#[derive(Clone, Debug, PartialEq)]
-enum PodStage {
-    /// Waits for this time, at which the pods are listed.
-    BeforeList(Instant),
-    /// Waits for the list of pods, and for the facts that decide about them.
-    Reading,
-    /// Waits until all pods that can be handed over are.
-    HandingOver,
-    /// Waits for the answers to the marks.
-    Marking,
-    /// Waits for a confirmation.
-    Confirming(Confirmation),
-    /// Waits for the answers to the deletes of these pods (UIDs).
-    Deleting(BTreeSet<String>),
-    /// All work is done, or nothing more can be done.
-    Finished,
-}
-
-/// One round over the pods of a node.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct PodRound {
-    /// Number of earlier rounds.
-    number: usize,
-    /// When the deletes of the first round were done. In the first round: when it began.
-    since: Instant,
-    stage: PodStage,
-    /// Since when all marks of this round are there. None: they are not.
-    marked_at: Option<Instant>,
-    /// Pods that are marked after the handovers.
-    pods_to_mark: Vec<Pod>,
-    /// UIDs of the pods whose mark was sent in this round and has no answer yet.
-    open_marks: BTreeSet<String>,
-    /// Pods that are being handed over to these Deployments, by UID.
-    pods_to_hand_over: BTreeMap<String, (Pod, Owner)>,
-    /// Pods that were handed over to these Deployments in this round.
-    handed_over: Vec<(PodRef, Owner)>,
-    /// Marked pods that may be deleted, by UID. Each has the version that its mark created.
-    pods_to_delete: BTreeMap<String, Pod>,
-}
-
-impl PodRound {
-    const fn new(number: usize, since: Instant, stage: PodStage) -> Self {
-        Self {
-            number,
-            since,
-            stage,
-            marked_at: None,
-            pods_to_mark: Vec::new(),
-            open_marks: BTreeSet::new(),
-            pods_to_hand_over: BTreeMap::new(),
-            handed_over: Vec::new(),
-            pods_to_delete: BTreeMap::new(),
-        }
-    }
-
-    /// Starts the first round.
-    pub(crate) const fn first(now: Instant) -> Self {
-        Self::new(0, now, PodStage::Reading)
-    }
-
-    /// For a node whose pods are left to Kubernetes.
-    pub(crate) const fn finished(now: Instant) -> Self {
-        Self::new(0, now, PodStage::Finished)
-    }
-
-    /// Whether no round follows.
-    pub(crate) fn is_finished(&self) -> bool {
-        self.stage == PodStage::Finished
-    }
-
-    /// Whether there is nothing to do before the confirmation.
-    pub(crate) const fn is_waiting(&self) -> bool {
-        matches!(&self.stage, PodStage::Confirming(confirmation) if confirmation.is_waiting())
-    }
-
-    /// When the next step is due. Other steps follow an answer.
-    pub(crate) const fn deadline(&self) -> Instant {
-        match &self.stage {
-            PodStage::BeforeList(until) => *until,
-            PodStage::Confirming(confirmation) => confirmation.deadline(),
-            PodStage::Reading
-            | PodStage::HandingOver
-            | PodStage::Marking
-            | PodStage::Deleting(_)
-            | PodStage::Finished => Instant::NEVER,
-        }
-    }
-
-    /// Does the next step. Returns whether another step may follow at once.
-    pub(crate) fn step(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) -> bool {
-        match &mut self.stage {
-            PodStage::BeforeList(until) => {
-                let is_due = context.now >= *until;
-                if is_due {
-                    pods.facts.take_list();
-                    self.stage = PodStage::Reading;
-                }
-                is_due
-            }
-            PodStage::Reading => self.hand_over(pods, node, context),
-            PodStage::HandingOver => {
-                let is_done = self.pods_to_hand_over.is_empty();
-                if is_done {
-                    self.stage = PodStage::Marking;
-                    let marks = std::mem::take(&mut self.pods_to_mark);
-                    self.open_marks = marks.iter().map(|pod| pod.id.uid.clone()).collect();
-                    send_marks(marks, RequiredVerdict::Dead, node, context);
-                }
-                is_done
-            }
-            PodStage::Marking => {
-                let is_done = self.open_marks.is_empty();
-                if is_done {
-                    self.finish_marks(node, context);
-                }
-                is_done
-            }
-            PodStage::Confirming(confirmation) => {
-                // A node that waited for an announced reboot has used no budget. It needs a place in the
-                // budget again.
-                let subject = node.incident.subject;
-                let has_budget = !context.ledger.is_busy(subject)
-                    && context
-                        .ledger
-                        .get(subject)
-                        .is_some_and(budget::needs_death_budget);
-                let may_start = has_budget && !context.is_quorum_reduced(subject);
-                let is_old = |marked: Instant| context.now.since(marked) > MARK_VALID;
-                if may_start && context.now >= confirmation.deadline() && self.marked_at.is_some_and(is_old) {
-                    self.stage = PodStage::BeforeList(context.now);
-                    return true;
-                }
-                let dead_until = confirmation.step(may_start, &node.incident, Purpose::CheckNode, context);
-                if let Some(not_after) = dead_until.filter(|_| node.is_dead()) {
-                    self.send_deletes(not_after, node, context);
-                    return true;
-                }
-                false
-            }
-            PodStage::Deleting(open) => {
-                let is_done = open.is_empty();
-                if is_done {
-                    self.finish_deletes(pods, node, context);
-                }
-                is_done
-            }
-            PodStage::Finished => false,
-        }
-    }
-
-    /// Decides about all pods, and hands over those that can return.
-    fn hand_over(&mut self, pods: &mut NodePods, node: &FailedNode, context: &mut Context) -> bool {
-        pods.update_opted_out();
-        pods.facts.forget_old_list(context.now);
-        if !pods.facts.has_list() && context.now >= node.retry_at {
-            pods.facts.list(&node.incident, context);
-        }
-        // After a long wait, or after the wait of another steward, Kubernetes may soon remove the old marks.
-        let marks_again = self.marked_at.is_some() || node.is_rebooting() || pods.are_deaf_pods_marked;
-        let Some(plan) = pods.facts.plan(
-            &pods.finished,
-            &pods.marked,
-            marks_again,
-            &context.owners,
-            context.now,
-        ) else {
-            return false;
-        };
-        pods.facts.take_list();
-        for (pod, why) in plan.spare {
-            *pods.spared.entry(why).or_default() += 1;
-            let step = Step::Spared {
-                pod: pod.to_string(),
-                reason: why.text().to_owned(),
-            };
-            pods.finished.insert(pod.uid);
-            context.record(&node.incident, step, context.now);
-        }
-        self.pods_to_delete = plan.delete;
-        for (uid, (pod, deployment)) in plan.hand_over {
-            if pods.without_answer.contains(&uid) {
-                self.pods_to_delete.insert(uid, pod);
-            } else {
-                writes::hand_over(&pod, deployment.clone(), &node.incident, context);
-                self.pods_to_hand_over.insert(uid, (pod, deployment));
-            }
-        }
-        self.pods_to_mark = plan.mark;
-        self.stage = PodStage::HandingOver;
-        true
-    }
-
-    /// Handles the end of all marks. If there are pods to delete, the confirmation follows.
-    fn finish_marks(&mut self, node: &mut FailedNode, context: &mut Context) {
-        self.marked_at = Some(context.now);
-        node.progress = node.progress.max(Progress::Marked);
-        self.report_handovers(node, context);
-        self.stage = if self.pods_to_delete.is_empty() {
-            PodStage::Deleting(BTreeSet::new())
-        } else {
-            PodStage::Confirming(Confirmation::at(node.confirmation_due(&context.config.profile)))
-        };
-    }
-
-    /// Creates the Events about the pods that were handed over.
-    fn report_handovers(&mut self, node: &FailedNode, context: &mut Context) {
-        let name = &node.incident.node;
-        let mut deployments: BTreeMap<EventObject, usize> = BTreeMap::new();
-        for (pod, deployment) in std::mem::take(&mut self.handed_over) {
-            let deployment = EventObject::controller(pod.namespace.clone(), deployment);
-            *deployments.entry(deployment).or_default() += 1;
-            let note = format!("{name} is dead: this pod gets a replacement, and returns with its node");
-            context.create_event_about(EventObject::pod(pod), &node.incident, true, "HandedOver", note);
-        }
-        for (deployment, pods) in deployments {
-            let note =
-                format!("{pods} pods on the dead node {name} get replacements, and return with the node");
-            context.create_event_about(deployment, &node.incident, true, "PodsHandedOver", note);
-        }
-    }
-
-    /// Handles the answer to a call of this round.
-    pub(crate) fn handle_answer(
-        &mut self,
-        purpose: &Purpose,
-        outcome: Outcome,
-        pods: &mut NodePods,
-        node: &FailedNode,
-        context: &mut Context,
-    ) {
-        match purpose {
-            Purpose::CheckNode => {
-                if let PodStage::Confirming(confirmation) = &mut self.stage {
-                    confirmation.handle_node_check(node.incident.subject, &outcome, context.now);
-                }
-            }
-            Purpose::Mark(uid) => self.handle_mark(uid, outcome, pods),
-            Purpose::HandOver(uid) => self.handle_handover(uid, &outcome, pods),
-            Purpose::Delete(uid) => self.handle_delete(uid, &outcome, pods),
-            _ => {}
-        }
-    }
-
-    /// Handles the result of a confirmation that ended at `at`.
-    pub(crate) fn handle_confirmation(
-        &mut self,
-        nonce: u64,
-        is_dead: bool,
-        at: Instant,
-        node: &mut FailedNode,
-        context: &mut Context,
-    ) {
-        let is_own = match &mut self.stage {
-            PodStage::Confirming(confirmation) => confirmation.handle_result(nonce, is_dead, at, context.now),
-            _ => false,
-        };
-        if !is_own {
+    fn note_progress(&mut self, node: &mut FailedNode, context: &mut Context) {
+        if self.list.is_none() || self.facts.is_listing() {
             return;
         }
-        if is_dead {
-            node.unconfirmed_since = None;
-        } else {
-            let since = *node.unconfirmed_since.get_or_insert(context.now);
-            if context.now.since(since) >= CONFIRMATION_GIVEN_UP {
-                self.leave_pods_to_kubernetes(node, context);
-            }
+        if !self.pods.iter().any(PodWork::is_busy) {
+            self.summary.report_handovers(&node.incident, context);
+        }
+        if self
+            .pods
+            .iter()
+            .all(|work| matches!(work.mark, Write::Over | Write::Failed))
+        {
+            node.progress = node.progress.max(Progress::Marked);
+        }
+        if self.retry_at.is_some() || !self.pods.iter().all(PodWork::is_finished) {
+            return;
+        }
+        self.retries = 0;
+        if self.settled.is_none() {
+            self.settled = Some((context.now, 0));
+            node.progress = node.progress.max(Progress::Deleted);
+            self.summary.report(&node.incident, context);
+        } else if self.late_list_at().is_none() {
+            self.finish(node, context);
         }
     }
 
-    /// Leaves the pods to Kubernetes. They keep their marks, and other dead nodes can use the budget.
-    fn leave_pods_to_kubernetes(&mut self, node: &mut FailedNode, context: &mut Context) {
-        self.finish(node);
-        let note = "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
-        context.alarm(format!("{}: {note}", node.incident.node));
-        context.create_event(&node.incident, true, "PodsLeft", note.to_owned());
+    fn finish(&mut self, node: &mut FailedNode, context: &mut Context) {
+        self.is_finished = true;
+        node.progress = node.progress.max(Progress::Done);
         context.record(&node.incident, Step::Closed, context.now);
     }
 
-    fn finish(&mut self, node: &mut FailedNode) {
-        node.progress = node.progress.max(Progress::Done);
-        self.stage = PodStage::Finished;
-    }
-
-    /// Sends all deletes at once.
-    fn send_deletes(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
-        self.stage = PodStage::Deleting(self.pods_to_delete.keys().cloned().collect());
-        for pod in self.pods_to_delete.values() {
-            let purpose = Purpose::Delete(pod.id.uid.clone());
-            let version = pod.resource_version.clone();
-            writes::delete(pod, version, not_after, purpose, &node.incident, context);
+    /// Gives up the deletes, as no confirmation succeeds. The pods keep their marks, and other dead nodes can use the
+    /// budget.
+    pub(crate) fn leave_to_kubernetes(&mut self, node: &mut FailedNode, context: &mut Context) {
+        if !self.is_finished && self.pods.iter().any(PodWork::needs_delete) {
+            let note =
+                "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
+            context.alarm(format!("{}: {note}", node.incident.node));
+            context.create_event(&node.incident, true, "PodsLeft", note.to_owned());
+            self.finish(node, context);
         }
     }
 
-    /// Handles that a pod was handed over, or why it was not.
-    fn handle_handover(&mut self, uid: &str, outcome: &Outcome, pods: &mut NodePods) {
-        let Some((pod, deployment)) = self.pods_to_hand_over.remove(uid) else {
+    /// Until when the node keeps its place in the budget, even if no write is due.
+    fn budget_kept_until(&self) -> Option<Instant> {
+        let settled_at = self.settled.map(|(since, _)| since);
+        self.started_at
+            .map(|started_at| started_at.max(settled_at.unwrap_or_default()) + BUDGET_KEPT)
+    }
+
+    /// Whether no handover or delete is due or in flight, so that another node can have the place in the budget.
+    pub(crate) fn is_waiting(&self, node: &FailedNode, context: &Context) -> bool {
+        let waits_for_reboot = node.is_in_reboot_grace(context.now) && node.progress >= Progress::Marked;
+        self.budget_kept_until()
+            .is_some_and(|until| context.now >= until || waits_for_reboot)
+            && !self
+                .pods
+                .iter()
+                .any(|work| matches!(work.replace, Write::Sent(_)))
+            && !self.has_replacements_due(node, context)
+    }
+
+    /// Handles the answer to a read.
+    pub(crate) fn handle_fact(
+        &mut self,
+        call: FactCall,
+        outcome: Outcome,
+        node: &FailedNode,
+        context: &mut Context,
+    ) {
+        if !self.facts.handle_answer(call, outcome, &node.incident, context) {
+            self.retry_later(context.now);
+        }
+        self.opted_out.extend(self.facts.opted_out());
+    }
+
+    /// Handles the answer to a write to the pod with this UID.
+    pub(crate) fn handle_write(
+        &mut self,
+        write: PodWrite,
+        uid: &str,
+        outcome: Outcome,
+        node: &FailedNode,
+        context: &mut Context,
+    ) {
+        // A later list may have shown that the pod is gone.
+        let Some(work) = self.pods.iter_mut().find(|work| work.pod.id.uid == uid) else {
             return;
         };
-        match outcome {
-            Outcome::Done(_) => {
-                pods.handed_over += 1;
-                pods.replaced.insert(uid.to_owned());
-                pods.finished.insert(uid.to_owned());
-                self.handed_over.push((pod.id, deployment));
+        work.known_since = context.last_call();
+        match (write, outcome) {
+            (_, Outcome::Missing) => (work.replace, work.mark) = (Write::Over, Write::Over),
+            (PodWrite::Mark, Outcome::Done(answer)) => {
+                (work.mark, work.marked_at) = (Write::Over, Some(context.now));
+                // A dry run has no new state.
+                if let Answer::Pod(pod) = answer {
+                    work.has_own_mark |= node.is_dead();
+                    if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
+                        // The mark has overtaken the handover, which can only end in a conflict now.
+                        cancel_handover(work, node, context);
+                        work.replace = Write::Due;
+                    }
+                    work.set_state(*pod);
+                }
             }
-            Outcome::Refused(_) => {
-                self.pods_to_delete.insert(uid.to_owned(), pod);
+            (PodWrite::Mark, Outcome::Refused(_)) => {
+                work.mark = Write::Over;
+                if matches!(work.action, Some(PodAction::Delete(_))) && work.marked_at.is_none() {
+                    work.replace = Write::Over;
+                }
             }
-            Outcome::GaveUp(_) => {
-                pods.without_answer.insert(uid.to_owned());
+            (PodWrite::Mark, Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale) => {
+                work.mark = Write::Failed;
+                self.retry_later(context.now);
             }
-            // The node is back, or the pod has changed since the list. A later list shows it again.
-            Outcome::Stale | Outcome::Conflict | Outcome::Missing => {}
+            (PodWrite::HandOver, Outcome::Done(answer)) => {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                self.handed_over_at = context.now;
+                let deployment = match (answer, &work.action) {
+                    (_, Some(PodAction::HandOver(deployment))) => Some(deployment.clone()),
+                    (Answer::Pod(pod), _) => pod.owner,
+                    _ => None,
+                };
+                self.summary
+                    .note_handover(work.pod.id.clone(), deployment.unwrap_or_default());
+            }
+            (PodWrite::HandOver, Outcome::Refused(_)) => {
+                (work.replace, work.action, work.is_handover_refused) = (Write::Due, None, true);
+            }
+            (PodWrite::Delete, Outcome::Done(_)) => {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                self.summary.note_delete();
+            }
+            (PodWrite::Delete, Outcome::Refused(_)) => work.replace = Write::Over,
+            // The pod has changed, or its state is not known. A handover that got no answer never turns into a delete.
+            (
+                PodWrite::HandOver | PodWrite::Delete,
+                Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale,
+            ) => {
+                work.replace = Write::Failed;
+                self.retry_later(context.now);
+            }
         }
     }
 
-    /// Handles the answer to a mark.
-    fn handle_mark(&mut self, uid: &str, outcome: Outcome, pods: &mut NodePods) {
-        if !self.open_marks.remove(uid) {
-            // This mark is from before this round, or nothing follows it.
-            return;
+    /// When the next step is due. Other steps follow an answer.
+    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
+        if self.is_finished {
+            return Instant::NEVER;
         }
-        let Outcome::Done(answer) = outcome else {
-            // A later list shows the pod again.
-            pods.finished.remove(uid);
-            self.pods_to_delete.remove(uid);
-            return;
-        };
-        pods.marked.insert(uid.to_owned());
-        // A dry run has no new version.
-        if let (Answer::Version(version), Some(pod)) = (answer, self.pods_to_delete.get_mut(uid)) {
-            pod.resource_version = version;
-        }
+        let listed_at = self.facts.listed_as().map(|(_, at)| at);
+        let is_undecided = self.pods.iter().any(PodWork::is_undecided);
+        let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
+        let of_node = [
+            self.retry_at,
+            self.late_list_at(),
+            self.budget_kept_until(),
+            listed_at.filter(|_| is_undecided).map(|at| at + pause),
+            self.started_at.map(|at| at + CONNECTIONS_END),
+            Some(node.failed_at + WEBHOOK_WAIT),
+        ];
+        let marks = self.pods.iter().map(|work| work.mark_due(self.handed_over_at));
+        let deletes = self.pods.iter().filter(|work| work.needs_delete());
+        let deletes = deletes.map(|work| delete_due(work, node, context));
+        context.first_timer(of_node.into_iter().flatten().chain(marks).chain(deletes))
     }
+}
 
-    /// Handles the answer to a delete.
-    fn handle_delete(&mut self, uid: &str, outcome: &Outcome, pods: &mut NodePods) {
-        if let PodStage::Deleting(open) = &mut self.stage {
-            open.remove(uid);
-        }
-        match outcome {
-            // The confirmation was too old when this delete should leave. Another confirmation follows.
-            Outcome::Stale => return,
-            Outcome::Done(_) => {
-                pods.deleted += 1;
-                pods.replaced.insert(uid.to_owned());
-                pods.finished.insert(uid.to_owned());
-            }
-            Outcome::Missing | Outcome::Refused(_) => {
-                pods.finished.insert(uid.to_owned());
-            }
-            // The pod has changed since its mark, or its state is not known. A later list shows it again.
-            Outcome::Conflict | Outcome::GaveUp(_) => {}
-        }
-        self.pods_to_delete.remove(uid);
+/// When the confirmation for the delete of this pod may start. Its owner expects that a pause costs it nothing, so a
+/// refused handover has the longest wait.
+fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
+    let due = node.confirmation_due(&context.config.profile);
+    if work.is_handover_refused {
+        due.max(node.failed_at + CONFIRMATION_WAIT_MAX)
+    } else {
+        due
     }
+}
 
-    /// Handles the end of all deletes. The next round starts later, as Kubernetes assigns some pods late.
-    fn finish_deletes(&mut self, pods: &NodePods, node: &mut FailedNode, context: &mut Context) {
-        if !self.pods_to_delete.is_empty() {
-            self.stage = PodStage::Confirming(Confirmation::at(context.now));
-            return;
-        }
-        if self.number == 0 {
-            node.progress = node.progress.max(Progress::Deleted);
-            self.since = context.now;
-            let (reason, note) = pods.summary();
-            context.create_event(&node.incident, true, reason, note);
-        }
-        if let Some(&wait) = LATE_PODS.get(self.number) {
-            let list_at = self.since + wait;
-            *self = Self::new(self.number + 1, self.since, PodStage::BeforeList(list_at));
-        } else {
-            self.finish(node);
-            context.record(&node.incident, Step::Closed, context.now);
-        }
-    }
+fn cancel_handover(work: &mut PodWork, node: &FailedNode, context: &mut Context) {
+    let handover = NodeCall::Pod(PodWrite::HandOver, work.pod.id.uid.clone());
+    context.cancel(node.incident.subject, |call| *call == handover);
+    work.known_since = context.last_call();
 }

@@ -3,7 +3,7 @@
 use crate::remediation::api::objects::{Handover, Owner, Pod, PodRef};
 use crate::remediation::api::{Call, PodChange, RequiredVerdict};
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::purpose::Purpose;
+use crate::remediation::purpose::{NodeCall, PodWrite, Purpose};
 use crate::time::Instant;
 
 /// Sets a pod to not ready, and marks it for a disruption.
@@ -33,14 +33,19 @@ pub(crate) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, conte
         change: PodChange::HandOver { deployment, handover },
     };
     let guard = incident.guard(RequiredVerdict::Dead, Instant::NEVER);
-    context.send(incident, Some(guard), call, Purpose::HandOver(pod.id.uid.clone()));
+    context.send(
+        incident,
+        Some(guard),
+        call,
+        NodeCall::Pod(PodWrite::HandOver, pod.id.uid.clone()),
+    );
 }
 
-/// Deletes a marked pod. `resource_version` is the one that the mark created. A confirmation allows this until
-/// `not_after`.
+/// Deletes a pod in the state that its mark created. A confirmation allows this until `not_after`. `may_be_late`:
+/// Kubernetes has noticed the death, too.
 pub(crate) fn delete(
     pod: &Pod,
-    resource_version: String,
+    may_be_late: bool,
     not_after: Instant,
     purpose: Purpose,
     incident: &Incident,
@@ -49,8 +54,9 @@ pub(crate) fn delete(
     let guard = incident.guard(RequiredVerdict::Dead, not_after);
     let call = Call::Delete {
         pod: pod.id.clone(),
-        resource_version,
+        resource_version: pod.resource_version.clone(),
         has_no_grace: pod.has_no_grace,
+        may_be_late,
     };
     context.send(incident, Some(guard), call, purpose);
 }

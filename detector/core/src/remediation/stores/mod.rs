@@ -4,3 +4,4 @@ pub(super) mod nodes;
 pub(super) mod owners;
 pub(super) mod slices;
 pub mod verdicts;
+pub(super) mod webhooks;

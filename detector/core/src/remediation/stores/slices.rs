@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use crate::remediation::api::objects::{Endpoint, EndpointSlice};
+use crate::remediation::api::webhook::ServiceName;
 
 /// Namespace and name of an EndpointSlice.
 pub(crate) type SliceKey = (String, String);
@@ -69,6 +70,27 @@ impl SliceIndex {
     pub(crate) fn on<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a EndpointSlice> + use<'a> {
         let keys = self.nodes.get(node).into_iter().flatten();
         keys.filter_map(|key| self.slices.get(key))
+    }
+
+    /// The EndpointSlices of a Service.
+    pub(crate) fn of<'a>(&'a self, service: &'a ServiceName) -> impl Iterator<Item = &'a EndpointSlice> {
+        let from_namespace = self.slices.range((service.namespace.clone(), String::new())..);
+        from_namespace
+            .map(|(_, slice)| slice)
+            .take_while(|slice| slice.namespace == service.namespace)
+            .filter(|slice| slice.belongs_to(service))
+    }
+
+    /// Whether this new state of an EndpointSlice has a ready pod that the known one lacks. Pods on the nodes for which
+    /// `is_dead` holds do not count.
+    pub(crate) fn gains_ready_pod(&self, slice: &EndpointSlice, is_dead: impl Fn(&str) -> bool) -> bool {
+        let old = self.slices.get(&(slice.namespace.clone(), slice.name.clone()));
+        let was_ready = |new: &Endpoint| {
+            let mut old = old.into_iter().flat_map(|old| old.endpoints.iter().flatten());
+            old.any(|old| old.ready && old.pod == new.pod)
+        };
+        let mut endpoints = slice.endpoints.iter().flatten();
+        endpoints.any(|endpoint| endpoint.ready && !was_ready(endpoint) && !is_dead(&endpoint.node))
     }
 
     /// The EndpointSlices with ready endpoints of this node, and the positions of these endpoints. Endpoints
@@ -151,6 +173,7 @@ mod tests {
         EndpointSlice {
             namespace: "d".into(),
             name: name.into(),
+            service: String::new(),
             endpoints: endpoints
                 .iter()
                 .map(|&(node, pod, ready)| {

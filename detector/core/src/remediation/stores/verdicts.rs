@@ -80,13 +80,17 @@ impl Verdicts {
     }
 
     /// The host says through the API server that this boot lives. A verdict of `Deaf`, `Leaving` or `Dead`
-    /// then becomes `Partial`, until the judge sends another one.
-    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId) {
-        if let Some((judged_boot, verdict, _)) = self.table().by_member.get_mut(&subject)
-            && *judged_boot == boot
-        {
-            *verdict = (*verdict).min(Verdict::Partial);
-        }
+    /// then becomes `Partial`, until the judge sends another one. Returns whether it did.
+    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId) -> bool {
+        let mut table = self.table();
+        let Some((_, verdict, _)) = table
+            .by_member
+            .get_mut(&subject)
+            .filter(|(judged, ..)| *judged == boot)
+        else {
+            return false;
+        };
+        std::mem::replace(verdict, (*verdict).min(Verdict::Partial)).needs_remediation()
     }
 
     /// Stores the state of the pause switch. Returns whether it has changed.

@@ -3,9 +3,12 @@
 //! There are no controllers. If a test needs their work, it does this work itself at the right moment. The
 //! simulation in tests/sim has controllers.
 
+use std::time::Duration;
+
 use super::world::{RemediationHarness, START, id};
 use crate::profile::CONFIRMATION_VALID;
 use crate::remediation::api::objects::{Node, OwnTaint, Pod, PodRef, Taint};
+use crate::remediation::api::tries::LONGEST_TRY;
 use crate::remediation::api::{Call, Outcome, PodChange};
 use crate::remediation::double::ApiServer;
 use crate::remediation::ledger::Ledger;
@@ -70,7 +73,9 @@ impl RemediationHarness {
                 self.assert_tainted(pod, "handed over");
                 assert_eq!(pod.owner.as_ref(), Some(&handover.owner));
             }
-            Call::Delete { pod, .. } if let Some(pod) = find(pod) => self.check_delete(pod),
+            Call::Delete { pod, may_be_late, .. } if let Some(pod) = find(pod) => {
+                self.check_delete(pod, *may_be_late);
+            }
             _ => {}
         }
     }
@@ -107,7 +112,7 @@ impl RemediationHarness {
         );
     }
 
-    fn check_delete(&self, pod: &Pod) {
+    fn check_delete(&self, pod: &Pod, may_be_late: bool) {
         let name = &pod.id;
         self.assert_tainted(pod, "deleted");
         assert!(pod.marked, "{name} deleted, but not marked");
@@ -122,7 +127,12 @@ impl RemediationHarness {
             .copied()
             .unwrap_or_default();
         assert!(
-            confirmed_at <= self.now && self.now - confirmed_at <= CONFIRMATION_VALID,
+            !may_be_late || self.api.nodes[&pod.node].is_lost,
+            "{name}: Kubernetes has not seen the death"
+        );
+        let on_its_way = if may_be_late { LONGEST_TRY } else { Duration::ZERO };
+        assert!(
+            confirmed_at <= self.now && self.now - confirmed_at <= CONFIRMATION_VALID + on_its_way,
             "{name} deleted without a valid confirmation"
         );
     }

@@ -374,6 +374,27 @@ fn taint_is_removed_after_a_suspicion_during_recovery() {
 }
 
 #[test]
+fn marks_are_sorted_by_owner_and_no_pod_is_marked_twice() {
+    let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+    harness.add_pod("n0", "backup", "Job");
+    harness.add_pod("n0", "web-ab", "DaemonSet");
+    let marked = harness.add_pod("n0", "marked", "ReplicaSet");
+    (marked.marked, marked.ready) = (true, false);
+    harness.run(ms(100));
+    harness.kill_node("n0");
+    harness.run(ms(10_000));
+    let marks = harness.writes.iter().filter_map(|(.., call)| match call {
+        Call::Mark { pod, .. } => Some(pod.name.as_str()),
+        _ => None,
+    });
+    assert_eq!(
+        marks.collect::<Vec<_>>(),
+        ["n0-agent", "n0-web-ab", "n0-backup", "n0-web-a", "n0-web-b"]
+    );
+    assert_eq!(harness.terminating("n0"), ["n0-marked", "n0-web-a", "n0-web-b"]);
+}
+
+#[test]
 fn spared_pod_is_marked_and_recorded() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
     harness.run(ms(100));

@@ -228,7 +228,7 @@ fn terminating_pod_returns_to_its_replica_set_at_once() {
 }
 
 #[test]
-fn pod_is_deleted_when_its_handover_is_refused() {
+fn pod_is_deleted_after_ten_seconds_when_its_handover_is_refused() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
     harness.set_deployment();
     harness.fault = |call, _| match call {
@@ -237,12 +237,14 @@ fn pod_is_deleted_when_its_handover_is_refused() {
     };
     harness.run(ms(100));
     harness.kill_node("n0");
-    harness.run(ms(10_000));
+    harness.run(ms(9_900));
+    assert_eq!(harness.terminating("n0"), [""; 0]);
+    harness.run(ms(200));
     assert_eq!(harness.terminating("n0").len(), 2);
 }
 
 #[test]
-fn handover_without_an_answer_is_checked_before_a_delete() {
+fn handover_without_an_answer_is_checked_and_never_turns_into_a_delete() {
     for was_done in [false, true] {
         let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
         harness.set_deployment();
@@ -266,7 +268,11 @@ fn handover_without_an_answer_is_checked_before_a_delete() {
             }
         }
         harness.run(ms(10_000));
-        assert_eq!(harness.terminating("n0").len(), if was_done { 0 } else { 2 });
+        assert_eq!(harness.terminating("n0"), [""; 0]);
+        harness.fault = |_, _| None;
+        harness.run(ms(20_000));
+        assert_eq!(owners(&harness), ["Deployment"; 2]);
+        assert_eq!(harness.count("hand over"), if was_done { 0 } else { 2 });
     }
 }
 
@@ -279,11 +285,14 @@ fn next_steward_marks_a_pod_that_was_only_handed_over() {
     while harness.count("hand over") == 0 {
         harness.run(ms(1));
     }
-    assert_eq!(harness.count("mark"), 0, "no replacement waits for a mark");
+    let is_marked = |harness: &RemediationHarness| {
+        ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.api.pods[uid].marked)
+    };
+    assert_eq!(is_marked(&harness), [false; 2], "no replacement waits for a mark");
     harness.stewards[0].alive = false;
     harness.run(ms(5_000));
-    let marked = ["uid-n0-web-a", "uid-n0-web-b"].map(|uid| harness.api.pods[uid].marked);
-    assert_eq!(marked, [true; 2]);
+    assert_eq!(is_marked(&harness), [true; 2]);
+    assert_eq!(harness.count("hand over"), 2, "no pod is handed over twice");
 }
 
 #[test]

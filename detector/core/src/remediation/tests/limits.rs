@@ -124,7 +124,10 @@ fn refused_ledger_call_raises_one_alarm_for_each_reason() {
             harness.fault = fault;
             harness.run(ms(10_000));
             assert_eq!(harness.kinds(), [""; 0]);
-            harness.stewards[0].alarms.len()
+            let alarms = harness.stewards[0].alarms.iter();
+            alarms
+                .filter(|alarm| !alarm.contains("makes no progress"))
+                .count()
         })
     };
     let reads = count_alarms([

@@ -154,6 +154,7 @@ fn address_that_belongs_to_others_is_left_out() {
         namespace: "shop".into(),
         name: "other".into(),
         endpoints: vec![None, Some(endpoint)],
+        service: String::new(),
     }));
     harness.run(ms(5));
     assert_eq!(told(&harness, 0), Some(vec![(address(2), false)]));

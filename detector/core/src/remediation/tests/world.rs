@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use crate::identity::MemberId;
 use crate::incident::{IncidentRecord, Step};
+use crate::leases::LeaseName;
 use crate::profile::Profile;
 use crate::remediation::api::objects::{
     Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, Taint,
 };
-use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, PodChange, Request};
+use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, PodChange, Request, RequestId};
 use crate::remediation::double::{Access, ApiServer, Effect, Namespace, Try, TryEnd, key};
 use crate::remediation::ledger::{self, Ledger};
 use crate::remediation::{Config, Mode, Remediator, Settings};
@@ -73,6 +74,8 @@ pub(super) struct RemediationHarness {
     pub(super) latency: Duration,
     /// Whether the next stewards rebalance.
     pub(super) rebalances: bool,
+    /// The Leases that the next stewards may release.
+    pub(super) release_leases: Vec<LeaseName>,
     /// Nodes that only this steward observes, as it has other options than the rest.
     pub(super) observed_by: BTreeSet<(usize, String)>,
     mode: Mode,
@@ -111,6 +114,7 @@ impl RemediationHarness {
             kill_after: None,
             latency: ms(5),
             rebalances: false,
+            release_leases: Vec::new(),
             observed_by: BTreeSet::new(),
             mode,
         };
@@ -246,6 +250,7 @@ impl RemediationHarness {
             namespace: "shop".into(),
             name: format!("web-{name}"),
             endpoints: endpoints.to_vec(),
+            service: String::new(),
         };
         self.api.slices.insert(key("shop", &slice.name), slice);
     }
@@ -300,6 +305,7 @@ impl RemediationHarness {
             settings: Settings {
                 mode: self.mode,
                 rebalances: self.rebalances,
+                release_leases: self.release_leases.clone(),
                 end_connections_after: Some(Duration::from_secs(10)),
                 ..Settings::default()
             },
@@ -423,10 +429,23 @@ impl RemediationHarness {
         };
         match command {
             Command::Call(request) => self.post(n, half, Post::Arrive(request, 0)),
+            Command::Cancel(id) => self.cancel(n, id),
             Command::DryRun(request) => steward.dry_runs.push((at, request.call)),
             Command::Record(entry) => steward.records.push(entry),
             Command::Alarm(alarm) => steward.alarms.push(alarm),
             Command::Ask(ask) => self.ask(n, &ask),
+        }
+    }
+
+    /// Ends a call whose try is on its way or waits in the API server.
+    fn cancel(&mut self, n: usize, id: RequestId) {
+        let is_its_try = |_: &_, (to, post): &mut (usize, Post)| {
+            *to == n
+                && matches!(post, Post::Arrive(request, _) | Post::Execute(request, _) if request.id == id)
+        };
+        let cancelled = self.posts.extract_if(.., is_its_try).next();
+        if let Some((_, (_, Post::Arrive(request, tried) | Post::Execute(request, tried)))) = cancelled {
+            self.answer(n, &request, tried, Outcome::Stale, Duration::ZERO);
         }
     }
 

@@ -64,6 +64,7 @@ fn pods_return_to_the_dead_node_without_a_taint() {
                 pod: pod.id,
                 resource_version: pod.resource_version,
                 has_no_grace: false,
+                may_be_late: false,
             };
             assert_eq!(api.call(&call, 0), Outcome::Done(Answer::Nothing));
         }
@@ -102,7 +103,7 @@ fn endpoints_stay_not_ready_only_when_pods_are_marked() {
             for pod in api.pods_of_node("n1") {
                 assert!(matches!(
                     api.call(&Call::Mark { pod, at_ms: 0 }, 0),
-                    Outcome::Done(Answer::Version(_))
+                    Outcome::Done(Answer::Pod(_))
                 ));
             }
         }
@@ -115,7 +116,7 @@ fn endpoints_stay_not_ready_only_when_pods_are_marked() {
 fn living_kubelet_undoes_marks_and_stops_late_deletes() {
     let mut api = api();
     let pod = api.pods_of_node("n1").remove(0);
-    let Outcome::Done(Answer::Version(version)) = api.call(
+    let Outcome::Done(Answer::Pod(marked)) = api.call(
         &Call::Mark {
             pod: pod.clone(),
             at_ms: 0,
@@ -128,8 +129,9 @@ fn living_kubelet_undoes_marks_and_stops_late_deletes() {
     assert_eq!(api.serving("web"), 6);
     let late = Call::Delete {
         pod,
-        resource_version: version,
+        resource_version: marked.resource_version,
         has_no_grace: false,
+        may_be_late: false,
     };
     assert_eq!(api.call(&late, 6_000 * MS), Outcome::Conflict);
     assert!(api.deletions().is_empty());

@@ -22,6 +22,7 @@ fn each_call_has_its_method_and_path() {
         pod,
         resource_version: "7".into(),
         has_no_grace: false,
+        may_be_late: false,
     };
     for (call, method, path, content_type) in [
         (
