@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
@@ -19,7 +20,7 @@ use crate::remediation::policy::hold_of_node;
 use crate::remediation::purpose::{NodeCall, Purpose, TaintChange};
 use crate::remediation::schedule;
 use crate::remediation::settings::{Config, Mode};
-use crate::remediation::stalls::{CallEnd, StallChange, Stalls};
+use crate::remediation::stalls::{CallEnd, STALL_AFTER, StallChange, Stalls};
 use crate::remediation::stores::nodes::Nodes;
 use crate::remediation::stores::owners::Owners;
 use crate::remediation::stores::slices::SliceIndex;
@@ -96,6 +97,8 @@ pub(super) struct Context {
     pub(super) ledger: LedgerStore,
     pub(super) stalls: Stalls,
     last_call: RequestId,
+    /// The last call that has been found without an answer for [`STALL_AFTER`].
+    last_overdue: RequestId,
     pub(super) pending: BTreeMap<RequestId, PendingCall>,
     pub(super) dry_run_writes: Vec<(RequestId, Call)>,
     draws: u64,
@@ -121,6 +124,7 @@ impl Context {
             ledger: LedgerStore::default(),
             stalls: Stalls::default(),
             last_call: RequestId(0),
+            last_overdue: RequestId(0),
             pending: BTreeMap::new(),
             dry_run_writes: Vec::new(),
             draws: 0,
@@ -385,8 +389,30 @@ impl Context {
         );
     }
 
+    /// When [`Self::report_stalls`] has something to do.
+    pub(super) fn stalls_due(&self) -> Instant {
+        let oldest = self
+            .pending
+            .range((Excluded(self.last_overdue), Unbounded))
+            .next();
+        let overdue_at = oldest.map_or(Instant::NEVER, |(_, call)| call.sent_at + STALL_AFTER);
+        overdue_at.min(self.stalls.deadline())
+    }
+
     /// Records the start and the end of each stall. The start also gets an alarm and an Event.
     pub(super) fn report_stalls(&mut self) {
+        let unseen = self.pending.range((Excluded(self.last_overdue), Unbounded));
+        for (&id, call) in unseen.take_while(|(_, call)| self.now >= call.sent_at + STALL_AFTER) {
+            self.last_overdue = id;
+            if let Some(write) = call.purpose.blocks().filter(|_| !call.is_cancelled) {
+                self.stalls.note(
+                    &call.incident,
+                    (write, &call.object),
+                    CallEnd::Overdue,
+                    (call.sent_at, self.now),
+                );
+            }
+        }
         for StallChange {
             incident,
             write,

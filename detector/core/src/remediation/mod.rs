@@ -279,7 +279,7 @@ impl Remediator {
             .min(self.rebalancer.deadline())
             .min(self.stuck_pods.due())
             .min(self.context.ledger.deadline())
-            .min(self.context.stalls.deadline())
+            .min(self.context.stalls_due())
     }
 
     /// Returns the next command.

@@ -9,8 +9,8 @@ use crate::incident::WriteKind;
 use crate::remediation::context::Incident;
 use crate::time::Instant;
 
-/// Calls about one object that have failed for this time are a stall.
-const STALL_AFTER: Duration = Duration::from_secs(10);
+/// Calls about one object that have failed or hung for this time are a stall.
+pub(super) const STALL_AFTER: Duration = Duration::from_secs(10);
 
 /// Nobody repeats a call any more that has not failed for this time. It is longer than the longest pause and call.
 const FORGET_AFTER: Duration = Duration::from_secs(120);
@@ -18,7 +18,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(120);
 /// So many conflicts in a row count as one failure. Fewer are normal.
 const MANY_CONFLICTS: u32 = 5;
 
-/// How a call ended, as far as progress is concerned.
+/// What has become of a call, as far as progress is concerned.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum CallEnd {
     /// It succeeded, or is not needed any more.
@@ -27,6 +27,8 @@ pub(super) enum CallEnd {
     Conflict,
     /// It failed for this reason.
     Failed(String),
+    /// It has had no answer for [`STALL_AFTER`], and goes on.
+    Overdue,
 }
 
 /// The start or the end of a stall.
@@ -75,6 +77,7 @@ impl Stalls {
         (sent_at, now): (Instant, Instant),
     ) -> bool {
         let key = (incident.subject, write);
+        let is_overdue = end == CallEnd::Overdue;
         let reason = match end {
             CallEnd::Over => {
                 if let Some(blocked) = self.blocked.get_mut(&key) {
@@ -84,6 +87,7 @@ impl Stalls {
             }
             CallEnd::Conflict => None,
             CallEnd::Failed(reason) => Some(reason),
+            CallEnd::Overdue => Some(format!("no answer for {STALL_AFTER:?}")),
         };
         let blocked = self.blocked.entry(key).or_default();
         let failures = blocked.objects.entry(object.to_owned()).or_insert(Failures {
@@ -104,7 +108,7 @@ impl Stalls {
                 reason: Some(format!("{object}: {reason}")),
             });
         }
-        std::mem::replace(&mut failures.last_reason, reason.clone()) == reason
+        !is_overdue && std::mem::replace(&mut failures.last_reason, reason.clone()) == reason
     }
 
     /// Forgets the failures about a node, as its remediation starts again or is revoked.

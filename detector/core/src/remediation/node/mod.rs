@@ -118,7 +118,7 @@ impl NodeRemediation {
 
     /// Reads the Node and its pods, so that no read delays the first write after the verdict.
     pub(crate) fn prefetch(&mut self, context: &mut Context) {
-        if self.work.is_none() && !self.pods.facts.has_fresh_list(context.now) {
+        if !self.pods.facts.has_fresh_list(context.now) {
             self.node.read(context);
             self.pods.facts.list(&self.node.incident, context);
         }
@@ -378,9 +378,7 @@ impl NodeRemediation {
         let (node, pods) = (&mut self.node, &mut self.pods);
         let subject = node.incident.subject;
         let is_new = self.work.is_none();
-        let work = self
-            .work
-            .get_or_insert_with(|| Work::new(entry, node, context.now));
+        let work = self.work.get_or_insert_with(|| Work::new(entry, node, context));
         if is_new || work.endpoints.take_check(context.now) {
             work.patch_endpoints(pods, &node.incident, context);
         }
@@ -403,7 +401,8 @@ impl NodeRemediation {
         } else {
             is_overdue
         };
-        let activity = if node.unconfirmed_since.is_some() || (!is_tainted && !node.is_dead() && is_overdue) {
+        let is_unconfirmed = work.confirmation.is_some() && node.unconfirmed_since.is_some();
+        let activity = if is_unconfirmed || (!is_tainted && !node.is_dead() && is_overdue) {
             Activity::Failing
         } else if is_waiting {
             Activity::Waiting
@@ -474,13 +473,15 @@ impl NodeRemediation {
 }
 
 impl Work {
-    fn new(entry: &LedgerEntry, node: &FailedNode, now: Instant) -> Self {
+    fn new(entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Self {
         let mut endpoints = EndpointPatches::default();
-        endpoints.start(now);
+        endpoints.start(context.now);
         Self {
-            since: now,
+            since: context.now,
             // After a takeover, the entry says whether the other steward has got past the taint.
-            is_taint_written: entry.progress >= Progress::Tainted && node.tainted_at.is_some(),
+            is_taint_written: entry.progress >= Progress::Tainted
+                && node.tainted_at.is_some()
+                && context.nodes.has_taint(entry.subject, OwnTaint::Dead),
             endpoints,
             leases: NodeLeases::default(),
             confirmation: None,

@@ -98,7 +98,9 @@ fn hanging_namespace_delays_no_other_pod_and_no_mark() {
     assert_eq!(handed_over(&harness, "n0"), ["n0-web-a", "n0-web-b"]);
     harness.run(ms(200));
     assert!(are_marked(&harness));
-    harness.run(ms(120_000));
+    harness.run(ms(10_000));
+    assert_eq!(stalls(&harness), [(WriteKind::HandOver, true)]);
+    harness.run(ms(110_000));
     assert!(has_one_writer(&harness));
     assert_eq!(harness.count("delete"), 0);
 }
