@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use xtask_image::{FORMAT, Layer};
@@ -10,12 +11,17 @@ use xtask_image::{FORMAT, Layer};
 use crate::cache::{Cache, Key};
 use crate::libraries::libraries;
 use crate::progress::Progress;
-use crate::{debian, requirements};
+use crate::{debian, process, requirements};
 
 /// Image of every pod's sandbox.
 pub const PAUSE: &str = "lab.local/pause:1";
 /// Image of the web server that demo and tests deploy. It answers with its pod's name.
 pub const NGINX: &str = "lab.local/nginx:1";
+/// Image of the admission webhook of the tests.
+pub const WEBHOOK: &str = "lab.local/webhook:1";
+
+/// Time limit for a copy of a program.
+const COPY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The content of an image. All these values are part of the cache key.
 #[derive(Debug)]
@@ -121,16 +127,34 @@ impl Image {
         for path in self.folders {
             layer.folder(path)?;
         }
-        let image = xtask_image::Image {
-            name: self.name,
-            command: self.command,
-            architecture: if cfg!(target_arch = "aarch64") {
-                "arm64"
-            } else {
-                "amd64"
-            },
-            commit: None,
-        };
-        image.write(layer, &folder.join(self.archive))
+        write(self.name, self.command, layer, &folder.join(self.archive))
     }
+}
+
+/// Writes the image of the static program `webhook`, without its symbols. It is not cached, because cargo builds the
+/// program.
+pub(crate) fn webhook(program: &Path, archive: &Path) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let copy = folder.path().join("webhook");
+    process::output(
+        Command::new("strip").arg("-o").arg(&copy).arg(program),
+        COPY_LIMIT,
+    )?;
+    let mut layer = Layer::default();
+    layer.file("bin/webhook", &fs::read(copy)?, 0o755)?;
+    write(WEBHOOK, &["/bin/webhook"], layer, archive)
+}
+
+fn write(name: &str, command: &[&str], layer: Layer, archive: &Path) -> Result<()> {
+    let image = xtask_image::Image {
+        name,
+        command,
+        architecture: if cfg!(target_arch = "aarch64") {
+            "arm64"
+        } else {
+            "amd64"
+        },
+        commit: None,
+    };
+    image.write(layer, archive)
 }

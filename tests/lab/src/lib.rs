@@ -73,4 +73,5 @@ pub mod control;
 pub mod failover;
 pub mod lab;
 mod supervisor;
+pub mod webhook;
 pub mod workload;
