@@ -166,6 +166,8 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     };
     let programs: &[&str] = if options.bench.needs_guests() {
         &["guests", "guest_init", "signals_host", "lab"]
+    } else if matches!(options.bench, Bench::Failover(_)) {
+        &["lab", "webhook"]
     } else {
         &["lab"]
     };

@@ -71,14 +71,14 @@ pub fn while_cordoned<T>(lab: &Lab, nodes: &[&str], action: impl FnOnce() -> Res
 }
 
 /// Deletes all pods. They would count in the spread of the new ones.
-fn remove_pods(lab: &Lab) -> Result<()> {
+pub(crate) fn remove_pods(lab: &Lab) -> Result<()> {
     lab.kubectl(&["scale", "deployment/nginx", "--replicas=0"])?;
     lab.kubectl(&["delete", "pods", "-l", "app=nginx", "--force", "--grace-period=0"])
         .map(drop)
 }
 
 /// Waits until this number of pods is Ready.
-fn scale(lab: &Lab, pods: usize, limit: Duration) -> Result<()> {
+pub(crate) fn scale(lab: &Lab, pods: usize, limit: Duration) -> Result<()> {
     lab.kubectl(&["scale", "deployment/nginx", &format!("--replicas={pods}")])?;
     await_rollout(lab, limit)
 }

@@ -279,7 +279,7 @@ fn change(lab: &Lab, stop: &AtomicBool) -> Result<()> {
 
 /// Spreads the cuts over all phases of the periods of detector (20 to 160 ms), proxy (1 s) and node
 /// controller (5 s), as a low-discrepancy sequence does.
-fn phase(cut: usize) -> Duration {
+pub(super) fn phase(cut: usize) -> Duration {
     const GOLDEN: f64 = 0.618_033_988_749_895;
     Duration::from_secs_f64(5.0 * (cut as f64 * GOLDEN).fract())
 }

@@ -11,6 +11,7 @@ mod hang;
 mod overhead;
 mod peers;
 mod proc;
+mod production;
 mod returns;
 mod row;
 pub mod signals;
@@ -34,7 +35,10 @@ pub fn run(options: &BenchOptions) -> Result<ExitCode> {
         Bench::ApiServer(options) => api_server::run(options, detector()?),
         Bench::Detection(options) => detection::run(options, detector()?),
         Bench::Echo(options) => echo::run(options, detector()?),
-        Bench::Failover(options) => failover::run(options, detector()?),
+        Bench::Failover(options) => match &options.production {
+            Some(series) => production::run(options, series, detector()?),
+            None => failover::run(options, detector()?),
+        },
         Bench::Overhead(options) => overhead::run(options, detector()?),
         Bench::Peers(options) => peers::run(options, detector()?),
         Bench::Soak(options) => soak::run(options, detector()?),

@@ -27,9 +27,9 @@ const TAIL: Duration = Duration::from_millis(1_500);
 pub const LATE_MS: f64 = 350.0;
 /// kube-proxy's default `minSyncPeriod` plus the duration of its last sync. If its Service has not changed
 /// for this time, kube-proxy applies a change at once.
-const PROXY_IDLE: Duration = Duration::from_millis(1_500);
+pub(super) const PROXY_IDLE: Duration = Duration::from_millis(1_500);
 /// Label and Service of nginx.
-const APP: &str = "nginx";
+pub(super) const APP: &str = "nginx";
 
 /// The event for which a round waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +167,7 @@ impl<'a> Round<'a> {
 
 /// Whether the slices have an endpoint on the victim, and a Ready pod was seen for each of their endpoints. A
 /// pod that is first seen after the cut would count as a new one.
-fn knows_all(changes: &[Change], victim: &str) -> bool {
+pub(super) fn knows_all(changes: &[Change], victim: &str) -> bool {
     let (mut slices, mut pods) = (BTreeMap::new(), BTreeSet::new());
     for change in changes {
         match &change.object {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detector_core::incident::{IncidentRecord, Step, WriteKind};
+use detector_core::names::DEAD_TAINT;
 use detector_core::verdict::{Evidence, Verdict};
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +31,8 @@ pub struct Timeline {
     pub not_ready: Option<f64>,
     /// Evidence of the verdict.
     pub evidence: Option<Evidence>,
-    /// Time at which the API server answered the write of our taint. If there is none, the time at which the
-    /// node controller's taint was seen.
+    /// Time at which the API server answered the write of our taint. Without such an answer, the time at which
+    /// our taint or the node controller's was seen.
     pub tainted: Option<f64>,
     /// Time at which the node had no ready endpoint for the first time.
     pub endpoints_first: Option<f64>,
@@ -110,7 +111,7 @@ impl Timeline {
         }
     }
 
-    /// Reads the actions of the node controller. Its taint counts only if there is none of ours.
+    /// Reads the actions of the node controller. A taint that is seen counts only if no steward has recorded one.
     fn read_nodes(&mut self, cut: Moment, changes: &[Change]) {
         for Change { at, object } in changes {
             let at = at.ms_since(cut);
@@ -123,7 +124,7 @@ impl Timeline {
             if !ready {
                 self.not_ready.get_or_insert(at);
             }
-            if self.tainted.is_none() && taints.iter().any(|key| key == UNREACHABLE) {
+            if self.tainted.is_none() && taints.iter().any(|key| key == UNREACHABLE || key == DEAD_TAINT) {
                 self.tainted = Some(at);
             }
         }

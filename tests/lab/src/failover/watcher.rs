@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use kube::api::{WatchEvent, WatchParams};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config, Resource};
 use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
 
 use crate::api::PodState;
 use crate::lab::Lab;
@@ -24,8 +24,6 @@ use crate::netns::Namespace;
 
 /// Delay before an ended watch is started again.
 const AGAIN: Duration = Duration::from_millis(100);
-/// Interval at which a watcher checks whether it must stop.
-const STOP: Duration = Duration::from_millis(20);
 
 /// A change that a watch delivered.
 #[derive(Debug, Clone, PartialEq)]
@@ -59,11 +57,12 @@ pub enum ObjectState {
     Pod(PodState),
 }
 
-/// A thread that watches the API until it is stopped.
+/// A thread that watches the API until it is stopped or dropped.
 #[derive(Debug)]
 pub struct Watcher {
     changes: Arc<Mutex<Vec<Change>>>,
-    stop: Arc<AtomicBool>,
+    /// The thread ends when this is dropped.
+    stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<()>>,
 }
 
@@ -74,11 +73,20 @@ impl Watcher {
     /// # Errors
     /// Fails if the lab has ended.
     pub fn start(lab: &Lab, app: &str) -> Result<Self> {
-        let (changes, stop) = (Arc::default(), Arc::new(AtomicBool::new(false)));
+        Self::in_namespace(lab, "default", app)
+    }
+
+    /// The same for the pods and slices of another namespace.
+    ///
+    /// # Errors
+    /// Fails if the lab has ended.
+    pub fn in_namespace(lab: &Lab, namespace: &'static str, app: &str) -> Result<Self> {
+        let changes = Arc::default();
+        let (stop, stopped) = oneshot::channel();
         let hub = lab.hub()?;
         let kubeconfig = lab.layout().kubeconfig("admin");
-        let (to, until, app) = (Arc::clone(&changes), Arc::clone(&stop), app.to_owned());
-        let thread = std::thread::spawn(move || watch(&hub, kubeconfig, &app, &to, &until));
+        let (to, app) = (Arc::clone(&changes), app.to_owned());
+        let thread = std::thread::spawn(move || watch(&hub, kubeconfig, namespace, &app, &to, stopped));
         Ok(Self {
             changes,
             stop,
@@ -100,7 +108,7 @@ impl Watcher {
     /// # Errors
     /// Fails if the watcher could not watch.
     pub fn stop(self) -> Result<Vec<Change>> {
-        self.stop.store(true, Ordering::Relaxed);
+        drop(self.stop);
         self.thread
             .join()
             .map_err(|_| anyhow!("the watcher's thread panicked"))??;
@@ -113,9 +121,10 @@ impl Watcher {
 fn watch(
     hub: &Namespace,
     kubeconfig: PathBuf,
+    namespace: &str,
     app: &str,
     changes: &Mutex<Vec<Change>>,
-    stop: &AtomicBool,
+    stopped: oneshot::Receiver<()>,
 ) -> Result<()> {
     hub.enter(|| {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -129,16 +138,11 @@ fn watch(
             let all = WatchParams::default();
             let pods = all.clone().labels(&format!("app={app}"));
             let slices = all.clone().labels(&format!("kubernetes.io/service-name={app}"));
-            let stopped = async {
-                while !stop.load(Ordering::Relaxed) {
-                    tokio::time::sleep(STOP).await;
-                }
-            };
             tokio::select! {
                 () = follow(Api::<Node>::all(client.clone()), all, changes, |node, _| of_node(&node)) => {}
-                () = follow(Api::<Pod>::namespaced(client.clone(), "default"), pods, changes, of_pod) => {}
-                () = follow(Api::<EndpointSlice>::namespaced(client, "default"), slices, changes, of_slice) => {}
-                () = stopped => {}
+                () = follow(Api::<Pod>::namespaced(client.clone(), namespace), pods, changes, of_pod) => {}
+                () = follow(Api::<EndpointSlice>::namespaced(client, namespace), slices, changes, of_slice) => {}
+                _ = stopped => {}
             }
             anyhow::Ok(())
         })

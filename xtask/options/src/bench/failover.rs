@@ -22,10 +22,29 @@ pub struct FailoverOptions {
     /// Leaves out the nodes that stand still or reboot, and the node with 50 pods
     #[arg(long)]
     pub skip_returns: bool,
+    /// Measures the series production/* instead of the others: all, or those in this list. They are added to the report
+    /// that the file already holds
+    #[arg(long, value_name = "SERIES", num_args = 0..=1, value_delimiter = ',', value_parser = FailoverOptions::PRODUCTION)]
+    pub production: Option<Vec<String>>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,
     /// Writes the report to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
+}
+
+impl FailoverOptions {
+    /// Names of the series `production/*`.
+    pub const PRODUCTION: [&str; 9] = [
+        "empty",
+        "webhook_pods",
+        "webhook_nodes",
+        "distant_api",
+        "stacked",
+        "webhook_one_of_three",
+        "webhook_only_pod",
+        "leaders",
+        "leaders_released",
+    ];
 }
