@@ -17,6 +17,7 @@ use detector::status::StatusRequest;
 use detector_lab::mesh::{AgentView, DoctorReport, Role, RosterEntry, read_status, roster_text};
 use detector_lab::mounts::BPFFS;
 use detector_lab::process::{Running, ended, wait_for};
+use detector_lab::wait::until;
 use rustix::mount::{MountFlags, mount_remount};
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 use tempfile::TempDir;
@@ -268,10 +269,9 @@ fn agent_reports_old_hooks_until_they_are_removed() -> Result<()> {
         let obstacle = agent.echo_obstacle.clone().unwrap_or_default();
         ensure!(obstacle.starts_with("removing "), "{obstacle}");
         ensure!(!observes(&agent), "it hears echoes: {agent:?}");
-        ensure!(
-            pair.log(SUBJECT)?.contains(&obstacle),
-            "not in the log: {obstacle}"
-        );
+        until(&format!("it logs {obstacle:?}"), PATIENCE, || {
+            Ok(pair.log(SUBJECT)?.contains(&obstacle))
+        })?;
         let report = pair.run_doctor(LOADING_AND_FILTERS)?;
         let echo = report.findings.get("agent's echo").context("no finding")?;
         ensure!(

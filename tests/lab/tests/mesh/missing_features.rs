@@ -33,6 +33,13 @@ fn degraded(mesh: &Mesh, node: &str, feature: &str) -> Result<String> {
     Ok(finding.found.clone())
 }
 
+/// Waits until the log of a host has these words. A process may answer with a status before it logs it.
+fn await_log(mesh: &Mesh, host: &str, words: &str) -> Result<()> {
+    until(&format!("{host} logs {words:?}"), WAIT_LIMIT, || {
+        Ok(mesh.log(host)?.contains(words))
+    })
+}
+
 /// This mesh also has IPv6 and slow links, so that no further mesh is needed for them.
 #[test]
 fn hosts_report_missing_features_and_work_without_them() -> Result<()> {
@@ -75,10 +82,7 @@ fn hosts_report_missing_features_and_work_without_them() -> Result<()> {
             agent.echo_mode == "user" && agent.echo_reason.contains(why),
             "{agent:?}"
         );
-        ensure!(
-            mesh.log(node)?.contains(&agent.echo_reason),
-            "not in the log of {node}"
-        );
+        await_log(&mesh, node, &agent.echo_reason)?;
         degraded(&mesh, node, "agent's echo")?;
     }
     let missing = degraded(&mesh, "node-1", "capabilities")?;
@@ -98,10 +102,7 @@ fn hosts_report_missing_features_and_work_without_them() -> Result<()> {
             "{nice}"
         );
         if nice.starts_with("nice") {
-            ensure!(
-                mesh.log("node-6")?.contains("SCHED_FIFO was refused"),
-                "not in the log"
-            );
+            await_log(&mesh, "node-6", "SCHED_FIFO was refused")?;
             assert_eq!(degraded(&mesh, "node-6", "agent's thread")?, nice);
         }
     }
@@ -115,10 +116,7 @@ fn hosts_report_missing_features_and_work_without_them() -> Result<()> {
         "{types:#?}"
     );
 
-    ensure!(
-        mesh.log("node-5")?.contains("memory is not locked"),
-        "not in the log"
-    );
+    await_log(&mesh, "node-5", "memory is not locked")?;
     degraded(&mesh, "node-5", "locked memory")?;
 
     until("the agent without cgroups reports it", WAIT_LIMIT, || {
@@ -180,11 +178,13 @@ fn firewalls_on_the_port_are_reported_before_an_incident() -> Result<()> {
     }
     let members = closed.map(MemberId::of_node);
     for steward in ["steward-1", "steward-2", "steward-3"] {
-        let paths = mesh.steward(steward)?.control_lost;
-        for member in members {
-            let to_member = paths.iter().filter(|path| path.to == member);
-            ensure!(to_member.count() >= 3, "{steward}: {paths:?}");
-        }
+        let mut paths = Vec::new();
+        until("three observers report each closed port", WAIT_LIMIT, || {
+            paths = mesh.steward(steward)?.control_lost;
+            let reports = |member| paths.iter().filter(|path| path.to == member).count();
+            Ok(members.into_iter().all(|member| reports(member) >= 3))
+        })
+        .with_context(|| format!("{steward}: {paths:?}"))?;
     }
     // A node with a closed port gets no answers from any agent. The stewards do not blame the other nodes for
     // this.
@@ -198,10 +198,7 @@ fn firewalls_on_the_port_are_reported_before_an_incident() -> Result<()> {
     }
     degraded(&mesh, "node-1", "control path")?;
     // The agent logs it with its next heartbeat, at most 1 s later.
-    until("it is in the log", WAIT_LIMIT, || {
-        let log = mesh.log("node-1")?;
-        Ok(log.contains("does a firewall drop the mesh's port"))
-    })?;
+    await_log(&mesh, "node-1", "does a firewall drop the mesh's port")?;
     for node in closed {
         ensure!(
             mesh.agent(node)?.echo_mode != "user",
