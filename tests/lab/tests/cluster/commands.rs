@@ -13,7 +13,7 @@ use detector_lab::options::Options;
 use detector_lab::process;
 use detector_lab::wait::until;
 
-use crate::{LIMIT, agents_and_stewards, detector, up};
+use crate::{LIMIT, agents_and_stewards, detector, eventually, up};
 
 /// Time limit of one command. `uninstall` waits for pods on all hosts.
 const COMMAND_LIMIT: Duration = Duration::from_secs(180);
@@ -149,14 +149,18 @@ fn commands_answer_and_uninstall_leaves_nothing() -> Result<()> {
     for host in &hosts {
         ensure!(files(host).is_empty(), "{}: {:?}", host.name, files(host));
     }
-    let loaded: Vec<u32> = loaded_programs()
-        .filter_map(|program| Some(program.ok()?.id()))
-        .collect();
-    programs.retain(|program| loaded.contains(program));
-    ensure!(
-        programs.is_empty(),
-        "these programs are still loaded: {programs:?}"
-    );
+    // The kernel frees a program some time after its last user.
+    eventually(|| {
+        let loaded: Vec<u32> = loaded_programs()
+            .filter_map(|program| Some(program.ok()?.id()))
+            .collect();
+        programs.retain(|program| loaded.contains(program));
+        ensure!(
+            programs.is_empty(),
+            "these programs are still loaded: {programs:?}"
+        );
+        Ok(())
+    })?;
     let left = objects(&lab)?;
     ensure!(left.is_empty(), "left behind:\n{left}");
     ask(&lab, &["uninstall", "--yes"]).context("a second time")?;

@@ -1,6 +1,6 @@
 //! Tests of a whole failover with real agents and stewards. The power of a node is cut, its pods run
-//! elsewhere, and the node comes back. The first test runs in mode `observe`, which must not write any of
-//! this. The next ones run in `enforce`. The tests check order and outcome by the incident records. They only
+//! elsewhere, and the node comes back. Mode `observe` must not write any of this.
+//! The tests check order and outcome by the incident records. They only
 //! print the times.
 
 use std::collections::BTreeSet;
@@ -27,9 +27,9 @@ use detector_lab::wait::until;
 use detector_lab::workload::{await_returned_pods, crowd_nginx, nginx_on, spread_nginx};
 use rustix::process::Signal;
 
-use crate::LIMIT;
 use crate::lab::Victim;
-use crate::plan::{check_plan, planned, whole_lines};
+use crate::plan::{audit_logs, check_plan, planned};
+use crate::{LIMIT, eventually};
 
 /// A pod on the victim with a volume claim. The stewards mark it, and leave it to Kubernetes.
 const CLAIMING: &str = r"
@@ -273,8 +273,10 @@ pub(crate) fn enforce(lab: &Lab) -> Result<()> {
     lab.apply(CLAIMING)?;
     let victim = "node-1";
     let plan = planned(lab, victim)?;
+    let logs = audit_logs(lab)?;
     let found = Round::begin(lab, victim)?.cut(Goal::Closed, LIMIT)?;
-    check_plan(lab, &plan)?;
+    // An API server logs a request after its answer.
+    eventually(|| check_plan(lab, &plan, &logs))?;
     check_common(&found)?;
     let timeline = &found.timeline;
     ensure!(
@@ -357,11 +359,12 @@ fn stands_still_with(lab: &Lab, pods: usize) -> Result<()> {
     crowd_nginx(lab, victim, pods, LIMIT)?;
     let before = nginx_on(lab, victim)?;
     ensure!(before.len() == pods, "{before:?} are on {victim}");
-    let taints = stand_still(lab, victim, || {
+    stand_still(lab, victim, || {
         std::thread::sleep(Duration::from_secs(3));
-        taints(lab, victim)
+        until("it is declared dead", LIMIT, || {
+            Ok(taints(lab, victim)?.contains(DEAD_TAINT))
+        })
     })?;
-    ensure!(taints.contains(DEAD_TAINT), "it was not declared dead: {taints}");
     await_returned_pods(lab, LIMIT)?;
     let after = nginx_on(lab, victim)?;
     ensure!(after == before, "its pods were {before:?}, and are {after:?}");
@@ -410,8 +413,6 @@ pub(crate) fn kubelet_down(lab: &Lab) -> Result<()> {
 
     ensure!(signal(Signal::STOP)? == 1, "one kubelet");
     let stopped = Moment::now();
-    // This check runs during the wait, as the taint comes late by design.
-    loopback_down(lab, "node-3")?;
     until("it is tainted", LIMIT, is_tainted)?;
     let tainted = Moment::now().ms_since(stopped);
     ensure!(
@@ -435,7 +436,8 @@ pub(crate) fn kubelet_down(lab: &Lab) -> Result<()> {
 }
 
 /// A condition of the Node shows a problem that the agent finds on its host, and that it is gone later.
-fn loopback_down(lab: &Lab, victim: &str) -> Result<()> {
+pub(crate) fn loopback_down(lab: &Lab) -> Result<()> {
+    let victim = "node-3";
     let hosts = lab.state()?.hosts;
     let host = hosts
         .iter()
@@ -458,17 +460,17 @@ fn loopback_down(lab: &Lab, victim: &str) -> Result<()> {
         })?;
     }
     let selector = format!("--field-selector=involvedObject.name={victim}");
-    let events = lab.kubectl(&["get", "events", &selector, "-o", "jsonpath={.items[*].reason}"])?;
-    ensure!(events.contains("MissingLoopbackInterface"), "{events}");
-    Ok(())
+    eventually(|| {
+        let events = lab.kubectl(&["get", "events", &selector, "-o", "jsonpath={.items[*].reason}"])?;
+        ensure!(events.contains("MissingLoopbackInterface"), "{events}");
+        Ok(())
+    })?;
+    await_alive(lab, LIMIT)
 }
 
-/// Checks that the roles grant exactly the rights that were used.
-pub(crate) fn rights(lab: &Lab) -> Result<()> {
-    let mut logs = Vec::new();
-    for server in [1, 2] {
-        logs.push(whole_lines(lab, server)?);
-    }
+/// Checks that the roles grant exactly the rights that were used, in this cluster or in those before it.
+pub(crate) fn rights(lab: &Lab, former_logs: &[String]) -> Result<()> {
+    let logs = [former_logs, &audit_logs(lab)?].concat();
     let comparison = lab.with_cluster(|cluster| Comparison::of(cluster, &logs))?;
     eprintln!("{comparison}");
     ensure!(

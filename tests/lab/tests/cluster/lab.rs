@@ -24,7 +24,7 @@ use detector_lab::workload::nginx_targets;
 use rustix::process::Pid;
 use serde_json::Value;
 
-use crate::{LIMIT, agents_and_stewards, up};
+use crate::{LIMIT, agents_and_stewards, eventually, up};
 
 pub(crate) fn sends_clients_to_pods(lab: &Lab) -> Result<()> {
     let state = lab.state()?;
@@ -97,16 +97,20 @@ pub(crate) fn changes_mode(lab: &Lab) -> Result<()> {
     let (agents, stewards) = (of("agent")?, of("steward")?);
     lab.reconfigure(&agents_and_stewards("enforce"))?;
     await_alive(lab, LIMIT)?;
-    for (old, new) in stewards.iter().zip(of("steward")?) {
-        ensure!(
-            new.len() == 1 && *old != new,
-            "the stewards were {old:?}, and are {new:?}"
-        );
-    }
-    for status in steward_statuses(lab, &lab.state()?) {
-        let status = status?;
-        ensure!(status["mode"] == "enforce", "{status:#}");
-    }
+    // A rollout does not wait for the end of the old pods.
+    eventually(|| {
+        for (old, new) in stewards.iter().zip(of("steward")?) {
+            ensure!(
+                new.len() == 1 && *old != new,
+                "the stewards were {old:?}, and are {new:?}"
+            );
+        }
+        for status in steward_statuses(lab, &lab.state()?) {
+            let status = status?;
+            ensure!(status["mode"] == "enforce", "{status:#}");
+        }
+        Ok(())
+    })?;
     ensure!(of("agent")? == agents, "other agents than {agents:?}");
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! Tests with a real control plane. One cluster serves all checks that need real nodes, as each cluster takes
-//! 20 s to start.
+//! Tests with a real control plane. Those in `scenarios` share a cluster, and each of the others starts its own.
 #![expect(
     clippy::disallowed_methods,
     reason = "these tests do IO: they read clocks and wait"
@@ -13,49 +12,22 @@ mod failover;
 mod lab;
 mod no_api_server;
 mod plan;
+mod scenarios;
 mod score;
+mod shared;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
-use detector_lab::failover::await_alive;
+use anyhow::Result;
 use detector_lab::lab::{Lab, Launcher};
 use detector_lab::options::{DetectorOptions, EnvVar, Options};
 use detector_lab::progress::Progress;
-use detector_lab::workload::deploy_nginx;
+use detector_lab::wait::until;
 
 /// Limit for each wait. A busy machine may be slow, and this is no failure.
 const LIMIT: Duration = Duration::from_secs(60);
-
-type Step = fn(&Lab) -> Result<()>;
-
-/// The steps in their order. Each step leaves all nodes alive, except the last one.
-const STEPS: [(&str, Step); 16] = [
-    ("nginx is deployed", |lab| deploy_nginx(lab, LIMIT)),
-    ("all nodes are alive", |lab| await_alive(lab, LIMIT)),
-    ("each node sends clients to pods", lab::sends_clients_to_pods),
-    ("observe: a node dies and comes back", failover::observe),
-    ("from observe to enforce", lab::changes_mode),
-    ("enforce: a node dies and comes back", failover::enforce),
-    ("a machine stands still for three seconds", failover::stands_still),
-    ("connections end with their node", connections::end_with_the_node),
-    (
-        "connections survive a standstill",
-        connections::survive_a_standstill,
-    ),
-    ("a kubelet hangs", failover::kubelet_down),
-    ("a node is dead for a minute", failover::long_outage),
-    ("rights are granted and used", failover::rights),
-    ("an agent ends and runs again", lab::restarts_an_agent),
-    ("a host is paused", lab::pauses_a_host),
-    (
-        "a host loses its way to the API server",
-        no_api_server::host_is_reported_and_gets_the_roster,
-    ),
-    ("a node dies with its API server", failover::api_server_dies),
-];
 
 /// The detector with its kernel programs, as xtask built it.
 fn detector() -> PathBuf {
@@ -69,24 +41,18 @@ fn agents_and_stewards(mode: &str) -> DetectorOptions {
     options
 }
 
+/// Repeats a check until it passes, and returns its last error if it never does. It is for facts that follow their
+/// cause with a delay.
+fn eventually(mut check: impl FnMut() -> Result<()>) -> Result<()> {
+    let mut last = Ok(());
+    let waited = until("the check passes", LIMIT, || {
+        last = check();
+        Ok(last.is_ok())
+    });
+    last.and(waited)
+}
+
 fn up(options: &Options) -> Result<Lab> {
     let launcher = Launcher::program(env!("CARGO_BIN_EXE_lab"));
     Lab::up(options, &launcher, &mut Progress::terminal())
-}
-
-#[test]
-fn pods_of_dead_nodes_run_elsewhere() -> Result<()> {
-    let options = Options {
-        detector: Some(agents_and_stewards("observe")),
-        // The second API server dies with its node.
-        api_servers: 2,
-        ..Options::new(&format!("cluster-{}", std::process::id()))
-    };
-    let lab = up(&options)?;
-    for (name, step) in STEPS {
-        let began = Instant::now();
-        step(&lab).context(name)?;
-        eprintln!("{name}: {:.1} s", began.elapsed().as_secs_f64());
-    }
-    lab::leaves_nothing(lab)
 }

@@ -32,11 +32,15 @@ pub(crate) fn planned(lab: &Lab, node: &str) -> Result<BTreeMap<String, String>>
     rows.collect()
 }
 
-/// Compares the plan with what the stewards have done, according to the API server.
-pub(crate) fn check_plan(lab: &Lab, planned: &BTreeMap<String, String>) -> Result<()> {
-    let mut logs = Vec::new();
-    for server in [1, 2] {
-        logs.push(whole_lines(lab, server)?);
+/// Compares the plan with what the stewards have done, according to the API server. `before` are the audit logs at
+/// the time of the plan.
+pub(crate) fn check_plan(lab: &Lab, planned: &BTreeMap<String, String>, before: &[String]) -> Result<()> {
+    let mut logs = audit_logs(lab)?;
+    for (log, before) in logs.iter_mut().zip(before) {
+        *log = log
+            .strip_prefix(before)
+            .context("an audit log was replaced")?
+            .to_owned();
     }
     let written = |resource: &str, verb: &str, pod: &str| -> Result<bool> {
         let rights = logs.iter().flat_map(|log| log.lines()).map(|line| {
@@ -77,8 +81,12 @@ pub(crate) fn check_plan(lab: &Lab, planned: &BTreeMap<String, String>) -> Resul
     Ok(())
 }
 
-/// The audit log of an API server. Its last line may be incomplete.
-pub(crate) fn whole_lines(lab: &Lab, server: u8) -> Result<String> {
-    let log = fs::read_to_string(lab.layout().audit_log(server))?;
-    Ok(log.rsplit_once('\n').map_or("", |(whole, _)| whole).to_owned())
+/// The audit logs of both API servers, without a last line that is incomplete.
+pub(crate) fn audit_logs(lab: &Lab) -> Result<Vec<String>> {
+    let read = |server| {
+        let mut log = fs::read_to_string(lab.layout().audit_log(server))?;
+        log.truncate(log.rfind('\n').map_or(0, |end| end + 1));
+        Ok(log)
+    };
+    [1, 2].into_iter().map(read).collect()
 }

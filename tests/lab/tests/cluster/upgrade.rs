@@ -1,5 +1,5 @@
-//! An upgrade and a rollback, with a death in the middle of each. Agents and stewards of two versions then work in one
-//! mesh, while clients send requests.
+//! An upgrade from the last release and a rollback, with a death in the middle of each. Agents and stewards of two
+//! versions then work in one mesh, while clients send requests.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,10 +13,9 @@ use detector_lab::lab::Lab;
 use detector_lab::options::{DetectorOptions, Options};
 use detector_lab::processes::find_role;
 use detector_lab::skip::skipped;
-use detector_lab::wait::until;
 use detector_lab::workload::{deploy_nginx, spread_nginx};
 
-use crate::{LIMIT, detector, up};
+use crate::{LIMIT, detector, eventually, up};
 
 /// The node that gets the other version first.
 const FIRST: &str = "node-1";
@@ -45,9 +44,14 @@ fn replace_first(lab: &Lab) -> Result<()> {
     let old = programs(lab, FIRST)?;
     let selector = format!("--field-selector=spec.nodeName={FIRST}");
     lab.kubectl(&["-n", NAMESPACE, "delete", "pods", &selector])?;
-    until("it runs the other version", LIMIT, || {
+    // A process may end while its program is read.
+    eventually(|| {
         let now = programs(lab, FIRST)?;
-        Ok(now.len() == 1 && now != old)
+        ensure!(
+            now.len() == 1 && now != old,
+            "it does not run the other version: {now:?}"
+        );
+        Ok(())
     })?;
     await_alive(lab, LIMIT)
 }
@@ -87,7 +91,7 @@ fn roll(lab: &Lab, program: &Path) -> Result<()> {
 #[ignore = "slow: cargo xtask test --all"]
 fn two_versions_work_together() -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
-        let reason = "a shallow clone has no older commit";
+        let reason = "a shallow clone does not have the released commit";
         return skipped("upgrade::two_versions_work_together", "previous version", reason);
     };
     let lab = up(&Options {

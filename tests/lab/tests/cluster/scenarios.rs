@@ -1,0 +1,104 @@
+//! The scenarios that share a cluster. Each can run alone, and they can run in any order. In the order of their
+//! numbers, which is that of the test harness, one cluster serves them all.
+
+use anyhow::Result;
+
+use crate::shared::State::{Damaged, Enforcing, New, Observing};
+use crate::shared::{self, run};
+use crate::{connections, failover, lab, no_api_server};
+
+#[test]
+fn s01_each_node_sends_clients_to_pods() -> Result<()> {
+    run(New, New, lab::sends_clients_to_pods)
+}
+
+#[test]
+fn s02_death_is_only_recorded_in_mode_observe() -> Result<()> {
+    run(New, Observing, failover::observe)
+}
+
+#[test]
+fn s03_new_mode_replaces_only_the_stewards() -> Result<()> {
+    run(Observing, Enforcing, lab::changes_mode)
+}
+
+#[test]
+fn s04_pods_of_a_dead_node_run_elsewhere() -> Result<()> {
+    run(Enforcing, Enforcing, failover::enforce)
+}
+
+#[test]
+fn s05_paused_machine_keeps_its_pods() -> Result<()> {
+    run(Enforcing, Enforcing, failover::stands_still)
+}
+
+#[test]
+fn s06_connections_end_with_their_node() -> Result<()> {
+    run(Enforcing, Enforcing, connections::end_with_the_node)
+}
+
+#[test]
+fn s07_connections_survive_a_pause() -> Result<()> {
+    run(Enforcing, Enforcing, connections::survive_a_standstill)
+}
+
+#[test]
+fn s08_node_with_a_hanging_kubelet_is_only_tainted() -> Result<()> {
+    run(Enforcing, Enforcing, failover::kubelet_down)
+}
+
+#[test]
+fn s09_problem_of_a_host_is_a_condition_and_an_event() -> Result<()> {
+    run(Enforcing, Enforcing, failover::loopback_down)
+}
+
+#[test]
+fn s10_pods_return_after_a_long_outage() -> Result<()> {
+    run(Enforcing, Enforcing, failover::long_outage)
+}
+
+#[test]
+fn s11_roles_grant_exactly_the_rights_that_are_used() -> Result<()> {
+    // Together, these use all rights. Each runs once in a process, and fails in its own test.
+    for scenario in [
+        s02_death_is_only_recorded_in_mode_observe,
+        s03_new_mode_replaces_only_the_stewards,
+        s04_pods_of_a_dead_node_run_elsewhere,
+        s09_problem_of_a_host_is_a_condition_and_an_event,
+        s10_pods_return_after_a_long_outage,
+    ] {
+        if let Err(error) = scenario() {
+            eprintln!("a scenario has failed, so rights may be unused: {error:#}");
+        }
+    }
+    shared::with_former_logs(failover::rights)
+}
+
+#[test]
+fn s12_killed_agent_runs_again() -> Result<()> {
+    run(Enforcing, Enforcing, lab::restarts_an_agent)
+}
+
+#[test]
+fn s13_host_with_stopped_processes_is_alive_again() -> Result<()> {
+    run(Enforcing, Enforcing, lab::pauses_a_host)
+}
+
+#[test]
+fn s14_host_without_api_server_is_reported_and_gets_the_roster() -> Result<()> {
+    run(
+        Enforcing,
+        Enforcing,
+        no_api_server::host_is_reported_and_gets_the_roster,
+    )
+}
+
+#[test]
+fn s15_pods_are_replaced_when_an_api_server_dies_with_their_node() -> Result<()> {
+    run(Enforcing, Damaged, failover::api_server_dies)
+}
+
+#[test]
+fn s16_lab_leaves_nothing() -> Result<()> {
+    shared::end_with(lab::leaves_nothing)
+}
