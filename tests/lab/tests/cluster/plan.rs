@@ -35,33 +35,35 @@ pub(crate) fn planned(lab: &Lab, node: &str) -> Result<BTreeMap<String, String>>
 /// Compares the plan with what the stewards have done, according to the API server. `before` are the audit logs at
 /// the time of the plan.
 pub(crate) fn check_plan(lab: &Lab, planned: &BTreeMap<String, String>, before: &[String]) -> Result<()> {
-    let mut logs = audit_logs(lab)?;
-    for (log, before) in logs.iter_mut().zip(before) {
-        *log = log
+    // Each allowed request of a steward, and whether it was a dry run.
+    let mut requests = Vec::new();
+    for (log, before) in audit_logs(lab)?.iter().zip(before) {
+        for line in log
             .strip_prefix(before)
             .context("an audit log was replaced")?
-            .to_owned();
-    }
-    let written = |resource: &str, verb: &str, pod: &str| -> Result<bool> {
-        let rights = logs.iter().flat_map(|log| log.lines()).map(|line| {
+            .lines()
+        {
             let event = serde_json::from_str(line).context("a line of the audit log")?;
-            anyhow::Ok(audit::use_of(&event))
-        });
-        let mut rights = rights.collect::<Result<Vec<_>>>()?.into_iter().flatten();
-        let (namespace, name) = pod.split_once('/').context("a pod without a namespace")?;
-        Ok(rights.any(|(right, is_allowed)| {
-            is_allowed
-                && right.account == "steward"
-                && right.resource == resource
-                && right.verb == verb
-                && right.namespace.as_deref() == Some(namespace)
-                && right.names.contains(name)
-        }))
-    };
+            let right =
+                audit::use_of(&event).filter(|(right, is_allowed)| *is_allowed && right.account == "steward");
+            requests.extend(right.map(|(right, _)| (right, audit::is_dry_run(&event))));
+        }
+    }
     for (pod, action) in planned {
-        let marked = written("/pods/status", "patch", pod)?;
-        let moved = written("/pods", "patch", pod)?;
-        let deleted = written("/pods", "delete", pod)?;
+        let (namespace, name) = pod.split_once('/').context("a pod without a namespace")?;
+        // A pod that the stewards ignore does not even get a dry run.
+        let written = |resource: &str, verb: &str| {
+            requests.iter().any(|(right, is_dry_run)| {
+                (!is_dry_run || action == "ignore")
+                    && right.resource == resource
+                    && right.verb == verb
+                    && right.namespace.as_deref() == Some(namespace)
+                    && right.names.contains(name)
+            })
+        };
+        let marked = written("/pods/status", "patch");
+        let moved = written("/pods", "patch");
+        let deleted = written("/pods", "delete");
         let wanted = match action.as_str() {
             "move" => (true, true, false),
             "delete" => (true, false, true),
