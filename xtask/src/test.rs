@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
-use xtask_options::GuestOptions;
+use xtask_options::{GuestOptions, OLDEST_KUBERNETES};
 
 use crate::arch::Arch;
 use crate::artifacts::Artifacts;
@@ -18,7 +18,7 @@ use crate::setup::{self, Need};
 use crate::stages::{Deadline, Stage, Table};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{control_plane, ebpf, helm, lint, previous};
+use crate::{control_plane, ebpf, helm, kubernetes, lint, previous};
 
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
@@ -206,6 +206,9 @@ impl<'a> Tests<'a> {
                         self.previous = previous::build(workspace, &steps)?;
                         Ok(String::new())
                     });
+                    table.run_stage("oldest Kubernetes", || {
+                        install_oldest_kubernetes(workspace, &steps)
+                    });
                 }
                 table.add(self.run_group(Group::Labs, &built));
             }
@@ -361,6 +364,15 @@ fn build(workspace: &Workspace, steps: &Steps, table: &mut Table) -> Option<Arti
         });
     }
     built
+}
+
+/// Installs the oldest Kubernetes that we promise. Without an installer, its test is skipped.
+fn install_oldest_kubernetes(workspace: &Workspace, steps: &Steps) -> Result<String> {
+    if !kubernetes::is_available(workspace, OLDEST_KUBERNETES) {
+        return Ok("skipped: no micromamba, mamba or conda".to_owned());
+    }
+    kubernetes::install(workspace, steps, OLDEST_KUBERNETES)?;
+    Ok(OLDEST_KUBERNETES.to_owned())
 }
 
 /// Builds the container images before the tests. So no test takes longer when the cache is empty.

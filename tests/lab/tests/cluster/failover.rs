@@ -110,7 +110,7 @@ fn check_order(entries: &[IncidentRecord], victim: &str, pods: usize) -> Result<
     Ok(())
 }
 
-fn check_common(found: &RoundResults) -> Result<()> {
+pub(crate) fn check_common(found: &RoundResults) -> Result<()> {
     let timeline = &found.timeline;
     eprintln!("{timeline:#?}");
     ensure!(timeline.pods > 0, "no pod on the victim");

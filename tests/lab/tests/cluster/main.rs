@@ -11,6 +11,7 @@ mod connections;
 mod failover;
 mod lab;
 mod no_api_server;
+mod oldest;
 mod plan;
 mod scenarios;
 mod score;
