@@ -23,7 +23,7 @@ use detector_core::names;
 use detector_core::profile::{ALIVE_REPEAT, WRITE_TIMEOUT};
 use detector_core::remediation::api::http::{self, Http, node_path};
 use detector_core::remediation::api::objects::EventObject;
-use detector_core::remediation::api::tries::pause;
+use detector_core::remediation::api::tries::{LONGEST_TRY, pause};
 use detector_core::roster::PublicKey;
 use detector_core::time::Wall;
 
@@ -145,7 +145,9 @@ impl AgentApi {
         let began = clock::now();
         let mut tried = 0;
         loop {
-            let reason = match self.send_once::<IgnoredAny>(&http, tried, WRITE_TIMEOUT).await {
+            // A slow webhook that lets the stewards' taint pass must let this write pass, too.
+            let limit = if tried == 0 { WRITE_TIMEOUT } else { LONGEST_TRY };
+            let reason = match self.send_once::<IgnoredAny>(&http, tried, limit).await {
                 Ok(_) => return Ok(()),
                 Err(Failure::Final(reason)) => return Err(reason),
                 // The host must say in time that it lives, so this does not wait for a busy server.

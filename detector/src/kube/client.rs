@@ -422,6 +422,18 @@ impl Servers {
         }
     }
 
+    /// The same, but it prefers a server that answered last time in each try. A try with a long time limit must not go
+    /// to a dead one.
+    #[must_use]
+    pub fn pick_for_try(&self, n: usize) -> Arc<Server> {
+        let healthy = self
+            .all()
+            .iter()
+            .filter(|server| server.healthy.load(Ordering::Relaxed))
+            .count();
+        self.pick(n.checked_rem(healthy).unwrap_or(n))
+    }
+
     /// Whether a server answered last time. A watch notices within seconds that its server is gone.
     #[must_use]
     pub fn is_reachable(&self) -> bool {

@@ -180,7 +180,7 @@ impl Writer {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            let server = self.servers.pick(tried as usize);
+            let server = self.servers.pick_for_try(tried as usize);
             if let Some(&until) = busy.get(&server.address()) {
                 clock::sleep_until(until).await;
             }
@@ -192,13 +192,20 @@ impl Writer {
                 return Outcome::Stale;
             }
             *tries = tried + 1;
-            let sent = match connected {
-                Ok(()) => tokio::select! {
-                    biased;
-                    sent = server.send_watched(&http, tries::time_limit(&request.call, tried)) => sent,
-                    () = self.verdict_ends(request.guard) => return Outcome::Stale,
-                },
-                Err(reason) => Err(reason),
+            let sent = async {
+                connected?;
+                let limit = tries::time_limit(&request.call, tried);
+                // Only a write can hang in a webhook.
+                if request.call.is_write() {
+                    server.send_watched(&http, limit).await
+                } else {
+                    server.send_within(&http, limit).await
+                }
+            };
+            let sent = tokio::select! {
+                biased;
+                sent = sent => sent,
+                () = self.verdict_ends(request.guard) => return Outcome::Stale,
             };
             let result = match sent {
                 Ok(reply) => {

@@ -9,7 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
-use crate::profile::OBSERVERS;
+use crate::profile::{OBSERVERS, WRITE_TIMEOUT};
 use crate::remediation::api::http::{self, reachable_condition};
 use crate::remediation::api::objects::{EventObject, Node, OwnTaint, Owner, Taint};
 use crate::remediation::api::{Call, Command, Outcome, Precondition, Request, RequestId, RequiredVerdict};
@@ -308,6 +308,26 @@ impl Context {
                 self.commands.push_back(Command::Cancel(id));
             }
         }
+    }
+
+    /// Cancels this call of the remediation of a node, if it has had no answer for long. Returns whether it does.
+    pub(super) fn cancel_hanging(&mut self, subject: MemberId, call: &NodeCall) -> bool {
+        let hangs = self.pending.values().any(|pending| {
+            pending.incident.subject == subject
+                && matches!(&pending.purpose, Purpose::Node(sent) if sent == call)
+                && !pending.is_cancelled
+                && self.now >= pending.sent_at + WRITE_TIMEOUT
+        });
+        if hangs {
+            self.cancel(subject, |sent| sent == call);
+        }
+        hangs
+    }
+
+    /// Whether Kubernetes has noticed this death of a node, too.
+    pub(super) fn has_kubernetes_noticed(&self, subject: MemberId, dead_since: Instant) -> bool {
+        self.now >= dead_since + schedule::KUBERNETES_NOTICES_AFTER
+            && self.nodes.get(subject).is_some_and(|node| node.is_lost)
     }
 
     /// Handles that the API server was restored from a backup.

@@ -124,9 +124,9 @@ fn last_list() -> Duration {
 /// joined after its last sign of life cannot say that it fell silent.
 pub const CONFIRMATION_GIVEN_UP: Duration = Duration::from_secs(30);
 
-/// If the taint comes this much later than the verdict, the API server was away. Then a node whose mesh port
+/// If the taint comes this much later than the verdict, the API server was away or slow. Then a node whose mesh port
 /// alone is closed could not say that it lives either.
-const LATE_TAINT: Duration = Duration::from_secs(1);
+const LATE_TAINT: Duration = WRITE_TIMEOUT;
 
 /// Wait from the verdict to the confirmation: `delete_after` or 5 × the longest silence from which this boot
 /// came back, whichever is longer, but at most 10 s.
@@ -259,8 +259,8 @@ mod tests {
             "the taint is from an earlier death"
         );
         assert_eq!(due(Some(verdict + MS(20))), verdict + MS(1_020));
-        assert_eq!(due(Some(verdict + MS(1_000))), verdict + MS(2_000));
-        let late = verdict + MS(1_001);
+        assert_eq!(due(Some(verdict + MS(500))), verdict + MS(1_500));
+        let late = verdict + MS(501);
         assert_eq!(due(Some(late)), late + ALIVE_REPEAT + WRITE_TIMEOUT);
     }
 

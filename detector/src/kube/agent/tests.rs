@@ -93,6 +93,12 @@ async fn alive_annotation_is_written_after_api_outage() {
 }
 
 #[tokio::test]
+async fn alive_annotation_passes_a_slow_webhook() {
+    let slow = Scenario::Late(ALIVE_REPEAT + WRITE_TIMEOUT, 200, String::from("{}"));
+    assert_eq!(write_alive(vec![slow]).await, (Ok(()), 2));
+}
+
+#[tokio::test]
 async fn slow_server_gets_more_time_with_each_try() {
     let Scenario::Answer(code, body) = node() else {
         panic!("an answer");

@@ -35,8 +35,9 @@ pub fn time_limit(call: &Call, tried: u32) -> Duration {
         // A confirmation expires before a second try could start.
         Call::Delete {
             may_be_late: true, ..
-        }
-        | Call::ReleaseLease { .. } => LONGEST_TRY,
+        } => LONGEST_TRY,
+        // It has only one try too, and the Lease would expire during a long one.
+        Call::ReleaseLease { .. } => WRITE_TIMEOUT * 4,
         // The API server has just answered the ledger, so a delay is more likely a webhook.
         Call::Taints { .. } | Call::ChangePod { .. } => growing.max(WRITE_TIMEOUT * 2),
         Call::ReadLedger

@@ -25,7 +25,7 @@ pub(crate) enum Activity {
     Working,
     /// It only waits, so another node can have its place in the budget.
     Waiting,
-    /// It does not get on, and another steward may do better.
+    /// Its confirmations fail, and another steward may hear more observers.
     Failing,
 }
 
@@ -45,12 +45,18 @@ pub(crate) struct Ownership {
 /// Returns `entry` with the current state of the node. `waits`: the remediation needs no budget now.
 fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerEntry {
     let mut next = entry.clone();
+    next.progress = next.progress.max(node.progress);
     if node.is_dead() {
-        next.progress = next.progress.max(Progress::Condemned).max(node.progress);
+        next.progress = next.progress.max(Progress::Condemned);
     }
-    next.waits = waits && node.is_dead() && next.progress != Progress::Done;
     next.reboot |= node.is_rebooting();
     next.deaf = node.verdict() == Some(Verdict::Deaf);
+    next.waits = match next.progress {
+        Progress::Done => false,
+        _ if node.is_dead() => waits,
+        // A leaving node needs no budget, even if its taint has taken long. A deaf one keeps its place.
+        progress => progress == Progress::Deleted && !next.deaf,
+    };
     next
 }
 
@@ -164,9 +170,12 @@ impl Ownership {
                     ..next.clone()
                 };
         let has_news = next != *entry && !(is_only_tainted && context.now < self.enter_taint_at());
-        // Without a place in the budget, others can only take over an entry that waits.
-        if has_news && (self.queue(next, node, context) || !entry.waits) {
-            return;
+        if has_news {
+            let is_queued = self.queue(next, node, context);
+            // If the budget is full, others can only take over an entry that waits.
+            if is_queued || !entry.waits {
+                return;
+            }
         }
         if activity == Activity::Failing || context.is_dry_run_on(entry.subject) {
             return;

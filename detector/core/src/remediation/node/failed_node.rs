@@ -136,7 +136,8 @@ impl FailedNode {
         }
         let subject = self.incident.subject;
         let entry = context.ledger.get(subject);
-        let entry = entry.filter(|entry| entry.boot == self.incident.boot);
+        let entry =
+            entry.filter(|entry| entry.boot == self.incident.boot && entry.progress != Progress::Revoked);
         let incidents = [Some(self.incident.id), entry.map(|entry| entry.incident)];
         let is_of_this_death = |taint: &Taint| {
             let incident = taint.incident();

@@ -5,6 +5,7 @@
 //! confirmation, and only in the version that was read after the verdict: a living holder renews it every few seconds.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::leases::LeaseName;
 use crate::remediation::api::{Answer, Call, Outcome, RequiredVerdict};
@@ -13,6 +14,9 @@ use crate::remediation::node::failed_node::FailedNode;
 use crate::remediation::purpose::NodeCall;
 use crate::remediation::schedule::{self, RETRY};
 use crate::time::Instant;
+
+/// A Lease must be unchanged for this time. Leaders of Kubernetes renew theirs every 2 s.
+const RENEWAL_WAIT: Duration = Duration::from_millis(2_500);
 
 /// The Leases of one dead node.
 #[derive(Clone, Debug)]
@@ -94,18 +98,24 @@ impl NodeLeases {
         };
     }
 
-    /// When a confirmation is needed. After a late read, the wait is long enough for a living holder to renew its
-    /// Lease. An announced reboot delays nothing, as the holder does not survive it.
+    /// When a confirmation is needed. An announced reboot delays nothing, as the holder does not survive it.
     pub(crate) fn confirmation_due(&self, node: &FailedNode, context: &Context) -> Instant {
         let Self::Held { leases, read_at } = self else {
             return Instant::NEVER;
         };
-        let answered_at = node.tainted_at.max(Some(*read_at));
         let profile = &context.config.profile;
-        let due =
-            schedule::confirmation_due(profile, node.failed_at, answered_at, node.longest_silence, None);
+        let due = schedule::confirmation_due(
+            profile,
+            node.failed_at,
+            node.tainted_at,
+            node.longest_silence,
+            None,
+        );
         let first = leases.values().map(|lease| lease.retry_at).min();
-        first.unwrap_or(Instant::NEVER).max(due)
+        first
+            .unwrap_or(Instant::NEVER)
+            .max(due)
+            .max(*read_at + RENEWAL_WAIT)
     }
 
     /// Releases the Leases that are due. A confirmation allows this until `not_after`.

@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use crate::identity::BootId;
 use crate::incident::Step;
-use crate::profile::WRITE_TIMEOUT;
 use crate::remediation::api::objects::OwnTaint;
 use crate::remediation::api::{Outcome, RequiredVerdict};
 use crate::remediation::confirmation::Confirmation;
@@ -29,7 +28,7 @@ use crate::remediation::node::recovery::Recovery;
 use crate::remediation::node::refusals::NodeRefusals;
 use crate::remediation::pods::NodePods;
 use crate::remediation::purpose::{FactCall, NodeCall, TaintChange};
-use crate::remediation::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP};
+use crate::remediation::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, RETRY};
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent, Verdict};
 
@@ -107,10 +106,9 @@ impl NodeRemediation {
 
     /// Repeats the writes that have failed or hang, without a pause: a webhook has a new ready endpoint.
     pub(crate) fn try_again(&mut self, context: &mut Context) {
-        let is_slow = |work: &Work| context.now >= work.since + WRITE_TIMEOUT;
-        if self.work.as_ref().is_none_or(is_slow) {
-            let is_about_taint = |call: &NodeCall| matches!(call, NodeCall::Taint(_) | NodeCall::ReadNode);
-            context.cancel(self.node.incident.subject, is_about_taint);
+        if !self.node.is_busy
+            || context.cancel_hanging(self.node.incident.subject, &NodeCall::Taint(TaintChange::Add))
+        {
             self.node.try_again();
         }
         self.pods.try_again(&self.node, context);
@@ -256,10 +254,13 @@ impl NodeRemediation {
             (NodeCall::ReadNode, _) => node.handle_read(&outcome, context.now),
             (NodeCall::Taint(change), _) => self.handle_taints(change, &outcome, context),
             (NodeCall::Fact(call), _) => {
-                let is_list = call == FactCall::ListPods && matches!(outcome, Outcome::Done(_));
+                let (is_list, is_done) = (call == FactCall::ListPods, matches!(outcome, Outcome::Done(_)));
                 self.pods.handle_fact(call, outcome, node, context);
-                if is_list {
+                if is_list && is_done {
                     self.refusals.handle_list(self.pods.facts.listed(), context);
+                } else if is_list && !node.needs_remediation() {
+                    // The recovery has asked for this list.
+                    node.retry_at = context.now + RETRY;
                 }
             }
             (NodeCall::Pod(write, uid), _) => self.pods.handle_write(write, &uid, outcome, node, context),
@@ -297,7 +298,9 @@ impl NodeRemediation {
             Outcome::Done(_) => {
                 self.node.handle_written_taints();
                 match (change, &mut self.work) {
-                    (TaintChange::Add, Some(work)) => work.is_taint_written = true,
+                    (TaintChange::Add, Some(work)) => {
+                        (work.is_taint_written, self.node.tainted_at) = (true, Some(context.now));
+                    }
                     (TaintChange::Add, None) => {}
                     (TaintChange::Remove, _) => self.recovery.handle_removed_taint(&self.node, context),
                 }
@@ -382,8 +385,7 @@ impl NodeRemediation {
         if is_new || work.endpoints.take_check(context.now) {
             work.patch_endpoints(pods, &node.incident, context);
         }
-        let is_tainted = work.taint(node, context);
-        if is_tainted {
+        if work.taint(node, context) {
             pods.step(node, context);
         }
         if node.is_dead() {
@@ -394,22 +396,8 @@ impl NodeRemediation {
         // Kubernetes restores the endpoints of pods that are ready.
         work.endpoints.keeps_checking =
             node.verdict() != Some(Verdict::Leaving) && !is_lost && !pods.are_marked();
-
-        let is_overdue = context.now >= work.since + BUDGET_KEPT;
-        let is_waiting = if is_tainted {
-            pods.is_waiting(node, context)
-        } else {
-            is_overdue
-        };
-        let is_unconfirmed = work.confirmation.is_some() && node.unconfirmed_since.is_some();
-        let activity = if is_unconfirmed || (!is_tainted && !node.is_dead() && is_overdue) {
-            Activity::Failing
-        } else if is_waiting {
-            Activity::Waiting
-        } else {
-            Activity::Working
-        };
-        if activity == Activity::Waiting && node.is_dead() && !node.is_in_reboot_grace(context.now) {
+        let activity = work.activity(pods, node, context);
+        if activity == Activity::Waiting && !(work.is_taint_written && node.is_in_reboot_grace(context.now)) {
             // From this step on, a renewal every few seconds is enough.
             node.progress = node.progress.max(Progress::Deleted);
         }
@@ -488,6 +476,21 @@ impl Work {
         }
     }
 
+    fn activity(&self, pods: &NodePods, node: &FailedNode, context: &Context) -> Activity {
+        let is_waiting = if self.is_taint_written {
+            pods.is_waiting(node, context)
+        } else {
+            context.now >= self.since + BUDGET_KEPT
+        };
+        if self.confirmation.is_some() && node.unconfirmed_since.is_some() {
+            Activity::Failing
+        } else if is_waiting {
+            Activity::Waiting
+        } else {
+            Activity::Working
+        }
+    }
+
     /// Sets the endpoints to not ready.
     fn patch_endpoints(&mut self, pods: &NodePods, incident: &Incident, context: &mut Context) {
         for (slice, call) in self
@@ -502,9 +505,7 @@ impl Work {
     /// Sets the taint, and returns whether it is there. Without it, Kubernetes would assign replacement pods to the
     /// dead node.
     fn taint(&self, node: &mut FailedNode, context: &mut Context) -> bool {
-        if self.is_taint_written {
-            node.tainted_at.get_or_insert(context.now);
-        } else if !node.is_busy && context.now >= node.retry_at {
+        if !self.is_taint_written && !node.is_busy && context.now >= node.retry_at {
             node.is_busy = context.add_taint(&node.incident, OwnTaint::Dead);
         }
         self.is_taint_written

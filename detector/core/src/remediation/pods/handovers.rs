@@ -390,11 +390,7 @@ impl NodeHandovers {
             return;
         };
         self.confirmation = None;
-        let may_be_late = context.now.since(self.state.1) >= KUBERNETES_NOTICES_AFTER
-            && context
-                .nodes
-                .get(incident.subject)
-                .is_some_and(|node| node.is_lost);
+        let may_be_late = context.has_kubernetes_noticed(incident.subject, self.state.1);
         for (pod, _) in doomed {
             let uid = pod.id.uid.clone();
             let Some(marked) = self.marked.remove(&uid) else {

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::incident::{Step, WriteKind};
-use crate::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS, WRITE_TIMEOUT};
+use crate::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS};
 use crate::remediation::api::webhook::Admission;
 use crate::remediation::api::{Answer, Outcome, RequestId, RequiredVerdict};
 use crate::remediation::context::Context;
@@ -30,8 +30,8 @@ use crate::remediation::pods::facts::{LIST_VALID, PodFacts};
 use crate::remediation::pods::summary::Summary;
 use crate::remediation::pods::work::{PodWork, Write};
 use crate::remediation::policy;
-use crate::remediation::purpose::{FactCall, NodeCall, PodWrite};
-use crate::remediation::schedule::{self, BUDGET_KEPT, KUBERNETES_NOTICES_AFTER};
+use crate::remediation::purpose::{FactCall, PodWrite};
+use crate::remediation::schedule::{self, BUDGET_KEPT};
 use crate::remediation::stores::webhooks::NeededWebhook;
 use crate::time::Instant;
 use crate::verdict::Verdict;
@@ -99,16 +99,12 @@ impl NodePods {
 
     /// Repeats the writes that have failed or hang, without a pause.
     pub(crate) fn try_again(&mut self, node: &FailedNode, context: &mut Context) {
-        let mut needs_list = self.retry_at.is_some();
         for work in &mut self.pods {
-            if matches!(work.replace, Write::Sent(at) if context.now >= at + WRITE_TIMEOUT)
-                && matches!(work.action, Some(PodAction::HandOver(_)))
-            {
-                cancel_handover(work, node, context);
-                (work.replace, needs_list) = (Write::Failed, true);
+            if context.cancel_hanging(node.incident.subject, &work.call(PodWrite::HandOver)) {
+                (work.replace, work.known_since) = (Write::Failed, context.last_call());
             }
         }
-        if needs_list {
+        if self.retry_at.is_some() || self.pods.iter().any(PodWork::has_failed) {
             (self.retry_at, self.retries) = (Some(context.now), 0);
         }
     }
@@ -196,6 +192,8 @@ impl NodePods {
                     self.summary.note_handover(work.pod.id.clone(), deployment);
                     context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
                 }
+            } else if work.cannot_be_deleted() {
+                work.replace = Write::Over;
             } else if let Some(PodAction::Stay(reason)) = work.action {
                 work.replace = Write::Over;
                 self.summary.note_spared(reason);
@@ -204,14 +202,6 @@ impl NodePods {
                     reason: reason.text().to_owned(),
                 };
                 context.record(&node.incident, step, context.now);
-            }
-        }
-        if self.pods.iter().any(PodWork::is_undecided) && !self.facts.is_listing() {
-            // If a fact is still missing by then, the next list asks for it again.
-            let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
-            let listed_at = self.facts.listed_as().map_or(Instant(0), |(_, at)| at);
-            if context.now >= listed_at + pause {
-                self.retry_at.get_or_insert(context.now);
             }
         }
     }
@@ -225,7 +215,9 @@ impl NodePods {
         let are_connections_over = self
             .started_at
             .is_some_and(|at| context.now >= at + CONNECTIONS_END);
-        let mut needed = context.webhooks.needed_on(&node.incident.node, &context.slices);
+        let mut needed = context
+            .webhooks
+            .needed_on(&node.incident.node, &self.opted_out, &context.slices);
         needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
         needed
     }
@@ -297,7 +289,7 @@ impl NodePods {
         for work in &mut self.pods {
             if context.now >= work.mark_due(self.handed_over_at) {
                 work.mark = Write::Sent(context.now);
-                let purpose = NodeCall::Pod(PodWrite::Mark, work.pod.id.uid.clone());
+                let purpose = work.call(PodWrite::Mark);
                 writes::mark(
                     work.pod.id.clone(),
                     required,
@@ -319,15 +311,11 @@ impl NodePods {
 
     /// Sends the deletes that are due. A confirmation allows them until `not_after`.
     pub(crate) fn delete(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
-        let may_be_late = context.now >= node.failed_at + KUBERNETES_NOTICES_AFTER
-            && context
-                .nodes
-                .get(node.incident.subject)
-                .is_some_and(|object| object.is_lost);
+        let may_be_late = context.has_kubernetes_noticed(node.incident.subject, node.failed_at);
         for position in self.due_deletes(node, context) {
             if let Some(work) = self.pods.get_mut(position) {
                 work.replace = Write::Sent(context.now);
-                let purpose = NodeCall::Pod(PodWrite::Delete, work.pod.id.uid.clone());
+                let purpose = work.call(PodWrite::Delete);
                 writes::delete(
                     &work.pod,
                     may_be_late,
@@ -340,6 +328,16 @@ impl NodePods {
         }
     }
 
+    /// When a list asks again for the facts that are still missing.
+    fn undecided_until(&self) -> Option<Instant> {
+        let (_, listed_at) = self.facts.listed_as()?;
+        let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
+        self.pods
+            .iter()
+            .any(PodWork::is_undecided)
+            .then(|| listed_at + pause)
+    }
+
     /// When the next of the lists for late pods is due.
     fn late_list_at(&self) -> Option<Instant> {
         let (since, lists) = self.settled?;
@@ -349,6 +347,12 @@ impl NodePods {
     fn list_if_due(&mut self, node: &FailedNode, context: &mut Context) {
         if self.facts.is_listing() {
             return;
+        }
+        if self.pods.iter().any(PodWork::has_failed) {
+            self.retry_later(context.now);
+        }
+        if self.undecided_until().is_some_and(|at| context.now >= at) {
+            self.retry_at.get_or_insert(context.now);
         }
         let is_first = self.list.is_none() && self.retry_at.is_none();
         let is_retry = self.retry_at.take_if(|at| context.now >= *at).is_some();
@@ -391,25 +395,23 @@ impl NodePods {
             node.progress = node.progress.max(Progress::Deleted);
             self.summary.report(&node.incident, context);
         } else if self.late_list_at().is_none() {
-            self.finish(node, context);
+            self.is_finished = true;
+            node.progress = node.progress.max(Progress::Done);
+            context.record(&node.incident, Step::Closed, context.now);
         }
-    }
-
-    fn finish(&mut self, node: &mut FailedNode, context: &mut Context) {
-        self.is_finished = true;
-        node.progress = node.progress.max(Progress::Done);
-        context.record(&node.incident, Step::Closed, context.now);
     }
 
     /// Gives up the deletes, as no confirmation succeeds. The pods keep their marks, and other dead nodes can use the
     /// budget.
-    pub(crate) fn leave_to_kubernetes(&mut self, node: &mut FailedNode, context: &mut Context) {
-        if !self.is_finished && self.pods.iter().any(PodWork::needs_delete) {
+    pub(crate) fn leave_to_kubernetes(&mut self, node: &FailedNode, context: &mut Context) {
+        if self.pods.iter().any(PodWork::needs_delete) {
             let note =
                 "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
             context.alarm(format!("{}: {note}", node.incident.node));
             context.create_event(&node.incident, true, "PodsLeft", note.to_owned());
-            self.finish(node, context);
+            for work in self.pods.iter_mut().filter(|work| work.needs_delete()) {
+                work.replace = Write::Over;
+            }
         }
     }
 
@@ -420,7 +422,7 @@ impl NodePods {
             .map(|started_at| started_at.max(settled_at.unwrap_or_default()) + BUDGET_KEPT)
     }
 
-    /// Whether no handover or delete is due or in flight, so that another node can have the place in the budget.
+    /// Whether no handover or delete is due or under way, so that another node can have the place in the budget.
     pub(crate) fn is_waiting(&self, node: &FailedNode, context: &Context) -> bool {
         let waits_for_reboot = node.is_in_reboot_grace(context.now) && node.progress >= Progress::Marked;
         self.budget_kept_until()
@@ -428,7 +430,7 @@ impl NodePods {
             && !self
                 .pods
                 .iter()
-                .any(|work| matches!(work.replace, Write::Sent(_)))
+                .any(|work| work.needs_budget_until().is_some_and(|until| context.now < until))
             && !self.has_replacements_due(node, context)
     }
 
@@ -469,21 +471,16 @@ impl NodePods {
                     work.has_own_mark |= node.is_dead();
                     if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
                         // The mark has overtaken the handover, which can only end in a conflict now.
-                        cancel_handover(work, node, context);
+                        let handover = work.call(PodWrite::HandOver);
+                        context.cancel(node.incident.subject, |call| *call == handover);
                         work.replace = Write::Due;
                     }
                     work.set_state(*pod);
                 }
             }
-            (PodWrite::Mark, Outcome::Refused(_)) => {
-                work.mark = Write::Over;
-                if matches!(work.action, Some(PodAction::Delete(_))) && work.marked_at.is_none() {
-                    work.replace = Write::Over;
-                }
-            }
+            (PodWrite::Mark, Outcome::Refused(_)) => work.mark = Write::Over,
             (PodWrite::Mark, Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale) => {
                 work.mark = Write::Failed;
-                self.retry_later(context.now);
             }
             (PodWrite::HandOver, Outcome::Done(answer)) => {
                 (work.replace, work.is_replaced) = (Write::Over, true);
@@ -510,7 +507,6 @@ impl NodePods {
                 Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale,
             ) => {
                 work.replace = Write::Failed;
-                self.retry_later(context.now);
             }
         }
     }
@@ -520,21 +516,26 @@ impl NodePods {
         if self.is_finished {
             return Instant::NEVER;
         }
-        let listed_at = self.facts.listed_as().map(|(_, at)| at);
-        let is_undecided = self.pods.iter().any(PodWork::is_undecided);
-        let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
         let of_node = [
             self.retry_at,
             self.late_list_at(),
             self.budget_kept_until(),
-            listed_at.filter(|_| is_undecided).map(|at| at + pause),
+            self.undecided_until(),
             self.started_at.map(|at| at + CONNECTIONS_END),
             Some(node.failed_at + WEBHOOK_WAIT),
         ];
         let marks = self.pods.iter().map(|work| work.mark_due(self.handed_over_at));
         let deletes = self.pods.iter().filter(|work| work.needs_delete());
         let deletes = deletes.map(|work| delete_due(work, node, context));
-        context.first_timer(of_node.into_iter().flatten().chain(marks).chain(deletes))
+        let budget = self.pods.iter().filter_map(PodWork::needs_budget_until);
+        context.first_timer(
+            of_node
+                .into_iter()
+                .flatten()
+                .chain(marks)
+                .chain(budget)
+                .chain(deletes),
+        )
     }
 }
 
@@ -547,10 +548,4 @@ fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
     } else {
         due
     }
-}
-
-fn cancel_handover(work: &mut PodWork, node: &FailedNode, context: &mut Context) {
-    let handover = NodeCall::Pod(PodWrite::HandOver, work.pod.id.uid.clone());
-    context.cancel(node.incident.subject, |call| *call == handover);
-    work.known_since = context.last_call();
 }

@@ -6,7 +6,8 @@ use crate::remediation::api::RequestId;
 use crate::remediation::api::objects::Pod;
 use crate::remediation::pods::action::{DeleteReason, PodAction, StayReason};
 use crate::remediation::policy;
-use crate::remediation::schedule::MARK_VALID;
+use crate::remediation::purpose::{NodeCall, PodWrite};
+use crate::remediation::schedule::{BUDGET_KEPT, MARK_VALID};
 use crate::time::Instant;
 
 /// State of one write to a pod.
@@ -76,6 +77,25 @@ impl PodWork {
         matches!(self.replace, Write::Sent(_)) || matches!(self.mark, Write::Sent(_))
     }
 
+    /// Whether a write has failed, and only a list can make it due again.
+    pub(super) fn has_failed(&self) -> bool {
+        self.mark == Write::Failed || (self.replace == Write::Failed && !self.is_busy())
+    }
+
+    /// Until when its handover or delete in flight keeps the node's place in the budget. One that hangs for longer must
+    /// not block other dead nodes.
+    pub(super) fn needs_budget_until(&self) -> Option<Instant> {
+        match self.replace {
+            Write::Sent(at) => Some(at + BUDGET_KEPT),
+            Write::Due | Write::Failed | Write::Over => None,
+        }
+    }
+
+    /// The purpose of a write to this pod.
+    pub(super) fn call(&self, write: PodWrite) -> NodeCall {
+        NodeCall::Pod(write, self.pod.id.uid.clone())
+    }
+
     /// Whether the action must be decided before the next write.
     pub(super) fn is_undecided(&self) -> bool {
         self.action.is_none() && !self.is_finished() && !policy::has_replacement(&self.pod)
@@ -136,6 +156,14 @@ impl PodWork {
         (self.replace, self.mark) == (Write::Due, Write::Over)
             && self.marked_at.is_some()
             && matches!(self.action, Some(PodAction::Delete(_)))
+    }
+
+    /// Whether it should be deleted, but the API server has refused its mark.
+    pub(super) const fn cannot_be_deleted(&self) -> bool {
+        matches!(
+            (&self.action, self.mark, self.marked_at),
+            (Some(PodAction::Delete(_)), Write::Over, None)
+        )
     }
 
     /// When its mark is sent. A mark changes the pod's version, and its ReplicaSet then writes a status in place of

@@ -40,7 +40,13 @@ impl Webhooks {
 
     /// The webhooks with a backend on this node for which new pods should wait. If such a webhook is not reached, the
     /// API server either skips its mutation for good, or rejects the pod, and the ReplicaSet backs off for minutes.
-    pub(crate) fn needed_on(&self, node: &str, slices: &SliceIndex) -> Vec<NeededWebhook<'_>> {
+    /// Backends (UIDs) in `left_alone` do not count, as no wait changes their endpoints.
+    pub(crate) fn needed_on(
+        &self,
+        node: &str,
+        left_alone: &BTreeSet<String>,
+        slices: &SliceIndex,
+    ) -> Vec<NeededWebhook<'_>> {
         let all = self.0.iter();
         all.flat_map(|((phase, _), webhooks)| webhooks.iter().map(move |webhook| (*phase, webhook)))
             .filter(|(phase, webhook)| *phase == Phase::Mutating || !webhook.is_optional())
@@ -48,7 +54,8 @@ impl Webhooks {
                 let service = webhook.service()?;
                 let endpoints = slices
                     .of(service)
-                    .flat_map(|slice| slice.endpoints.iter().flatten());
+                    .flat_map(|slice| slice.endpoints.iter().flatten())
+                    .filter(|endpoint| !endpoint.pod.as_ref().is_some_and(|pod| left_alone.contains(pod)));
                 let (dead, others): (Vec<&Endpoint>, Vec<_>) =
                     endpoints.partition(|endpoint| endpoint.node == node);
                 let is_ready = |endpoint: &&Endpoint| endpoint.ready;

@@ -56,11 +56,10 @@ fn released(harness: &RemediationHarness) -> Vec<&str> {
 fn named_leases_of_the_dead_host_are_released_after_the_confirmation() {
     let mut harness = cluster(Mode::Enforce);
     harness.kill_node("n0");
-    harness.run(ms(1_000));
+    harness.run(ms(2_500));
     assert_eq!(released(&harness), [""; 0]);
     harness.run(ms(60));
     assert_eq!(released(&harness), ["scheduler", "vip"]);
-    assert_eq!(harness.terminating("n0").len(), 2, "one confirmation serves both");
     harness.run(ms(60_000));
     assert_eq!(released(&harness), ["scheduler", "vip"]);
 }
@@ -69,7 +68,7 @@ fn named_leases_of_the_dead_host_are_released_after_the_confirmation() {
 fn lease_that_was_renewed_since_the_verdict_stays() {
     let mut harness = cluster(Mode::Enforce);
     harness.kill_node("n0");
-    harness.run(ms(500));
+    harness.run(ms(2_100));
     harness
         .api
         .leases
@@ -113,7 +112,7 @@ fn release_waits_neither_for_a_reboot_nor_for_the_pods() {
     harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::Reboot));
     harness.run(ms(100));
     harness.verdict("n0", Verdict::Dead, None);
-    harness.run(ms(1_100));
+    harness.run(ms(2_600));
     assert_eq!(released(&harness), ["scheduler", "vip"]);
 }
 
@@ -125,7 +124,7 @@ fn failed_release_is_repeated() {
         .faults
         .add(ApiFault::new(Resource::Leases, Effect::Fail));
     harness.kill_node("n0");
-    harness.run(ms(3_000));
+    harness.run(ms(4_000));
     harness.api.faults.clear();
     harness.run(ms(3_000));
     assert_eq!(released(&harness), ["scheduler", "vip"]);

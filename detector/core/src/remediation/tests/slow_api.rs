@@ -4,7 +4,7 @@ use super::world::{RemediationHarness, kind, ms, steps};
 use crate::incident::{Step, WriteKind};
 use crate::profile::Profile;
 use crate::remediation::Mode;
-use crate::remediation::api::Call;
+use crate::remediation::api::{Call, Outcome};
 use crate::remediation::double::{ApiFault, Effect, Resource, Verb};
 use crate::remediation::ledger::{Progress, budget};
 use crate::remediation::schedule::{confirmation_timeout, next_step_due};
@@ -209,7 +209,7 @@ fn repeated_handover_needs_a_place_in_the_budget() {
         .faults
         .add(ApiFault::new(Resource::Pods, Effect::Hang).in_namespace("shop"));
     harness.kill_node("n1");
-    harness.run(ms(20_000));
+    harness.run(ms(5_900));
     let entries = harness.entries();
     let working: Vec<_> = entries
         .iter()
@@ -220,6 +220,70 @@ fn repeated_handover_needs_a_place_in_the_budget() {
     harness.api.faults.clear();
     harness.run(ms(40_000));
     assert_eq!(handed_over(&harness, "n0").len(), 4);
+}
+
+#[test]
+fn hanging_handovers_do_not_block_another_death() {
+    let mut harness = death(ApiFault::new(Resource::Pods, Effect::Hang).in_namespace("blog"));
+    harness.run(ms(3_000));
+    harness.kill_node("n1");
+    harness.run(ms(3_500));
+    assert_eq!(handed_over(&harness, "n1").len(), 2);
+}
+
+#[test]
+fn deaf_node_whose_taint_fails_is_not_taken_over() {
+    let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
+    harness
+        .api
+        .faults
+        .add(ApiFault::new(Resource::Nodes, Effect::Fail));
+    harness.run(ms(100));
+    harness.verdict("n0", Verdict::Deaf, None);
+    harness.run(ms(120_000));
+    assert!(has_one_writer(&harness) && harness.count("ledger") < 90);
+    assert_eq!(stalls(&harness), [(WriteKind::Taint, true)]);
+}
+
+#[test]
+fn pod_whose_mark_is_refused_still_gets_a_result() {
+    for (effect, pods) in [
+        (Effect::Fail, 4),
+        (Effect::Answer(Outcome::Refused("policy".into())), 0),
+    ] {
+        let refusal = Effect::Answer(Outcome::Refused("policy".into()));
+        let mut harness = death_with([
+            ApiFault::new(Resource::PodStatus, refusal),
+            ApiFault::new(Resource::Pods, effect),
+        ]);
+        harness.run(ms(3_000));
+        harness.api.faults.clear();
+        harness.run(ms(30_000));
+        assert_eq!(
+            (handed_over(&harness, "n0").len(), harness.count("delete")),
+            (pods, 0)
+        );
+        assert_eq!(harness.entries()[0].progress, Progress::Done);
+    }
+}
+
+#[test]
+fn recovery_pauses_after_a_refused_list() {
+    let mut harness = death_with([]);
+    harness.run(ms(10_000));
+    let refusal = Effect::Answer(Outcome::Refused("role".into()));
+    harness
+        .api
+        .faults
+        .add(ApiFault::new(Resource::Pods, refusal).on(Verb::Read));
+    harness.verdict("n0", Verdict::Alive, None);
+    harness.good("n0", 50);
+    harness.run(ms(30_000));
+    let lists = harness
+        .tries
+        .iter()
+        .filter(|(.., call)| matches!(call, Call::ListPods { .. }));
+    assert!((10..40).contains(&lists.count()));
 }
 
 #[test]

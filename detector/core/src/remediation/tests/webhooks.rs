@@ -143,6 +143,15 @@ fn replacements_wait_for_a_webhook_for_30_s_at_most() {
 }
 
 #[test]
+fn replacements_do_not_wait_for_a_backend_that_has_opted_out() {
+    let mut harness = cluster(Phase::Mutating, "CREATE", "Fail");
+    harness.api.pods.get_mut(&uid(BACKEND)).unwrap().opted_out = true;
+    harness.kill_node("n0");
+    harness.run(ms(20));
+    assert_eq!(handed_over(&harness, "n0").len(), 3);
+}
+
+#[test]
 fn webhook_with_other_backends_delays_only_what_it_could_miss() {
     for (failure_policy, at_once) in [("Fail", 4), ("Ignore", 2)] {
         let mut harness = cluster(Phase::Mutating, "CREATE", failure_policy);
