@@ -18,6 +18,8 @@ tests:
         values: 1x30
       - series: node_failure_detector_writes_total{write="taint", result="written", instance="s1"}
         values: 0+1x30
+      - series: node_failure_detector_stalled_nodes{write="hand_over", instance="s1"}
+        values: 0x10 1 0x19
       - series: node_failure_detector_budget_used{instance="s1"}
         values: 0x10 1 1 0x18
       - series: node_failure_detector_budget_limit{instance="s1"}
@@ -45,6 +47,8 @@ tests:
         values: 0x25 1x5
       - series: node_failure_detector_writes_total{write="taint", result="failed", instance="s1"}
         values: 0x25 1x5
+      - series: node_failure_detector_stalled_nodes{write="hand_over", instance="s1"}
+        values: 0x25 1x5
       - series: node_failure_detector_budget_used{instance="s1"}
         values: 1x30
       - series: node_failure_detector_budget_limit{instance="s1"}
@@ -64,6 +68,8 @@ tests:
           - labels: '{alertname="NodeFailureDetectorMistakenVerdict"}'
             value: 1
           - labels: '{alertname="NodeFailureDetectorWritesFail"}'
+            value: 1
+          - labels: '{alertname="NodeFailureDetectorMakesNoProgress"}'
             value: 1
           - labels: '{alertname="NodeFailureDetectorBudgetIsUsedUp"}'
             value: 1

@@ -44,6 +44,15 @@ groups:
           summary: Writes of kind {{ $labels.write }} to the API server fail.
           description: The log of the stewards names the reason of each failure.
 
+      - alert: NodeFailureDetectorMakesNoProgress
+        expr: max by (write) (node_failure_detector_stalled_nodes) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The remediation or the return of a Node is stuck at writes of kind {{ $labels.write }}.
+          description: Often, an admission webhook is slow or down. `kubectl detector explain NODE` shows the last error.
+
       - alert: NodeFailureDetectorBudgetIsUsedUp
         expr: max(node_failure_detector_budget_used) >= max(node_failure_detector_budget_limit)
         for: 5m

@@ -17,6 +17,8 @@ spec:
     - {name: Detected ms, type: integer, jsonPath: .detectedMs, description: Time from the first lost probe to the verdict}
     - {name: Pods moved, type: integer, jsonPath: .podsMoved}
     - {name: Mode, type: string, jsonPath: .mode}
+    - {name: Replacements, type: string, jsonPath: .replacements, description: The worst state of the replacements}
+    - {name: Recovered ms, type: integer, jsonPath: .recoveredMs, description: Time until all replacements were Ready}
     - {name: Mistaken, type: boolean, jsonPath: .mistaken, priority: 1}
     - {name: Steward, type: string, jsonPath: .steward, priority: 1}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -27,12 +29,14 @@ spec:
         properties:
           node: {type: string, description: Name of the Node.}
           boot: {type: string, description: Id of the boot of the host that the incident is about.}
-          steward: {type: string, description: Name of the Node on which the steward ran that wrote this object.}
-          startedMs: {type: integer, format: int64, description: Date and time of the first step in ms since the epoch.}
+          steward: {type: string, description: Name of the Node on which the steward ran that created this object.}
+          startedMs: {type: integer, format: int64, description: Date and time of the first lost probe or else of the first step in ms since the epoch.}
           verdict: {type: string, description: The worst verdict.}
           mode: {type: string, description: "observe: the steward only recorded its writes. enforce: it sent them."}
           detectedMs: {type: integer, format: int64, description: Time from the first lost probe to the verdict.}
-          podsMoved: {type: integer, description: Number of pods that were replaced or would have been.}
+          podsMoved: {type: integer, description: Number of pods that were handed over or deleted or would have been.}
+          replacements: {type: string, description: The worst state in workloads.}
+          recoveredMs: {type: integer, format: int64, description: When each moved pod had a Ready replacement.}
           mistaken: {type: boolean, description: The same boot was heard again after Dead. The host was only paused or cut off.}
           drill: {type: boolean, description: An operator asked for this silence.}
           heardAgainMs: {type: integer, format: int64, description: When the host was heard again.}
@@ -48,6 +52,8 @@ spec:
               properties:
                 at_ms: {type: integer, format: int64}
                 step: {type: string}
+                repeats: {type: integer, description: How often the step happened again before the next verdict.}
+                last_ms: {type: integer, format: int64, description: When a repeated step happened last.}
           pods:
             type: object
             description: What happened to each pod of the node.
@@ -57,8 +63,42 @@ spec:
                 outcome: {type: string, description: "moved, deleted or stayed"}
                 decidedMs: {type: integer, format: int64, description: When the steward decided it.}
                 writtenMs: {type: integer, format: int64, description: When the API server had accepted the write.}
+                repeats: {type: integer, description: How often the write was decided again.}
                 why: {type: string, description: Why the pod stays or why the write has failed.}
                 kubernetesMs: {type: integer, format: int64, description: When Kubernetes evicted the pod by itself.}
+          workloads:
+            type: object
+            description: What came of the moved pods of each ReplicaSet. Only in mode enforce.
+            additionalProperties:
+              type: object
+              properties:
+                deployment: {type: string, description: Name of the Deployment.}
+                pods: {type: integer, description: Number of moved pods.}
+                ready: {type: integer, description: Number of replacements that have become Ready.}
+                state: {type: string, description: "Of the slowest replacement: ready, not_needed, starting, pending or not_created"}
+                sinceMs: {type: integer, format: int64, description: When this state began. With ready it is the time to recovery.}
+                reason: {type: string, description: "not_released, no_leader, quota, webhook, refused, unschedulable or container"}
+                message: {type: string, description: What the scheduler or the API server or the kubelet says.}
+                delayedBy: {type: string, description: The last reason that is gone.}
+          leases:
+            type: object
+            description: The Leases that the host or its pods held at its death.
+            additionalProperties:
+              type: object
+              properties:
+                holder: {type: string, description: The holderIdentity.}
+                decidedMs: {type: integer, format: int64, description: When a steward decided to release it.}
+                releasedMs: {type: integer, format: int64, description: When the API server had accepted the release.}
+                why: {type: string, description: Why the release has failed.}
+          stalls:
+            type: object
+            description: The last time without progress for each kind of write.
+            additionalProperties:
+              type: object
+              properties:
+                reason: {type: string, description: The object and the last error.}
+                sinceMs: {type: integer, format: int64, description: When the steward raised the alarm.}
+                untilMs: {type: integer, format: int64, description: When the stall was over.}
           kubernetes:
             type: object
             description: What Kubernetes did by itself. Only in mode observe.

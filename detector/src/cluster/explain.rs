@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::api::{ClusterApi, NamedIncident};
 use super::incident_list::{IncidentList, from};
 use super::paragraph::{hang, wrap};
-use super::story::{Advice, ObserverLine, PodGroup, Story, date, duration};
+use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
 use super::text::printable;
 use super::{output, print};
 use crate::cli::is_json;
@@ -88,15 +88,25 @@ fn to_json(incident: &NamedIncident) -> anyhow::Result<String> {
 
 /// Tells the incident as text for a terminal.
 fn explain(incident: &NamedIncident) -> String {
+    let incident = aligned(incident);
     let report = &incident.report;
     let story = Story::new(report);
     let mut text = format!("{}  {}\n\n", incident.name(), date(report.started_ms));
     text.push_str(&wrap(&story.summary.join(" "), ""));
+    for (title, lines) in [
+        ("WORKLOADS", &story.workloads),
+        ("LEASES THAT THE NODE HELD", &story.leases),
+    ] {
+        if !lines.is_empty() {
+            text.push_str(&format!("\n{title}\n"));
+            text.extend(lines.iter().map(|line| hang("- ", line)));
+        }
+    }
     if !story.observers.is_empty() {
         text.push_str("\nWHAT THE OTHER HOSTS REPORTED BEFORE THE VERDICT\n");
         text.push_str(&observers(&story.observers));
     }
-    text.push_str("\nWHAT HAPPENED, since the first suspicion\n");
+    text.push_str(&format!("\nWHAT HAPPENED, since {}\n", story.start));
     for moment in &story.timeline {
         let time = duration(moment.at_ms);
         text.push_str(&hang(&format!("{time:>12}  "), &moment.text));
@@ -194,6 +204,23 @@ mod tests {
         }
         let longest = text.lines().map(|line| line.chars().count()).max();
         assert!(longest <= Some(114), "{text}");
+    }
+
+    /// A steward of an earlier version that started 77 s after the death counted from its own first suspicion.
+    #[test]
+    fn old_object_of_a_late_steward_tells_the_whole_silence() {
+        for first_loss_us in [77_500_000, 130_000] {
+            let evidence = json!({"observers": 3, "quorum": 2, "silent": 3, "unable": 0, "losses": 64, "span_us": 1,
+                "weight": 40.0, "first_loss_us": first_loss_us, "last_echo_us": 77_520_000});
+            let timeline = json!([{"at_ms": 0, "step": "suspected"}, {"at_ms": 60, "step": "verdict", "verdict": "Dead", "evidence": evidence}]);
+            let report = json!({"node": "n", "startedMs": 1_000_000, "verdict": "Dead", "heardAgainMs": 562, "timeline": timeline});
+            let text = explain(&incident(report));
+            assert!(text.contains("n died. It was back after 78 s."), "{text}");
+            assert!(
+                text.contains("WHAT HAPPENED, since the first lost probe"),
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::story::{count, date, duration};
 use super::{output, print};
 use crate::cli::is_json;
 use detector_core::incident::{Step, WriteKind};
-use detector_core::node_incident::{NodeIncident, PodOutcome, PodReport};
+use detector_core::node_incident::PodReport;
 use detector_core::remediation::Mode;
 use detector_core::verdict::Verdict;
 
@@ -47,7 +47,7 @@ pub(super) struct Score {
     pub(super) unreadable: Vec<String>,
 }
 
-/// One death. All times count from the first suspicion.
+/// One death. All times count from the start of the incident.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Death {
@@ -55,7 +55,7 @@ pub(super) struct Death {
     pub(super) name: String,
     /// Name of the Node.
     pub(super) node: String,
-    /// Date and time of the first suspicion, since the epoch.
+    /// Date and time of that start, since the epoch.
     pub(super) started_ms: u64,
     /// When its pods get no new clients any more.
     pub(super) clients: Comparison,
@@ -162,7 +162,8 @@ impl Score {
                 enforced: report.mode == Some(Mode::Enforce),
                 // Kubernetes also evicts the pods of a host that is cut off for long.
                 pods: match report.mode {
-                    Some(Mode::Observe) => replaced_pods(report)
+                    Some(Mode::Observe) => report
+                        .moving_pods()
                         .filter(|(_, pod)| pod.kubernetes_ms.is_none())
                         .count(),
                     _ => report.pods_moved,
@@ -208,15 +209,9 @@ impl Death {
                 stewards_ms: clients,
                 kubernetes_ms: report.kubernetes.as_ref().and_then(|seen| seen.not_ready_ms),
             },
-            pods: replaced_pods(report).map(compare).collect(),
+            pods: report.moving_pods().map(compare).collect(),
         }
     }
-}
-
-/// The pods that were replaced, or would have been.
-fn replaced_pods(report: &NodeIncident) -> impl Iterator<Item = (&String, &PodReport)> {
-    let pods = report.pods.iter();
-    pods.filter(|(_, pod)| pod.outcome != PodOutcome::Stayed)
 }
 
 /// Defines the subcommand.

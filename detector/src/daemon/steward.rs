@@ -367,6 +367,10 @@ impl StewardOutput for StewardService {
         self.metrics.set_budget_used(nodes);
     }
 
+    fn recovered(&mut self, after: Duration) {
+        self.metrics.count_recovery(after);
+    }
+
     fn record(&mut self, entry: &IncidentRecord) {
         self.metrics.handle_record(entry);
         match serde_json::to_string(entry) {

@@ -63,6 +63,8 @@ pub trait StewardOutput: Send {
     fn alarm(&mut self, text: &str);
     /// Sets the number of dead Nodes that use the budget.
     fn budget_used(&mut self, nodes: usize);
+    /// All replacements of a workload were Ready after this time.
+    fn recovered(&mut self, after: Duration);
 }
 
 /// Input from the thread of the judge.
@@ -309,7 +311,7 @@ impl RemediationLoop {
             WatchUpdate::Api(event) => self.remediator.handle_api(event, now),
             WatchUpdate::Map(name, map) => self.handle_config_map(name, map.as_ref(), now),
             WatchUpdate::Published(name, done) => self.publisher.handle_written(name, done, now),
-            WatchUpdate::Incident(answer) => self.incidents.handle_answer(&answer, now),
+            WatchUpdate::Incident(answer) => self.incidents.handle_answer(answer, now),
         }
     }
 
@@ -374,7 +376,7 @@ impl RemediationLoop {
                 Command::Alarm(alarm) => output.alarm(&alarm),
             }
         }
-        self.incidents.send(now);
+        self.incidents.send(self.remediator.is_first(), now, output);
         output.budget_used(self.remediator.budget_used());
         if let Some(publish) = self.publisher.poll(now) {
             self.publish(publish);

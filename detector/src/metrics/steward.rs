@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::incident::{IncidentRecord, Step, WriteKind};
+use detector_core::node_incident::CANCELLED;
 use detector_core::remediation::api::Outcome;
 use detector_core::remediation::ledger::budget;
 use detector_core::roster::Roster;
@@ -17,7 +18,8 @@ use prometheus_client::registry::Registry;
 use serde::Serialize;
 
 use super::table::{
-    ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, HOLDS, MEMBERS, MISTAKEN, VERDICTS, WRITE_TIME, WRITES,
+    ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, HOLDS, MEMBERS, MISTAKEN, RECOVERY, STALLED, VERDICTS,
+    WRITE_TIME, WRITES,
 };
 use super::{Labels, register_version};
 
@@ -26,6 +28,9 @@ const DETECTION_BUCKETS: [f64; 12] = [0.08, 0.1, 0.125, 0.15, 0.175, 0.2, 0.3, 0
 
 /// Upper bounds of the buckets for writes, in seconds. One try takes at most 0.5 s, and all tries about 5 s.
 const WRITE_BUCKETS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0];
+
+/// Upper bounds of the buckets for times to recovery, in seconds. Kubernetes alone needs about 6 min.
+const RECOVERY_BUCKETS: [f64; 12] = [0.5, 1.0, 1.5, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 360.0];
 
 /// Maximum number of writes without an answer. The writer has the same limit.
 const MAX_OPEN_WRITES: usize = 20_000;
@@ -45,7 +50,7 @@ const ALL_HOLDS: [Hold; 11] = [
     Hold::Ledger,
 ];
 
-const ALL_WRITES: [WriteKind; 13] = [
+const ALL_WRITES: [WriteKind; 14] = [
     WriteKind::Ledger,
     WriteKind::Taint,
     WriteKind::Slice,
@@ -59,6 +64,7 @@ const ALL_WRITES: [WriteKind; 13] = [
     WriteKind::DegradedUntaint,
     WriteKind::Condition,
     WriteKind::Event,
+    WriteKind::Lease,
 ];
 
 /// Values of the label `result`.
@@ -91,7 +97,11 @@ pub struct StewardMetrics {
     budget_limit: Gauge,
     writes: Family<Labels, Counter>,
     write_time: Family<Labels, Histogram>,
+    recovery: Histogram,
+    stalled: Family<Labels, Gauge>,
     alarms: Counter,
+    /// The writes that make no progress, each with the name of its Node. It holds members only.
+    stalls: BTreeSet<(WriteKind, String)>,
     /// By name of the Node. It holds members only.
     last_verdicts: BTreeMap<String, LastVerdict>,
     /// Writes without an answer, and when they were decided, in µs.
@@ -112,7 +122,10 @@ impl StewardMetrics {
             budget_limit: Gauge::default(),
             writes: Family::default(),
             write_time: Family::new_with_constructor(|| Histogram::new(WRITE_BUCKETS)),
+            recovery: Histogram::new(RECOVERY_BUCKETS),
+            stalled: Family::default(),
             alarms: Counter::default(),
+            stalls: BTreeSet::new(),
             last_verdicts: BTreeMap::new(),
             open_writes: BTreeMap::new(),
         };
@@ -134,6 +147,7 @@ impl StewardMetrics {
                     .get_or_create_owned(&WRITES.labels([&word(&write), result]));
             }
         }
+        metrics.count_stalls();
         register_version(registry, "steward");
         MEMBERS.register(registry, metrics.members.clone());
         VERDICTS.register(registry, metrics.verdicts.clone());
@@ -144,6 +158,8 @@ impl StewardMetrics {
         BUDGET_LIMIT.register(registry, metrics.budget_limit.clone());
         WRITES.register(registry, metrics.writes.clone());
         WRITE_TIME.register(registry, metrics.write_time.clone());
+        RECOVERY.register(registry, metrics.recovery.clone());
+        STALLED.register(registry, metrics.stalled.clone());
         ALARMS.register(registry, metrics.alarms.clone());
         metrics
     }
@@ -159,6 +175,21 @@ impl StewardMetrics {
             .map(|member| member.name.as_str())
             .collect();
         self.last_verdicts.retain(|node, _| names.contains(node.as_str()));
+        self.stalls.retain(|(_, node)| names.contains(node.as_str()));
+        self.count_stalls();
+    }
+
+    fn count_stalls(&self) {
+        for write in ALL_WRITES {
+            let nodes = self.stalls.iter().filter(|(kind, _)| *kind == write).count();
+            let series = self.stalled.get_or_create(&STALLED.labels([&word(&write)]));
+            series.set(i64::try_from(nodes).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// Counts a workload whose replacements were all Ready after this time.
+    pub fn count_recovery(&self, after: Duration) {
+        self.recovery.observe(after.as_secs_f64());
     }
 
     /// Sets the number of dead Nodes that use the budget.
@@ -198,16 +229,24 @@ impl StewardMetrics {
                 reason,
             } => {
                 let outdated = [Outcome::Conflict, Outcome::Missing, Outcome::Stale];
-                let is_outdated = outdated.iter().any(|outcome| outcome.describe() == *reason);
+                let is_outdated =
+                    reason == CANCELLED || outdated.iter().any(|outcome| outcome.describe() == *reason);
                 let result = if is_outdated { OUTDATED } else { FAILED };
                 self.end_write(record, *write, object, result);
+            }
+            Step::Stalled { write, reason } => {
+                let stall = (*write, record.node.clone());
+                match reason {
+                    Some(_) => self.stalls.insert(stall),
+                    None => self.stalls.remove(&stall),
+                };
+                self.count_stalls();
             }
             Step::Suspected
             | Step::Looked { .. }
             | Step::Spared { .. }
             | Step::Connections { .. }
             | Step::Revoked
-            | Step::Stalled { .. }
             | Step::Returned
             | Step::Closed => {}
         }

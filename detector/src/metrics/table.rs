@@ -185,9 +185,24 @@ pub(super) const WRITE_TIME: Metric = metric(
     &["write"],
     "Time from the decision to write until the last answer of the API server, with all tries",
 );
+pub(super) const RECOVERY: Metric = metric(
+    "node_failure_detector_recovery_seconds",
+    Kind::Histogram,
+    Role::Steward,
+    &[],
+    "Time from the first lost probe until all replacements of a workload were Ready. The stewards that write the \
+     NodeIncident measure it, so a workload can count twice after a takeover",
+);
+pub(super) const STALLED: Metric = metric(
+    "node_failure_detector_stalled_nodes",
+    Kind::Gauge,
+    Role::Steward,
+    &["write"],
+    "Nodes whose remediation or return makes no progress, by the kind of write that does not succeed",
+);
 
 /// All metrics.
-pub const TABLE: [Metric; 18] = [
+pub const TABLE: [Metric; 20] = [
     BUILD,
     MEMBERS,
     ECHO,
@@ -205,6 +220,8 @@ pub const TABLE: [Metric; 18] = [
     BUDGET_LIMIT,
     WRITES,
     WRITE_TIME,
+    RECOVERY,
+    STALLED,
     ALARMS,
 ];
 
@@ -216,8 +233,7 @@ Agents and stewards offer metrics for Prometheus if the option `metrics` has an 
 `/metrics`.
 
 ```sh
-kubectl -n node-failure-detector set env daemonset/agent DETECTOR_METRICS=0.0.0.0:9273
-kubectl -n node-failure-detector set env deployment/steward DETECTOR_METRICS=0.0.0.0:9274
+helm upgrade node-failure-detector deploy/chart --reset-then-reuse-values --set metrics.enabled=true   # agents at port 9273, stewards at 9274
 ```
 
 - Both roles use the network of the host, so they need different ports.
@@ -232,7 +248,8 @@ kubectl -n node-failure-detector set env deployment/steward DETECTOR_METRICS=0.0
 - [alerts.yaml](alerts.yaml) has alert rules. Load the file with `rule_files` of Prometheus. Each alert says what to do.
 - [dashboard.json](dashboard.json) is for a person on call. Import the file in Grafana, or set `metrics.dashboard: true` in the
   chart. Then choose your Prometheus. From top to bottom, it shows whether all is well, which verdicts there were and how
-  fast, why stewards did not act, the quality of the links, and the cost. Each panel has a description.
+  fast, why stewards did not act, how fast workloads recovered, the quality of the links, and the cost. Each panel has a
+  description.
 - The cost comes from the kubelets' own metrics. All other panels need only the metrics below.
 ";
 

@@ -1,4 +1,5 @@
 //! Incident records of schema 2. A steward writes them to a file, and logs them under the target `incident`.
+//! `NodeIncident` objects are made of them.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
@@ -11,11 +12,15 @@ use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::incident::{IncidentRecord, Step, WriteKind};
 use detector_core::keys::HostKey;
 use detector_core::message::GoodbyeReason;
+use detector_core::node_incident::{
+    IncidentReporter, NodeIncident, Obstacle, ReplacementState, ReportCommand,
+};
 use detector_core::observer::PeerStates;
 use detector_core::profile::Profile;
 use detector_core::roster::file;
+use detector_core::time::Instant;
 use detector_core::verdict::{Cause, Causes, Evidence, Hold, Verdict};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::documents::{Files, Role, free_port, until};
 
@@ -111,6 +116,136 @@ fn each_step_keeps_its_line() {
         assert_eq!(String::from_utf8(entry.encode().unwrap()).unwrap(), line);
         assert_eq!(IncidentRecord::decode(line.as_bytes()).unwrap(), entry);
     }
+}
+
+/// A `NodeIncident` with each field.
+fn full_object() -> Value {
+    json!({
+        "node": "n1", "boot": "00000000000000b0", "steward": "n9", "startedMs": 1_767_225_600_123_u64, "verdict": "Dead",
+        "mode": "enforce", "detectedMs": 130, "podsMoved": 1, "replacements": "ready", "recoveredMs": 1_040, "mistaken": true,
+        "drill": true, "heardAgainMs": 9_000, "endedMs": 22_000, "omittedSteps": 1, "omittedPods": 2,
+        "timeline": [{"at_ms": 70, "repeats": 1, "last_ms": 80, "step": "suspected"}],
+        "pods": {"shop/web-5d-a": {"outcome": "moved", "decidedMs": 150, "writtenMs": 160, "repeats": 2, "why": "a", "kubernetesMs": 3}},
+        "workloads": {"shop/web-5d": {"deployment": "web", "pods": 1, "ready": 1, "state": "pending", "sinceMs": 310,
+            "reason": "unschedulable", "message": "0/4 nodes", "delayedBy": "no_leader"}},
+        "leases": {"kube-system/kube-scheduler": {"holder": "n1_7", "decidedMs": 1_100, "releasedMs": 1_200, "why": "b"}},
+        "stalls": {"hand_over": {"reason": "c", "sinceMs": 10_000, "untilMs": 12_000}},
+        "kubernetes": {"notReadyMs": 45_000, "checkedMs": 60_000},
+    })
+}
+
+#[test]
+fn object_keeps_its_fields_and_words() {
+    let report: NodeIncident = serde_json::from_value(full_object()).unwrap();
+    assert_eq!(json!(report), full_object());
+    let states = [
+        (ReplacementState::Ready, "ready"),
+        (ReplacementState::NotNeeded, "not_needed"),
+        (ReplacementState::Starting, "starting"),
+        (ReplacementState::Pending, "pending"),
+        (ReplacementState::NotCreated, "not_created"),
+        (ReplacementState::Unknown, "word_of_a_later_version"),
+    ];
+    for (state, word) in states {
+        assert_eq!(
+            serde_json::from_value::<ReplacementState>(json!(word)).unwrap(),
+            state
+        );
+    }
+    let obstacles = [
+        (Obstacle::NotReleased, "not_released"),
+        (Obstacle::NoLeader, "no_leader"),
+        (Obstacle::Quota, "quota"),
+        (Obstacle::Webhook, "webhook"),
+        (Obstacle::Refused, "refused"),
+        (Obstacle::Unschedulable, "unschedulable"),
+        (Obstacle::Container, "container"),
+        (Obstacle::Unknown, "word_of_a_later_version"),
+    ];
+    for (obstacle, word) in obstacles {
+        assert_eq!(serde_json::from_value::<Obstacle>(json!(word)).unwrap(), obstacle);
+    }
+}
+
+/// The API server drops each field that the schema lacks.
+#[test]
+fn resource_has_each_field_and_keeps_its_columns() {
+    let resource = include_str!("../../../deploy/base/crd.yaml");
+    let lines = |field: &str, indent: usize| {
+        let mut lines = resource
+            .lines()
+            .skip_while(|line| !line.starts_with(&format!("{:indent$}{field}:", "")));
+        let first = lines.next().unwrap_or_else(|| panic!("no field {field}"));
+        let below = lines.take_while(|line| line.starts_with(&" ".repeat(indent + 1)));
+        below.chain([first]).map(str::trim_start).collect::<Vec<_>>()
+    };
+    for (field, value) in full_object().as_object().unwrap() {
+        let schema = lines(field, 10);
+        let entry = value.as_object().and_then(|entries| entries.values().next());
+        let entry = value
+            .get(0)
+            .or(entry.filter(|entry| entry.is_object()))
+            .unwrap_or(value);
+        for inner in entry.as_object().into_iter().flat_map(|fields| fields.keys()) {
+            assert!(
+                schema
+                    .iter()
+                    .any(|line| line.starts_with(&format!("{inner}: {{"))),
+                "{field}.{inner}"
+            );
+        }
+    }
+    let columns = resource
+        .lines()
+        .filter_map(|line| line.strip_prefix("    - {name: ")?.split(',').next());
+    assert_eq!(
+        columns.collect::<Vec<_>>(),
+        [
+            "Node",
+            "Verdict",
+            "Detected ms",
+            "Pods moved",
+            "Mode",
+            "Replacements",
+            "Recovered ms",
+            "Mistaken",
+            "Steward",
+            "Age"
+        ]
+    );
+}
+
+/// Clients of the first release reject an object whose timeline has another step or write than those of schema 2.
+#[test]
+fn timeline_has_no_step_that_came_after_the_first_release() {
+    let lease = r#""write":"lease","object":"kube-system/kube-scheduler""#;
+    let steps = [
+        r#""step":"held","hold":"storm""#.to_owned(),
+        r#""step":"stalled","write":"taint","reason":"no answer""#.to_owned(),
+        format!(r#""step":"decided",{lease},"enforced":true"#),
+        format!(r#""step":"failed",{lease},"reason":"refused""#),
+        format!(r#""step":"written",{lease},"tries":1"#),
+    ];
+    let mut reporter = IncidentReporter::default();
+    for step in steps {
+        let start =
+            r#""v":2,"incident":"00000000000000ab","node":"n1","boot":"00000000000000b0","steward":"n9""#;
+        let line = format!(r#"{{{start},"at_us":0,"wall_ms":0,{step}}}"#);
+        reporter.handle_record(
+            &IncidentRecord::decode(line.as_bytes()).unwrap(),
+            true,
+            Instant(0),
+        );
+    }
+    let Some(ReportCommand::Write(draft)) = reporter.poll(reporter.poll_timeout()) else {
+        panic!("no write");
+    };
+    let report = draft.plan(&[]).unwrap().report;
+    assert_eq!(
+        json!(report.timeline),
+        json!([{"at_ms": 0, "step": "held", "hold": "storm"}])
+    );
+    assert_eq!((report.leases.len(), report.stalls.len()), (1, 1));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use detector::metrics::table::TABLE;
 use crate::documents::{Files, Role, free_port, until};
 
 /// Each metric with its type and labels.
-const METRICS: [(&str, &str, &[&str]); 18] = [
+const METRICS: [(&str, &str, &[&str]); 20] = [
     ("build_info", "gauge", &["role", "version"]),
     ("members", "gauge", &[]),
     ("echo_info", "gauge", &["mode"]),
@@ -27,6 +27,8 @@ const METRICS: [(&str, &str, &[&str]); 18] = [
     ("budget_limit", "gauge", &[]),
     ("writes_total", "counter", &["write", "result"]),
     ("write_duration_seconds", "histogram", &["write"]),
+    ("recovery_seconds", "histogram", &[]),
+    ("stalled_nodes", "gauge", &["write"]),
     ("alarms_total", "counter", &[]),
 ];
 

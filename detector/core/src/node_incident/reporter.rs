@@ -1,99 +1,68 @@
-//! Collects the records of a steward, and decides when it writes a `NodeIncident`.
+//! Sorts the records of a steward into incidents, and decides when it reads and writes for them.
 //!
-//! All stewards see an incident, but only one writes the object: the first in the takeover order, or the one that acts.
+//! All stewards see an incident, but only the first in the takeover order and those that act write the object.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::{
-    KubernetesReaction, MAX_PODS, MAX_STEPS, MAX_TEXT, NodeIncident, PodOutcome, PodReport, TimelineStep,
-};
+use super::NodeIncident;
+use super::draft::Draft;
+use super::open_report::{Finding, OpenReport, Query, WRITE_PAUSES, due, instant};
+use super::replacements::{LabelSelector, PodChange};
+use super::timeline::silence_ms;
 use crate::identity::IncidentId;
 use crate::incident::{IncidentRecord, Step, WriteKind};
-use crate::remediation::Mode;
 use crate::time::Instant;
 use crate::verdict::Verdict;
 
 /// Maximum number of incidents at once. Those that are too many are only in the incident log.
-const MAX_OPEN: usize = 100;
+pub(super) const MAX_OPEN: usize = 100;
 
-/// Time from the first verdict to the first write. Most steps have happened by then.
-const FIRST_WRITE_AFTER: Duration = Duration::from_millis(500);
+/// Maximum number of nodes whose last verdicts are kept for an incident that may follow.
+const MAX_RECENT_NODES: usize = 256;
 
-/// Shortest time between two writes of one object.
-const WRITE_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of these records for one node.
+const MAX_RECENT_RECORDS: usize = 8;
 
-/// An incident without a new step for this time is forgotten. Kubernetes evicts the pods of a lost node after 6 min.
-const FORGET_AFTER: Duration = Duration::from_secs(20 * 60);
+/// A suspicion is not the start of an incident that begins later than this.
+const SUSPICION_MEMORY: Duration = Duration::from_secs(60);
 
-/// A suspicion that led to no verdict is forgotten after this time.
-const FORGET_SUSPICION_AFTER: Duration = Duration::from_secs(60);
+/// Maximum number of incidents that read at once.
+const MAX_READS: usize = 4;
 
-/// Interval at which a steward looks what Kubernetes does by itself.
-const CHECK_INTERVAL: Duration = Duration::from_secs(20);
+/// Maximum number of incidents whose replacements are watched at once. The others wait.
+const MAX_WATCHED: usize = 16;
 
-/// After a reboot, the first packets can count for the old boot. The new boot is known within this time. No host that was
-/// only paused can reboot so fast.
-const NEW_BOOT_WITHIN: Duration = Duration::from_secs(5);
-
-/// Longest name of an object.
-const MAX_NAME: usize = 253;
+/// Names an incident in the commands of one reporter. A later incident has a higher number.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReportId(u64);
 
 /// What the daemon must do.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReportCommand {
-    /// Create or replace this object. [`IncidentReporter::handle_written`] ends the write.
-    Write {
-        /// Name of the object.
-        name: String,
-        /// Its content.
-        report: Box<NodeIncident>,
-        /// Whether the object is new. Old ones may then be too many.
-        is_new: bool,
-    },
-    /// Read the Node and its pods, and call [`IncidentReporter::handle_kubernetes`].
-    CheckKubernetes {
-        /// The incident.
-        incident: IncidentId,
-        /// Name of the Node.
-        node: String,
-    },
-}
-
-/// What Kubernetes shows of a node that is only observed. All times are in ms since the epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KubernetesState {
-    /// Since when the Node is not ready.
-    pub not_ready_at_ms: Option<u64>,
-    /// The pods that still exist, by `namespace/name`. The value says when Kubernetes evicted the pod.
-    pub pods: BTreeMap<String, Option<u64>>,
-    /// When this was read.
-    pub read_at_ms: u64,
-}
-
-/// One incident.
-#[derive(Debug)]
-struct OpenReport {
-    report: NodeIncident,
-    /// Time of the first step, in µs of the steward's monotonic clock.
-    first_at_us: u64,
-    /// Whether this steward writes the object.
-    is_own: bool,
-    has_changed: bool,
-    is_written: bool,
-    write_at: Instant,
-    check_at: Instant,
-    forget_at: Instant,
+    /// Read the stored objects, and write what [`Draft::plan`] says. [`IncidentReporter::handle_written`] or
+    /// [`IncidentReporter::handle_failed_write`] ends this.
+    Write(Box<Draft>),
+    /// Read this, and call [`IncidentReporter::handle_finding`].
+    Read(ReportId, Query),
+    /// End the watches of this incident, and start these. They call [`IncidentReporter::handle_pod_change`].
+    Watch(ReportId, Vec<LabelSelector>),
+    /// All replacements of a workload were Ready after this time.
+    Recovered(Duration),
 }
 
 /// The incidents that a steward reports.
 #[derive(Debug, Default)]
 pub struct IncidentReporter {
-    open: BTreeMap<IncidentId, OpenReport>,
-    in_flight: Option<IncidentId>,
+    open: BTreeMap<ReportId, OpenReport>,
+    last_id: ReportId,
+    /// The last suspicions and verdicts about each node. Most lead to no incident.
+    recent: BTreeMap<String, VecDeque<IncidentRecord>>,
+    writing: Option<ReportId>,
     /// No write starts before this time, as the API server has refused the last one, or was too slow.
     retry_at: Instant,
-    checks: BTreeSet<IncidentId>,
+    reading: BTreeSet<ReportId>,
+    recovered: Vec<Duration>,
     /// The node in the last drill, and when the drill ends.
     drill: Option<(String, Instant)>,
 }
@@ -102,20 +71,25 @@ impl IncidentReporter {
     /// Handles a new record of the own incident log. `is_first` says whether this steward is the first in the takeover
     /// order.
     pub fn handle_record(&mut self, record: &IncidentRecord, is_first: bool, now: Instant) {
-        let id = record.incident;
-        if id == IncidentId(0) || record.node.is_empty() {
+        if record.incident == IncidentId(0) || record.node.is_empty() {
             return;
         }
-        if !self.open.contains_key(&id) {
-            if self.open.len() >= MAX_OPEN && !self.forget_one_suspicion() {
-                return;
-            }
-            self.open.insert(id, OpenReport::new(record, now));
-        }
-        if let Some(open) = self.open.get_mut(&id) {
-            open.handle_record(record, is_first, now);
+        let id = self.incident_of(record, now);
+        if let Some(open) = id.and_then(|id| self.open.get_mut(&id)) {
+            open.is_own |= is_first;
+            open.handle_record(record, now);
             let drill = self.drill.as_ref();
-            open.report.drill |= drill.is_some_and(|(node, until)| *node == record.node && now < *until);
+            if !open.is_back() && drill.is_some_and(|(node, until)| *node == record.node && now < *until) {
+                open.set_drill();
+            }
+        }
+        self.remember(record);
+    }
+
+    /// Handles that this steward is the first in the takeover order. It continues the incidents of one that has left.
+    pub fn handle_first(&mut self) {
+        for open in self.open.values_mut() {
+            open.is_own |= !open.is_over();
         }
     }
 
@@ -124,309 +98,234 @@ impl IncidentReporter {
         self.drill = Some((node.to_owned(), until));
     }
 
-    /// Makes room for a new incident. Returns false if all of them have a verdict.
-    fn forget_one_suspicion(&mut self) -> bool {
-        let suspicion = self.open.iter().find(|(_, open)| !open.is_relevant());
-        let id = suspicion.map(|(id, _)| *id);
-        id.is_some_and(|id| self.open.remove(&id).is_some())
-    }
-
-    /// Handles the end of a write. After a failed one, the steward tries again later.
-    pub fn handle_written(&mut self, is_done: bool, now: Instant) {
-        if !is_done {
-            self.retry_at = now + WRITE_INTERVAL;
-        }
-        let Some(open) = self.in_flight.take().and_then(|id| self.open.get_mut(&id)) else {
-            return;
+    /// The incident that a record belongs to. It is opened if the record calls for one.
+    fn incident_of(&mut self, record: &IncidentRecord, now: Instant) -> Option<ReportId> {
+        let mut of_node = self
+            .open
+            .iter()
+            .rev()
+            .filter(|(_, open)| open.node() == record.node);
+        let newest = of_node.clone().next();
+        let is_failure = match record.step {
+            Step::Verdict { verdict, .. } => verdict.needs_remediation(),
+            ref step => matches!(step, Step::Held { .. }),
         };
-        open.write_at = now + WRITE_INTERVAL;
-        open.is_written |= is_done;
-        open.has_changed |= !is_done;
+        if is_failure {
+            if let Some((&id, open)) = newest {
+                if open.is_continued_by(record) {
+                    return Some(id);
+                }
+                self.open.get_mut(&id)?.handle_next_incident(record, now);
+            }
+            let lead_up = self.lead_up_to_failure(record);
+            return self.open(record, &lead_up, false, now);
+        }
+        let known = of_node.find(|(_, open)| open.has_id(record.incident));
+        if let Some((id, _)) = known.or(newest.filter(|(_, open)| !open.is_over())) {
+            return Some(*id);
+        }
+        let lead_up = self.lead_up_to_return(record)?;
+        self.open(record, &lead_up, true, now)
     }
 
-    /// Handles what Kubernetes shows of a node. None: it could not be read.
-    pub fn handle_kubernetes(&mut self, incident: IncidentId, state: Option<&KubernetesState>, now: Instant) {
-        self.checks.remove(&incident);
-        if let Some(open) = self.open.get_mut(&incident) {
-            open.check_at = now + CHECK_INTERVAL;
-            if let Some(state) = state {
-                open.handle_kubernetes(state);
+    /// The records since the suspicion that has led to this verdict or hold.
+    fn lead_up_to_failure(&self, record: &IncidentRecord) -> Vec<IncidentRecord> {
+        let age = match record.step {
+            Step::Held { .. } => SUSPICION_MEMORY,
+            ref step => Duration::from_millis(silence_ms(step).unwrap_or_default()),
+        };
+        let recent = self.recent.get(&record.node).into_iter().flatten();
+        let recent: Vec<_> = recent
+            .filter(|old| instant(record).since(instant(old)) <= age)
+            .collect();
+        let start = recent.iter().rposition(|old| old.step == Step::Suspected);
+        recent
+            .into_iter()
+            .skip(start.unwrap_or(usize::MAX))
+            .cloned()
+            .collect()
+    }
+
+    /// The records since the host was heard again, if this one shows the end of a failure that has no report here: it began
+    /// before this steward, or long ago.
+    fn lead_up_to_return(&self, record: &IncidentRecord) -> Option<Vec<IncidentRecord>> {
+        let recent = self.recent.get(&record.node);
+        let last = recent.and_then(VecDeque::back);
+        match record.step {
+            Step::Verdict { .. } => last
+                .filter(|last| last.step == Step::Revoked)
+                .map(|last| vec![last.clone()]),
+            Step::Decided {
+                write: WriteKind::Untaint,
+                ..
+            } => {
+                let is_heard = |old: &&IncidentRecord| {
+                    matches!(
+                        old.step,
+                        Step::Verdict {
+                            verdict: Verdict::Alive | Verdict::Degraded,
+                            ..
+                        }
+                    )
+                };
+                Some(
+                    recent
+                        .into_iter()
+                        .flatten()
+                        .rfind(is_heard)
+                        .into_iter()
+                        .cloned()
+                        .collect(),
+                )
             }
+            _ => None,
+        }
+    }
+
+    /// Opens a report with the records that came before this one. None: there is no room.
+    fn open(
+        &mut self,
+        record: &IncidentRecord,
+        lead_up: &[IncidentRecord],
+        is_only_return: bool,
+        now: Instant,
+    ) -> Option<ReportId> {
+        if self.open.len() >= MAX_OPEN {
+            let is_done = |open: &OpenReport| {
+                open.is_over() && open.write_at() == Instant::NEVER && open.watches.is_empty()
+            };
+            let oldest = self
+                .open
+                .iter()
+                .find(|(id, open)| is_done(open) && self.writing != Some(**id));
+            self.open.remove(&oldest.map(|(id, _)| *id)?);
+        }
+        let mut open = OpenReport::new(record, lead_up.first().unwrap_or(record), is_only_return, now);
+        for old in lead_up {
+            open.handle_record(old, now);
+        }
+        self.last_id.0 += 1;
+        self.open.insert(self.last_id, open);
+        Some(self.last_id)
+    }
+
+    fn remember(&mut self, record: &IncidentRecord) {
+        if !matches!(
+            record.step,
+            Step::Suspected | Step::Verdict { .. } | Step::Revoked
+        ) {
+            return;
+        }
+        let recent = self.recent.entry(record.node.clone()).or_default();
+        recent.push_back(record.clone());
+        if recent.len() > MAX_RECENT_RECORDS {
+            recent.pop_front();
+        }
+        if self.recent.len() > MAX_RECENT_NODES {
+            let oldest = self
+                .recent
+                .iter()
+                .min_by_key(|(_, recent)| recent.back().map(instant));
+            let oldest = oldest.map(|(node, _)| node.clone());
+            self.recent.remove(&oldest.unwrap_or_default());
+        }
+    }
+
+    /// Handles the end of a write, with the name and the content of the object. None: there is no object.
+    pub fn handle_written(&mut self, stored: Option<(String, NodeIncident)>, now: Instant) {
+        if let Some(open) = self.writing.take().and_then(|id| self.open.get_mut(&id)) {
+            open.handle_written(stored, now);
+        }
+    }
+
+    /// Handles a write that has failed. The steward tries again later.
+    pub fn handle_failed_write(&mut self, now: Instant) {
+        self.retry_at = now + WRITE_PAUSES.1;
+        if let Some(open) = self.writing.take().and_then(|id| self.open.get_mut(&id)) {
+            open.handle_failed_write(now);
+        }
+    }
+
+    /// Handles the end of a read. None: it has failed.
+    pub fn handle_finding(&mut self, id: ReportId, finding: Option<Finding>) {
+        self.reading.remove(&id);
+        if let (Some(open), Some(finding)) = (self.open.get_mut(&id), finding) {
+            open.handle_finding(finding);
+        }
+    }
+
+    /// Handles what a watch shows.
+    pub fn handle_pod_change(&mut self, id: ReportId, change: PodChange, now: Instant) {
+        if let Some(open) = self.open.get_mut(&id) {
+            open.handle_pod_change(change, now);
         }
     }
 
     /// Returns what is due.
     pub fn poll(&mut self, now: Instant) -> Option<ReportCommand> {
+        for open in self.open.values_mut() {
+            self.recovered.extend(open.evaluate(now));
+        }
+        if let Some(after) = self.recovered.pop() {
+            return Some(ReportCommand::Recovered(after));
+        }
+        if let Some(watch) = self.poll_watch(now) {
+            return Some(watch);
+        }
         self.open
-            .retain(|id, open| now < open.forget_at || self.in_flight == Some(*id));
-        let due_check = self
+            .retain(|id, open| now < open.forget_at || self.writing == Some(*id) || !open.watches.is_empty());
+        self.poll_read(now).or_else(|| self.poll_write(now))
+    }
+
+    fn poll_watch(&mut self, now: Instant) -> Option<ReportCommand> {
+        let has_room = self.open.values().filter(|open| !open.watches.is_empty()).count() < MAX_WATCHED;
+        let mut changed = self
             .open
             .iter_mut()
-            .find(|(id, open)| now >= open.check_at() && !self.checks.contains(id));
-        if let Some((id, open)) = due_check {
-            self.checks.insert(*id);
-            return Some(ReportCommand::CheckKubernetes {
-                incident: *id,
-                node: open.report.node.clone(),
-            });
-        }
-        if self.in_flight.is_some() || now < self.retry_at {
+            .filter(|(_, open)| open.wanted_watches(now) != open.watches);
+        let (id, open) = changed.find(|(_, open)| has_room || !open.watches.is_empty())?;
+        open.watches = open.wanted_watches(now).to_vec();
+        Some(ReportCommand::Watch(*id, open.watches.clone()))
+    }
+
+    fn may_read(&self, id: ReportId) -> bool {
+        self.reading.len() < MAX_READS && !self.reading.contains(&id)
+    }
+
+    fn poll_read(&mut self, now: Instant) -> Option<ReportCommand> {
+        let times = self
+            .open
+            .iter()
+            .map(|(id, open)| (due(self.may_read(*id), open.read_at()), *id));
+        let (_, id) = times.min().filter(|(at, _)| *at <= now)?;
+        let query = self.open.get_mut(&id)?.take_query(now)?;
+        self.reading.insert(id);
+        Some(ReportCommand::Read(id, query))
+    }
+
+    fn poll_write(&mut self, now: Instant) -> Option<ReportCommand> {
+        if self.writing.is_some() || now < self.retry_at {
             return None;
         }
-        let due = self.open.iter_mut().filter(|(_, open)| now >= open.write_at());
         // One object that is always refused must not stop the others.
-        let (id, open) = due.min_by_key(|(_, open)| open.write_at())?;
-        open.has_changed = false;
-        self.in_flight = Some(*id);
-        Some(ReportCommand::Write {
-            name: object_name(&open.report.node, *id),
-            report: Box::new(open.report.clone()),
-            is_new: !open.is_written,
-        })
+        let times = self.open.iter().map(|(id, open)| (open.write_at(), *id));
+        let (_, id) = times.min().filter(|(at, _)| *at <= now)?;
+        let others = self.open.iter().filter(|(other, _)| **other != id);
+        let other_names = others.filter_map(|(_, open)| open.name.clone()).collect();
+        let draft = self.open.get_mut(&id)?.take_draft(other_names);
+        self.writing = Some(id);
+        Some(ReportCommand::Write(Box::new(draft)))
     }
 
     /// When [`Self::poll`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Instant {
         let times = self.open.iter().map(|(id, open)| {
-            let write_at = if self.in_flight.is_some() {
-                Instant::NEVER
-            } else {
-                open.write_at().max(self.retry_at)
-            };
-            let check_at = if self.checks.contains(id) {
-                Instant::NEVER
-            } else {
-                open.check_at()
-            };
-            let forget_at = if self.in_flight == Some(*id) {
-                Instant::NEVER
-            } else {
-                open.forget_at
-            };
-            write_at.min(check_at).min(forget_at)
+            due(self.writing.is_none(), open.write_at().max(self.retry_at))
+                .min(due(self.may_read(*id), open.read_at()))
+                .min(open.unwatch_at())
+                .min(due(self.writing != Some(*id), open.forget_at))
         });
         times.min().unwrap_or(Instant::NEVER)
     }
 }
-
-impl OpenReport {
-    fn new(record: &IncidentRecord, now: Instant) -> Self {
-        Self {
-            report: NodeIncident {
-                node: record.node.clone(),
-                boot: record.boot,
-                steward: record.steward.clone(),
-                started_ms: record.wall_ms,
-                ..NodeIncident::default()
-            },
-            first_at_us: record.at_us,
-            is_own: false,
-            has_changed: false,
-            is_written: false,
-            write_at: now + FIRST_WRITE_AFTER,
-            check_at: now + CHECK_INTERVAL,
-            forget_at: now + FORGET_SUSPICION_AFTER,
-        }
-    }
-
-    /// Whether users want to know of this incident: the node needs a remediation, or would need one without a hold.
-    fn is_relevant(&self) -> bool {
-        let is_held = |step: &TimelineStep| matches!(step.step, Step::Held { .. });
-        self.report.verdict.is_some_and(Verdict::needs_remediation)
-            || self.report.timeline.iter().any(is_held)
-    }
-
-    /// When the object is written. [`Instant::NEVER`]: not at all.
-    fn write_at(&self) -> Instant {
-        if self.is_own && self.has_changed && self.is_relevant() {
-            self.write_at
-        } else {
-            Instant::NEVER
-        }
-    }
-
-    /// When this steward looks what Kubernetes does by itself.
-    fn check_at(&self) -> Instant {
-        let report = &self.report;
-        let seen = report.kubernetes.as_ref();
-        let is_waiting = |pod: &PodReport| pod.outcome != PodOutcome::Stayed && pod.kubernetes_ms.is_none();
-        let checked_ms = seen.and_then(|seen| seen.checked_ms);
-        // One check follows the return of the host, as Kubernetes may have acted just before.
-        let is_last_check_done = report
-            .heard_again_ms
-            .is_some_and(|heard_ms| checked_ms.is_some_and(|checked_ms| checked_ms >= heard_ms));
-        let is_needed = self.is_own
-            && report.mode == Some(Mode::Observe)
-            && report.verdict == Some(Verdict::Dead)
-            && !is_last_check_done
-            && (report.pods.values().any(is_waiting) || seen.is_none_or(|seen| seen.not_ready_ms.is_none()));
-        if is_needed { self.check_at } else { Instant::NEVER }
-    }
-
-    fn handle_record(&mut self, record: &IncidentRecord, is_first: bool, now: Instant) {
-        let at_ms = record.at_us.saturating_sub(self.first_at_us) / 1_000;
-        let was_relevant = self.is_relevant();
-        self.has_changed = true;
-        self.is_own |= is_first;
-        match &record.step {
-            Step::Verdict {
-                verdict, evidence, ..
-            } => {
-                let report = &mut self.report;
-                let is_new_boot = record.boot != report.boot
-                    && report.heard_again_ms.is_some_and(|heard_ms| {
-                        Duration::from_millis(at_ms.saturating_sub(heard_ms)) < NEW_BOOT_WITHIN
-                    });
-                report.mistaken &= !is_new_boot;
-                if report.verdict.is_none_or(|worst| *verdict > worst) {
-                    report.verdict = Some(*verdict);
-                    report.detected_ms = evidence.first_loss_us.map(|age| age / 1_000);
-                }
-                if verdict.needs_remediation() {
-                    report.heard_again_ms = None;
-                } else if *verdict != Verdict::Unknown
-                    && report.verdict.is_some_and(Verdict::needs_remediation)
-                {
-                    report.mistaken |= record.boot == report.boot && report.verdict == Some(Verdict::Dead);
-                    self.note_heard_again(at_ms, now);
-                }
-            }
-            Step::Revoked => self.note_heard_again(at_ms, now),
-            Step::Decided { enforced, .. } => {
-                self.report.mode = Some(if *enforced { Mode::Enforce } else { Mode::Observe });
-                // With a takeover, another steward acts than the first in the order.
-                self.is_own |= *enforced;
-            }
-            _ => {}
-        }
-        match &record.step {
-            Step::Closed | Step::Returned => self.report.ended_ms = Some(at_ms),
-            Step::Verdict { verdict, .. } if verdict.needs_remediation() => self.report.ended_ms = None,
-            _ => {}
-        }
-        if !self.handle_pod(&record.step, at_ms) {
-            self.add_step(&record.step, at_ms);
-        }
-        if self.is_relevant() {
-            self.forget_at = now + FORGET_AFTER;
-            if !was_relevant {
-                self.write_at = now + FIRST_WRITE_AFTER;
-            }
-        }
-    }
-
-    /// Notes that the host lives, and looks at once what Kubernetes has done until now.
-    fn note_heard_again(&mut self, at_ms: u64, now: Instant) {
-        if self.report.heard_again_ms.is_none() {
-            self.report.heard_again_ms = Some(at_ms);
-            self.check_at = now;
-        }
-    }
-
-    fn add_step(&mut self, step: &Step, at_ms: u64) {
-        if self.report.timeline.len() >= MAX_STEPS {
-            self.report.omitted_steps += 1;
-            return;
-        }
-        let mut step = step.clone();
-        if let Step::Failed { reason, .. } = &mut step {
-            *reason = cut(reason);
-        }
-        self.report.timeline.push(TimelineStep { at_ms, step });
-    }
-
-    /// Notes a step that is about a single pod, or creates an Event. Returns false if it is another one.
-    fn handle_pod(&mut self, step: &Step, at_ms: u64) -> bool {
-        let (pod, outcome) = match step {
-            Step::Spared { pod, .. } => (pod, Some(PodOutcome::Stayed)),
-            Step::Decided { write, object, .. }
-            | Step::Written { write, object, .. }
-            | Step::Failed { write, object, .. } => match write {
-                WriteKind::HandOver => (object, Some(PodOutcome::Moved)),
-                WriteKind::Delete => (object, Some(PodOutcome::Deleted)),
-                // `kubectl describe` shows the Events. A node with many pods has many.
-                WriteKind::Mark | WriteKind::GiveBack | WriteKind::Evict | WriteKind::Event => (object, None),
-                _ => return false,
-            },
-            _ => return false,
-        };
-        let Some(outcome) = outcome else {
-            return true;
-        };
-        let pods = &mut self.report.pods;
-        if !pods.contains_key(pod) && pods.len() >= MAX_PODS {
-            self.report.omitted_pods += usize::from(!matches!(step, Step::Written { .. }));
-            return true;
-        }
-        let report = pods.entry(pod.clone()).or_insert_with(|| PodReport {
-            outcome,
-            decided_ms: at_ms,
-            written_ms: None,
-            why: None,
-            kubernetes_ms: None,
-        });
-        match step {
-            Step::Spared { reason, .. } => {
-                (report.outcome, report.why) = (outcome, Some(cut(reason)));
-            }
-            Step::Written { .. } => {
-                report.written_ms.get_or_insert(at_ms);
-            }
-            Step::Failed { reason, .. } => report.why = Some(cut(reason)),
-            // A pod that cannot be handed over is deleted instead.
-            _ if report.written_ms.is_none() => (report.outcome, report.why) = (outcome, None),
-            _ => {}
-        }
-        let moved = pods.values().filter(|pod| {
-            pod.outcome != PodOutcome::Stayed
-                && (pod.written_ms.is_some() || self.report.mode == Some(Mode::Observe))
-        });
-        self.report.pods_moved = moved.count();
-        true
-    }
-
-    fn handle_kubernetes(&mut self, state: &KubernetesState) {
-        let started_ms = self.report.started_ms;
-        let since_start = |at_ms: u64| at_ms.saturating_sub(started_ms);
-        let before = self.report.clone();
-        // An old value is from an earlier failure.
-        let not_ready_ms = state
-            .not_ready_at_ms
-            .filter(|at| *at >= started_ms)
-            .map(since_start);
-        let seen = self
-            .report
-            .kubernetes
-            .get_or_insert_with(KubernetesReaction::default);
-        seen.not_ready_ms = seen.not_ready_ms.or(not_ready_ms);
-        for (name, pod) in &mut self.report.pods {
-            let evicted_at = match state.pods.get(name) {
-                Some(evicted_at) => *evicted_at,
-                None => Some(state.read_at_ms),
-            };
-            pod.kubernetes_ms = pod.kubernetes_ms.or(evicted_at.map(since_start));
-        }
-        if self.report != before {
-            self.has_changed = true;
-        }
-        if let Some(seen) = &mut self.report.kubernetes {
-            seen.checked_ms = Some(since_start(state.read_at_ms));
-        }
-    }
-}
-
-fn cut(text: &str) -> String {
-    text.chars().take(MAX_TEXT).collect()
-}
-
-/// Name of the object. Kubernetes limits its length.
-fn object_name(node: &str, incident: IncidentId) -> String {
-    let end = format!(".{incident}");
-    let length = node.floor_char_boundary(MAX_NAME - end.len());
-    let node = node.get(..length).unwrap_or_default();
-    format!("{}{end}", node.trim_end_matches(['.', '-']))
-}
-
-#[cfg(test)]
-mod tests;

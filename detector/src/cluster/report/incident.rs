@@ -6,8 +6,8 @@ use detector_core::verdict::Verdict;
 
 use super::html::Html;
 use crate::cluster::api::NamedIncident;
-use crate::cluster::score::{Death, PodState};
-use crate::cluster::story::{Advice, Story, count, date, duration};
+use crate::cluster::score::{Comparison, Death, PodState};
+use crate::cluster::story::{Advice, Story, aligned, count, date, duration};
 
 /// Left and right edge of the drawing, as powers of ten in ms: 10 ms and 1,000 s.
 const EDGES: (f64, f64) = (1.0, 6.0);
@@ -27,6 +27,7 @@ const MAX_PODS: usize = 12;
 
 /// Writes an incident. Only its first line is visible until a reader opens it.
 pub(super) fn write(incident: &NamedIncident, is_open: bool) -> Html {
+    let incident = &aligned(incident);
     let report = &incident.report;
     let story = Story::new(report);
     let (class, word) = label(report);
@@ -37,11 +38,17 @@ pub(super) fn write(incident: &NamedIncident, is_open: bool) -> Html {
         &[&report.node, &class, &word, &date(report.started_ms), &incident.name()],
     );
     html.add("<p>{}</p>\n", &[&story.summary.join(" ")]);
-    draw_times(
-        &mut html,
-        &Death::new(incident),
-        report.mode == Some(Mode::Observe),
-    );
+    for (title, lines) in [
+        ("Workloads", &story.workloads),
+        ("Leases that the node held", &story.leases),
+    ] {
+        if !lines.is_empty() {
+            html.add("<h4>{}</h4>\n<ul>\n", &[&title]);
+            lines.iter().for_each(|line| html.add("<li>{}</li>\n", &[line]));
+            html.add("</ul>\n", &[]);
+        }
+    }
+    draw_times(&mut html, &Death::new(incident), report);
     if !story.observers.is_empty() {
         html.add("<h4>What the other hosts reported before the verdict</h4>\n<div class=\"scroll\"><table><tr><th>Host<th class=\"n\">Lost probes<th>Last heard it<th>This report</tr>\n", &[]);
         for line in &story.observers {
@@ -52,7 +59,10 @@ pub(super) fn write(incident: &NamedIncident, is_open: bool) -> Html {
         }
         html.add("</table></div>\n", &[]);
     }
-    html.add("<h4>What happened</h4>\n<table class=\"steps\">\n", &[]);
+    html.add(
+        "<h4>What happened, since {}</h4>\n<table class=\"steps\">\n",
+        &[&story.start],
+    );
     for moment in &story.timeline {
         let class = if moment.is_kubernetes { "kubernetes" } else { "" };
         html.add(
@@ -102,7 +112,12 @@ fn label(report: &NodeIncident) -> (&'static str, String) {
 }
 
 /// Draws when the stewards acted, and when Kubernetes did, on a logarithmic scale.
-fn draw_times(html: &mut Html, death: &Death, is_observed: bool) {
+fn draw_times(html: &mut Html, death: &Death, report: &NodeIncident) {
+    let is_observed = report.mode == Some(Mode::Observe);
+    let recovery = Comparison {
+        stewards_ms: report.recovered_ms,
+        kubernetes_ms: None,
+    };
     let clients = [("No new clients for its pods", death.clients, false)];
     let pods = death.pods.iter().take(MAX_PODS).map(|pod| {
         let is_waiting = is_observed && pod.state == PodState::Waiting;
@@ -111,6 +126,7 @@ fn draw_times(html: &mut Html, death: &Death, is_observed: bool) {
     let rows: Vec<_> = clients
         .into_iter()
         .chain(pods)
+        .chain([("All replacements Ready", recovery, false)])
         .filter_map(|(label, times, is_waiting)| {
             Some((label, times.stewards_ms?, times.kubernetes_ms, is_waiting))
         })

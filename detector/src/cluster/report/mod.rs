@@ -104,17 +104,30 @@ fn add_tiles(html: &mut Html, list: &IncidentList, score: &Score) {
         let healthy = mesh.members.saturating_sub(bad);
         tile(&format!("{healthy} of {}", mesh.members), "hosts are healthy");
     }
-    let mut found: Vec<u64> = list
-        .incidents
-        .iter()
-        .filter(|incident| !incident.report.drill && incident.report.verdict == Some(Verdict::Dead))
-        .filter_map(|incident| incident.report.detected_ms)
-        .collect();
-    found.sort_unstable();
-    if let Some(median) = found.get(found.len().saturating_sub(1) / 2) {
-        tile(
-            &duration(*median),
+    let deaths = list.incidents.iter().map(|incident| &incident.report);
+    let deaths = deaths.filter(|report| !report.drill && report.verdict == Some(Verdict::Dead));
+    let detected: Vec<u64> = deaths.clone().filter_map(|report| report.detected_ms).collect();
+    let recovered: Vec<u64> = deaths.clone().filter_map(|report| report.recovered_ms).collect();
+    for (mut times, label) in [
+        (
+            detected,
             "from the first lost probe to the verdict, in the median",
+        ),
+        (recovered, "until all replacements were Ready, in the median"),
+    ] {
+        times.sort_unstable();
+        if let Some(median) = times.get(times.len().saturating_sub(1) / 2) {
+            tile(&duration(*median), label);
+        }
+    }
+    let states = deaths
+        .filter(|report| !report.mistaken)
+        .filter_map(|report| report.replacements);
+    let waiting = states.clone().filter(|state| !state.is_final()).count();
+    if waiting > 0 {
+        tile(
+            &format!("{waiting} of {}", states.count()),
+            "deaths left a workload without its replacements",
         );
     }
     if let Some(median) = score.median_saved_ms {
@@ -144,7 +157,7 @@ fn add_score(html: &mut Html, score: &Score) {
 fn add_incidents(html: &mut Html, list: &IncidentList) {
     html.add(
         "<section>\n<h2>Incidents</h2>\n<p>An incident begins when several hosts get no answer from another one. All its times count \
-         from there. The newest one is first.</p>\n",
+         from the first lost probe. The newest one is first.</p>\n",
         &[],
     );
     if list.incidents.is_empty() {

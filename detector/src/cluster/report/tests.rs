@@ -138,6 +138,30 @@ fn hostile_names_are_only_text() {
 }
 
 #[test]
+fn page_shows_the_time_to_recovery_and_what_has_not_recovered() {
+    let death = |state: &str, recovered_ms: Option<u64>| {
+        let workloads = json!({"shop/web": {"pods": 2, "ready": 2, "state": state, "sinceMs": 1_040, "reason": "unschedulable", "message": HOSTILE}});
+        incident(
+            json!({"verdict": "Dead", "mode": "enforce", "replacements": state, "recoveredMs": recovered_ms,
+            "workloads": workloads, "leases": {"kube-system/kube-scheduler": {"releasedMs": 1_200}}}),
+        )
+    };
+    let page = page(&IncidentList {
+        incidents: vec![death("ready", Some(1_040)), death("pending", None)],
+        ..IncidentList::default()
+    });
+    assert_eq!(number(&elements(&page), "script"), 0);
+    for part in [
+        "<b>1.0 s</b><span>until all replacements were Ready",
+        "<b>1 of 2</b><span>deaths left a workload",
+        "Pending since 1.0 s",
+        "kube-scheduler: a steward released it after 1.2 s",
+    ] {
+        assert!(page.contains(part), "{part}");
+    }
+}
+
+#[test]
 fn report_from_a_file_has_no_mesh_and_says_so() {
     let page = page(&IncidentList::default());
     elements(&page);

@@ -1,16 +1,19 @@
 //! Tells an incident in plain sentences. `explain` prints them, and `report` puts them into a page.
 
 mod advice;
+mod results;
 mod steps;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use detector_core::incident::{ObserverVote, Step};
-use detector_core::node_incident::{NodeIncident, PodOutcome, PodReport};
+use detector_core::node_incident::{NodeIncident, PodOutcome, PodReport, TimelineStep};
 use detector_core::remediation::Mode;
 use detector_core::verdict::Verdict;
 use k8s_openapi::jiff::Timestamp;
 
+use super::api::NamedIncident;
 pub(super) use advice::Advice;
 use advice::{explain_hold, explain_spared, explain_vote};
 pub(super) use steps::Moment;
@@ -20,6 +23,12 @@ pub(super) use steps::Moment;
 pub(super) struct Story {
     /// What happened, in a few sentences.
     pub(super) summary: Vec<String>,
+    /// What came of the moved pods of each workload.
+    pub(super) workloads: Vec<String>,
+    /// The Leases that the node held, and what happened to them.
+    pub(super) leases: Vec<String>,
+    /// The moment from which all times count.
+    pub(super) start: &'static str,
     /// What each observer said before the verdict.
     pub(super) observers: Vec<ObserverLine>,
     /// What the stewards and Kubernetes did, the earliest first.
@@ -59,12 +68,30 @@ impl Story {
     pub(super) fn new(report: &NodeIncident) -> Self {
         Self {
             summary: summary(report),
+            workloads: results::workloads(report),
+            leases: results::leases(report),
+            start: start(report),
             observers: votes(report).iter().map(observer).collect(),
             timeline: steps::timeline(report),
             pods: pod_groups(report),
             limits: limits(report),
         }
     }
+}
+
+fn start(report: &NodeIncident) -> &'static str {
+    match report.timeline.first() {
+        Some(step) if step.at_ms > 0 => "the first lost probe",
+        Some(step) if step.step == Step::Suspected => "the first suspicion",
+        _ => "the first step",
+    }
+}
+
+/// The incident with times that count from the first lost probe, also if an earlier version has written it.
+pub(super) fn aligned(incident: &NamedIncident) -> NamedIncident {
+    let mut incident = incident.clone();
+    incident.report.count_from_first_loss();
+    incident
 }
 
 /// Formats a time span as people say it.
@@ -105,7 +132,7 @@ fn summary(report: &NodeIncident) -> Vec<String> {
     let heard_again = report.heard_again_ms.map(duration);
     summary.push(match (report.verdict, &heard_again) {
         (Some(Verdict::Dead), Some(after)) if report.mistaken => format!(
-            "{node} was declared dead. But it answered again {after} after the first suspicion, without a restart. So it was \
+            "{node} was declared dead. But it answered again after {after}, without a restart. So it was \
              only paused or cut off, and the verdict was mistaken."
         ),
         (Some(Verdict::Dead), Some(after)) => format!("{node} died. It was back after {after}."),
@@ -116,21 +143,23 @@ fn summary(report: &NodeIncident) -> Vec<String> {
         }
         _ => format!("{node} was silent, but the stewards did not declare it dead."),
     });
-    if let (Some(Verdict::Dead), Some(ms)) = (report.verdict, report.detected_ms) {
-        let after = duration(ms);
+    let is_dead = |step: &&TimelineStep| {
+        matches!(
+            step.step,
+            Step::Verdict {
+                verdict: Verdict::Dead,
+                ..
+            }
+        )
+    };
+    if let Some(dead) = report.timeline.iter().find(is_dead) {
         summary.push(format!(
-            "The verdict came {after} after the first probe that it did not answer."
+            "The verdict Dead came {} after {}.",
+            duration(dead.at_ms),
+            start(report)
         ));
     }
-    let pods = count(report.pods_moved, "pod");
-    summary.push(match report.mode {
-        Some(Mode::Observe) => format!(
-            "The stewards, which decide about dead nodes, only observed: they changed nothing. In mode enforce, they would have \
-             replaced {pods}."
-        ),
-        Some(Mode::Enforce) => format!("The stewards, which decide about dead nodes, got replacements for {pods}."),
-        None => "The stewards changed nothing.".to_owned(),
-    });
+    summary.push(results::summary(report));
     summary
 }
 
@@ -177,21 +206,27 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
         let (title, advice) = match (outcome, has_failed) {
             (PodOutcome::Stayed, _) => ("Left to Kubernetes", why.map(explain_spared)),
             (_, true) => (
-                "Not replaced, as the API server did not accept the change",
+                "The API server has not confirmed their handover or delete",
                 why.map(|why| {
                     Advice::new(
                         format!("Its answer: {why}."),
-                        "Kubernetes evicts these pods later.",
+                        "Unless a later request succeeds, Kubernetes evicts these pods.",
                     )
                 }),
             ),
             (PodOutcome::Moved, _) if is_dry_run => ("Would have been replaced at once", None),
-            (PodOutcome::Moved, _) => ("Replaced at once", None),
+            (PodOutcome::Moved, _) => (
+                "Handed over to their Deployment, so that it creates replacements",
+                None,
+            ),
             (PodOutcome::Deleted, _) if is_dry_run => (
                 "Would have been deleted after a second check, and replaced then",
                 None,
             ),
-            (PodOutcome::Deleted, _) => ("Deleted after a second check, and replaced then", None),
+            (PodOutcome::Deleted, _) => (
+                "Deleted after a second check, so that their owner creates replacements",
+                None,
+            ),
         };
         PodGroup { title, advice, pods }
     });
@@ -202,10 +237,11 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
 fn pod_times(pod: &PodReport) -> String {
     let ours = (pod.outcome != PodOutcome::Stayed)
         .then(|| format!("after {}", duration(pod.written_ms.unwrap_or(pod.decided_ms))));
+    let tries = (pod.repeats > 0).then(|| count(pod.repeats.saturating_add(1), "request"));
     let kubernetes = pod
         .kubernetes_ms
         .map(|ms| format!("Kubernetes itself evicted it after {}", duration(ms)));
-    let times: Vec<String> = ours.into_iter().chain(kubernetes).collect();
+    let times: Vec<String> = ours.into_iter().chain(tries).chain(kubernetes).collect();
     times.join("; ")
 }
 
@@ -218,17 +254,22 @@ fn limits(report: &NodeIncident) -> Vec<Advice> {
         ));
     }
     let mut holds = BTreeSet::new();
-    let mut failures = BTreeSet::new();
     for step in &report.timeline {
-        match &step.step {
-            Step::Held { hold } if holds.insert(*hold) => limits.push(explain_hold(*hold)),
-            Step::Failed { reason, .. } if failures.insert(reason) => limits.push(Advice::new(
-                format!("The API server did not accept a change. Its answer: {reason}."),
-                "If it refused the change, compare the installed roles and admission policies with deploy/base.",
-            )),
-            _ => {}
+        if let Step::Held { hold } = step.step
+            && holds.insert(hold)
+        {
+            limits.push(explain_hold(hold));
         }
     }
+    let writes = writes::writes(report);
+    let failed = writes.iter().filter(|write| write.done_ms.is_none());
+    let reasons: BTreeSet<&str> = failed.filter_map(|write| Some(write.failure?.1)).collect();
+    limits.extend(reasons.into_iter().map(|reason| {
+        Advice::new(
+            format!("The API server did not accept a change. Its answer: {reason}."),
+            "If it refused the change, compare the installed roles and admission policies with deploy/base.",
+        )
+    }));
     if report.omitted_pods > 0 {
         limits.push(Advice::new(
             format!(

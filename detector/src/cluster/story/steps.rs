@@ -1,18 +1,19 @@
-//! The timeline of an incident. Each write is one line with the answer of the API server.
+//! The timeline of an incident. Each write is one line, with its repetitions and the answer of the API server.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use detector_core::incident::{Step, WriteKind};
-use detector_core::node_incident::{MAX_STEPS, NodeIncident, PodOutcome, TimelineStep};
+use detector_core::node_incident::{MAX_STEPS, NodeIncident, PodOutcome};
 use detector_core::remediation::Mode;
 use detector_core::verdict::{Causes, Evidence, Verdict};
 
-use super::{count, duration};
+use super::writes::{Write, writes};
+use super::{count, duration, results};
 
 /// One line of a timeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::cluster) struct Moment {
-    /// Time since the first suspicion, in ms.
+    /// Time since the start of the incident, in ms.
     pub(in crate::cluster) at_ms: u64,
     /// What happened.
     pub(in crate::cluster) text: String,
@@ -24,47 +25,33 @@ pub(in crate::cluster) struct Moment {
 pub(super) fn timeline(report: &NodeIncident) -> Vec<Moment> {
     let mut moments = own_steps(report);
     moments.extend(moved_pods(report));
+    moments.extend(results::moments(report));
     moments.extend(kubernetes(report));
     moments.sort_by_key(|moment| moment.at_ms);
     moments
 }
 
 fn own_steps(report: &NodeIncident) -> Vec<Moment> {
-    let mut ledger_writes = 0;
-    // The ledger changes with most steps. Only its first entry and failures are worth a line.
-    let is_worth_a_line = |step: &&TimelineStep| match step.step {
-        Step::Decided {
-            write: WriteKind::Ledger,
-            ..
-        } => {
-            ledger_writes += 1;
-            ledger_writes == 1
-        }
-        Step::Written {
-            write: WriteKind::Ledger,
-            ..
-        } => ledger_writes == 1,
-        _ => true,
-    };
-    let steps = report.timeline.iter().take(MAX_STEPS).filter(is_worth_a_line);
-    let steps: Vec<&TimelineStep> = steps.collect();
-    let mut told = BTreeSet::new();
+    let writes = writes(report);
     let mut moments: Vec<Moment> = Vec::new();
-    for (index, step) in steps.iter().enumerate() {
-        if told.contains(&index) {
+    let mut has_ledger_line = false;
+    for (index, step) in report.timeline.iter().take(MAX_STEPS).enumerate() {
+        // The ledger changes with most steps. Only its first entry is worth a line.
+        let is_ledger = matches!(
+            step.step,
+            Step::Decided {
+                write: WriteKind::Ledger,
+                enforced: false,
+                ..
+            }
+        );
+        if is_ledger && std::mem::replace(&mut has_ledger_line, true) {
             continue;
         }
-        let answer = steps
-            .iter()
-            .enumerate()
-            .skip(index)
-            .find(|(later, answer)| !told.contains(later) && is_answer(&step.step, &answer.step));
-        if let Some((later, _)) = answer {
-            told.insert(later);
-        }
-        let text = sentence(&step.step, report, answer.map(|(_, answer)| (answer, step.at_ms)));
+        let write = writes.iter().find(|write| write.index == index);
+        let text = write.map(write_sentence).or_else(|| sentence(&step.step, report));
         // A steward repeats some records while it waits.
-        if moments.last().is_none_or(|last| last.text != text) {
+        if let Some(text) = text.filter(|text| moments.last().is_none_or(|last| last.text != *text)) {
             moments.push(Moment {
                 at_ms: step.at_ms,
                 text,
@@ -75,33 +62,35 @@ fn own_steps(report: &NodeIncident) -> Vec<Moment> {
     moments
 }
 
-/// Whether a step is the answer to a write.
-fn is_answer(decided: &Step, answer: &Step) -> bool {
-    let Step::Decided {
-        write,
-        object,
-        enforced: true,
-    } = decided
-    else {
-        return false;
+fn write_sentence(write: &Write<'_>) -> String {
+    // Each step of the remediation writes the ledger, and stewards compete for it.
+    let is_routine = write.kind == WriteKind::Ledger && write.done_ms.is_some();
+    let times = if write.tries > 1 && !is_routine {
+        format!(" {} times", write.tries)
+    } else {
+        String::new()
     };
-    match answer {
-        Step::Written {
-            write: kind,
-            object: name,
-            ..
+    let result = match (write.done_ms, write.failure.filter(|_| !is_routine)) {
+        (Some(ms), None) => format!("done at {}", duration(ms)),
+        (Some(ms), Some((_, reason))) => {
+            format!(
+                "done at {}; {} failed: {reason}",
+                duration(ms),
+                count(write.failures, "request")
+            )
         }
-        | Step::Failed {
-            write: kind,
-            object: name,
-            ..
-        } => kind == write && name == object,
-        _ => false,
-    }
+        (None, Some((ms, reason))) => format!("failed at {}: {reason}", duration(ms)),
+        (None, None) => "no answer is recorded".to_owned(),
+    };
+    format!(
+        "Asked Kubernetes{times} to {}: {result}.",
+        write_words(write.kind, write.object)
+    )
 }
 
-fn sentence(step: &Step, report: &NodeIncident, answer: Option<(&&TimelineStep, u64)>) -> String {
-    match step {
+/// None: the step is part of another line.
+fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
+    Some(match step {
         Step::Suspected => format!(
             "Other hosts got no answer from {} several times in a row. So the stewards suspect it.",
             report.node
@@ -124,44 +113,10 @@ fn sentence(step: &Step, report: &NodeIncident, answer: Option<(&&TimelineStep, 
         } => {
             format!("Would {}.", write_words(*write, object))
         }
-        Step::Decided {
-            write,
-            object,
-            enforced: true,
-        } => {
-            let result = match answer {
-                Some((
-                    TimelineStep {
-                        at_ms,
-                        step: Step::Failed { reason, .. },
-                    },
-                    asked_ms,
-                )) => {
-                    format!(
-                        "failed after {}: {reason}",
-                        duration(at_ms.saturating_sub(asked_ms))
-                    )
-                }
-                Some((written, asked_ms)) => {
-                    format!("done after {}", duration(written.at_ms.saturating_sub(asked_ms)))
-                }
-                None => "no answer is recorded".to_owned(),
-            };
-            format!("Asked Kubernetes to {}: {result}.", write_words(*write, object))
-        }
-        Step::Written { write, object, .. } => {
-            format!("Kubernetes was asked to {}: done.", write_words(*write, object))
-        }
-        Step::Failed {
-            write,
-            object,
-            reason,
-        } => {
-            format!(
-                "Kubernetes was asked to {}: failed: {reason}.",
-                write_words(*write, object)
-            )
-        }
+        Step::Decided { enforced: true, .. }
+        | Step::Written { .. }
+        | Step::Failed { .. }
+        | Step::Stalled { .. } => return None,
         Step::Looked { dead: true, evidence } => format!(
             "Second check: {} of {} observers still got no answer. So pods may be deleted.",
             evidence.silent, evidence.observers
@@ -189,13 +144,9 @@ fn sentence(step: &Step, report: &NodeIncident, answer: Option<(&&TimelineStep, 
             )
         }
         Step::Revoked => "The host was heard again, so the stewards stopped.".to_owned(),
-        Step::Stalled {
-            reason: Some(reason), ..
-        } => format!("The steward made no progress: {reason}."),
-        Step::Stalled { reason: None, .. } => "The steward was no longer blocked.".to_owned(),
         Step::Returned => "The host has recovered. It may get new pods again.".to_owned(),
-        Step::Closed => "Nothing was left to do.".to_owned(),
-    }
+        Step::Closed => "The stewards had nothing left to do.".to_owned(),
+    })
 }
 
 fn verdict_sentence(verdict: Verdict, causes: Causes, evidence: &Evidence, heard_by: Option<&str>) -> String {
@@ -279,8 +230,8 @@ fn moved_pods(report: &NodeIncident) -> Vec<Moment> {
             format!("Asked Kubernetes to {what}.")
         } else {
             format!(
-                "Asked Kubernetes to {what}. The last one followed {} later.",
-                duration(last - first)
+                "Asked Kubernetes to {what}: the last request was accepted at {}.",
+                duration(last)
             )
         };
         Some(Moment {

@@ -107,11 +107,11 @@ fn each_write_is_one_line_with_its_answer() {
         [
             (
                 61,
-                "Asked Kubernetes to keep new pods away from the node (taint): done after 6 ms."
+                "Asked Kubernetes to keep new pods away from the node (taint): done at 67 ms."
             ),
             (
                 61,
-                "Asked Kubernetes to send no more clients to its pods (EndpointSlice node-2): failed after 29 ms: refused: no."
+                "Asked Kubernetes to send no more clients to its pods (EndpointSlice node-2): failed at 90 ms: refused: no."
             ),
             (
                 95,
@@ -121,6 +121,87 @@ fn each_write_is_one_line_with_its_answer() {
         ]
     );
     assert_eq!(story.limits.len(), 1, "{:?}", story.limits);
+}
+
+#[test]
+fn repeated_write_is_one_line_with_a_count_whoever_sent_it() {
+    let failed = |at_ms: u64, repeats: usize, reason: &str| json!({"at_ms": at_ms, "repeats": repeats, "step": "failed", "write": "taint", "object": "node-2", "reason": reason});
+    let mut first = decided(61, "taint", true);
+    first["repeats"] = json!(2);
+    let timeline = json!([
+        first,
+        failed(560, 2, "no answer"),
+        decided(4_000, "taint", true),
+        failed(4_500, 0, "webhook"),
+        decided(5_000, "taint", true),
+        {"at_ms": 5_600, "step": "written", "write": "taint", "object": "node-2", "tries": 1},
+    ]);
+    let story = story(json!({"mode": "enforce", "timeline": timeline}));
+    let lines: Vec<_> = story.timeline.iter().map(|line| line.text.as_str()).collect();
+    assert_eq!(
+        lines,
+        [
+            "Asked Kubernetes 5 times to keep new pods away from the node (taint): done at 5.6 s; 4 requests failed: webhook."
+        ]
+    );
+    assert_eq!(story.limits, [], "it succeeded in the end");
+}
+
+#[test]
+fn accepted_handover_is_no_result() {
+    let told = |fields: Value| {
+        let pods = json!({"shop/web-5d-a": {"outcome": "moved", "decidedMs": 220, "writtenMs": 227}});
+        let mut report = json!({"mode": "enforce", "podsMoved": 1, "pods": pods});
+        for (name, value) in fields.as_object().into_iter().flatten() {
+            report[name] = value.clone();
+        }
+        let story = story(report);
+        (
+            story.summary.last().cloned().unwrap_or_default(),
+            story.workloads.join(" "),
+        )
+    };
+    assert!(
+        told(json!({}))
+            .0
+            .ends_with("The incident does not say what came of it.")
+    );
+    let pending = json!({"deployment": "web", "pods": 1, "state": "pending", "sinceMs": 310, "reason": "unschedulable", "message": "0/4 nodes."});
+    let (summary, workloads) = told(json!({"workloads": {"shop/web-5d": pending}}));
+    assert_eq!(summary, "0 of 1 moved pods have a Ready replacement.");
+    assert!(
+        workloads.starts_with(
+            "shop/web: 0 of 1 replacements Ready. Pending since 310 ms. The scheduler says: 0/4 nodes. "
+        ),
+        "{workloads}"
+    );
+    let ready = json!({"pods": 1, "ready": 1, "state": "ready", "sinceMs": 19_000, "delayedBy": "no_leader"});
+    let (summary, workloads) = told(json!({"recoveredMs": 19_000, "workloads": {"shop/web-5d": ready}}));
+    assert_eq!(
+        summary,
+        "1 pod was replaced, and its replacement was Ready after 19 s."
+    );
+    assert_eq!(
+        workloads,
+        "shop/web-5d: 1 of 1 replacements Ready after 19 s. Earlier, the delay came from the election of a new leader."
+    );
+}
+
+#[test]
+fn each_lease_says_whether_it_was_released() {
+    let leases = json!({
+        "a/kept": {"holder": "node-2_1"},
+        "a/refused": {"decidedMs": 1_100, "why": "refused: no"},
+        "a/released": {"decidedMs": 1_100, "releasedMs": 1_200},
+    });
+    assert_eq!(
+        story(json!({"mode": "enforce", "leases": leases})).leases,
+        [
+            "a/kept: not released, so another candidate can take it only after it has expired.",
+            "a/refused: a steward could not release it: refused: no.",
+            "a/released: a steward released it after 1.2 s.",
+        ]
+    );
 }
 
 #[test]
@@ -143,8 +224,11 @@ fn pods_with_the_same_fate_are_together() {
     assert_eq!(
         groups,
         [
-            ("Replaced at once", 2),
-            ("Not replaced, as the API server did not accept the change", 1),
+            (
+                "Handed over to their Deployment, so that it creates replacements",
+                2
+            ),
+            ("The API server has not confirmed their handover or delete", 1),
             ("Left to Kubernetes", 2),
             ("Left to Kubernetes", 1),
         ]
@@ -153,7 +237,7 @@ fn pods_with_the_same_fate_are_together() {
     let text = &story.timeline[0].text;
     assert_eq!(
         text,
-        "Asked Kubernetes to replace 2 pods at once. The last one followed 14 ms later."
+        "Asked Kubernetes to replace 2 pods at once: the last request was accepted at 90 ms."
     );
 }
 

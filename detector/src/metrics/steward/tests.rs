@@ -1,6 +1,8 @@
 //! Tests with records as stewards write them.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+use std::time::Duration;
+
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
 use detector_core::roster::{Member, Roster};
@@ -105,7 +107,48 @@ fn lines_of_the_incident_file_become_metrics() {
     harness.record(1, 0, Step::Held { hold: Hold::Budget });
     assert!(harness.value("holds_total{reason=\"budget\"}") > 0.0);
     harness.metrics.set_roster(&roster(&["n1", "n2", "n3"]));
+    harness.record(1, 0, stalled(Some("no answer")));
+    harness.metrics.count_recovery(Duration::from_millis(1_250));
+    assert!((harness.value("recovery_seconds_sum") - 1.25).abs() < 1e-9);
     assert_sample(&encode(&harness.registry), "steward");
+}
+
+#[test]
+fn cancelled_write_has_not_failed() {
+    let mut harness = Harness::new();
+    let cancelled = Step::Failed {
+        write: WriteKind::HandOver,
+        object: "shop/a".to_owned(),
+        reason: "cancelled".to_owned(),
+    };
+    harness.record(1, 0, cancelled);
+    let count = |result: &str| {
+        harness.value(&format!(
+            "writes_total{{write=\"hand_over\",result=\"{result}\"}}"
+        ))
+    };
+    assert_eq!([count("failed"), count("outdated")], [0.0, 1.0]);
+}
+
+fn stalled(reason: Option<&str>) -> Step {
+    Step::Stalled {
+        write: WriteKind::HandOver,
+        reason: reason.map(str::to_owned),
+    }
+}
+
+#[test]
+fn stalled_node_counts_once_until_the_stall_ends_or_the_node_is_gone() {
+    let mut harness = Harness::new();
+    let is_stalled = |harness: &Harness| harness.value("stalled_nodes{write=\"hand_over\"}");
+    let mut values = vec![is_stalled(&harness)];
+    for reason in [Some("first"), Some("second"), None, None, Some("third")] {
+        harness.record(1, 0, stalled(reason));
+        values.push(is_stalled(&harness));
+    }
+    harness.metrics.set_roster(&roster(&["n2"]));
+    values.push(is_stalled(&harness));
+    assert_eq!(values, [0.0, 1.0, 1.0, 0.0, 0.0, 1.0, 0.0]);
 }
 
 #[test]

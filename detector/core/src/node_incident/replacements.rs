@@ -1,0 +1,404 @@
+//! Follows the replacements of the moved pods, and says for each workload how far they have come.
+//!
+//! A watch shows the pods of these workloads. It costs the API server less than polling, and the arrival of an event dates
+//! a change to the millisecond, whereas the conditions of a pod have whole seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    CLOCK_TOLERANCE_MS, MAX_PODS, NodeIncident, Obstacle, PodReport, ReplacementState, WorkloadReport, cut,
+};
+
+/// Maximum number of watches for one incident. All pods of Deployments need only one.
+const MAX_SELECTORS: usize = 4;
+
+/// Maximum number of remembered pods of one workload that are no replacements, and of those that can be.
+const MAX_WORKLOAD_PODS: usize = 5_000;
+
+/// Maximum length of a message, in characters. The scheduler lists a reason for each group of nodes.
+const MAX_MESSAGE: usize = 400;
+
+/// A time in an API object is rounded down by at most this, in ms.
+const ROUNDING_MS: u64 = 999;
+
+const CONTROLLER_MANAGER_LEASE: &str = "kube-system/kube-controller-manager";
+const SCHEDULER_LEASE: &str = "kube-system/kube-scheduler";
+
+/// The ReplicaSet or ReplicationController of a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkloadRef {
+    /// Its `namespace/name`.
+    pub name: String,
+    /// Whether it is a ReplicaSet. Stewards may read only these.
+    pub is_replica_set: bool,
+    /// Name of its Deployment.
+    pub deployment: Option<String>,
+    /// Key and value of a label that all its pods have.
+    pub label: (String, String),
+}
+
+/// How far a pod has come.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PodPhase {
+    /// It has no node. The text is the scheduler's, if it has tried.
+    Pending(Option<String>),
+    /// It has a node. The text says why a container fails.
+    Starting(Option<String>),
+    /// It is Ready since this time, in ms since the epoch and rounded down to seconds.
+    Ready(u64),
+    /// Its owner does not count it: it is handed over, terminating or finished.
+    Leaving,
+}
+
+/// A pod, as a list or a watch shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchedPod {
+    /// Its `namespace/name`.
+    pub name: String,
+    /// Name of its Node. Empty if it has none.
+    pub node: String,
+    /// Its workload, also after a handover.
+    pub workload: Option<WorkloadRef>,
+    /// When it was created, in ms since the epoch and rounded down to seconds.
+    pub created_ms: u64,
+    /// How far it has come.
+    pub phase: PodPhase,
+}
+
+/// Selects the pods of all namespaces whose label has one of these values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LabelSelector {
+    /// Key of the label.
+    pub key: String,
+    /// The values.
+    pub values: BTreeSet<String>,
+}
+
+/// What a watch shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PodChange {
+    /// All pods of this selector.
+    All(LabelSelector, Vec<WatchedPod>),
+    /// A new or changed pod.
+    Applied(WatchedPod),
+    /// A deleted pod.
+    Gone(WatchedPod),
+}
+
+/// What a ReplicaSet says about its pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OwnerState {
+    /// Number of pods that it wants. 0 if it is deleted.
+    pub replicas: usize,
+    /// Why it cannot create a pod.
+    pub failure: Option<String>,
+}
+
+/// A pod that was created after the failure.
+#[derive(Debug)]
+struct NewPod {
+    created_ms: u64,
+    phase: PodPhase,
+    /// When it first became Ready, in ms since the epoch.
+    ready_ms: Option<u64>,
+}
+
+/// A workload with pods on the failed node.
+#[derive(Debug)]
+struct Workload {
+    id: WorkloadRef,
+    /// Whether a watch has listed its pods.
+    is_listed: bool,
+    /// Its pods on other nodes that are older than the failure.
+    survivors: BTreeSet<String>,
+    new_pods: BTreeMap<String, NewPod>,
+    owner: Option<OwnerState>,
+    /// When the owner was last asked for, in ms since the epoch.
+    asked_ms: u64,
+}
+
+/// The workloads of a failed node, and their pods.
+#[derive(Debug, Default)]
+pub(super) struct Replacements {
+    /// The workload of each pod that was on the node. None: it has none, or was gone when the pods were listed.
+    workload_of: BTreeMap<String, Option<String>>,
+    workloads: BTreeMap<String, Workload>,
+}
+
+impl Replacements {
+    /// Handles a list of the pods on the failed node.
+    pub(super) fn handle_host_pods(&mut self, pods: &[WatchedPod], report: &NodeIncident) {
+        // Finished pods can be many. They must not take the place of a moved one.
+        let is_wanted =
+            |pod: &&WatchedPod| pod.phase != PodPhase::Leaving || report.pods.contains_key(&pod.name);
+        for pod in pods.iter().filter(is_wanted) {
+            let Some(id) = pod
+                .workload
+                .as_ref()
+                .filter(|_| self.workload_of.len() < 2 * MAX_PODS)
+            else {
+                continue;
+            };
+            self.workload_of.insert(pod.name.clone(), Some(id.name.clone()));
+            self.workloads.entry(id.name.clone()).or_insert_with(|| Workload {
+                id: id.clone(),
+                is_listed: false,
+                survivors: BTreeSet::new(),
+                new_pods: BTreeMap::new(),
+                owner: None,
+                asked_ms: 0,
+            });
+        }
+        for (name, _) in report.followed_pods() {
+            self.workload_of.entry(name.clone()).or_default();
+        }
+    }
+
+    /// Whether a moved pod has come to the node after the last list.
+    pub(super) fn has_unknown_pods(&self, report: &NodeIncident) -> bool {
+        report
+            .followed_pods()
+            .any(|(name, _)| !self.workload_of.contains_key(name))
+    }
+
+    /// The moved pods of each workload.
+    fn moved<'a>(&self, report: &'a NodeIncident) -> BTreeMap<&str, Vec<&'a PodReport>> {
+        let mut moved: BTreeMap<&str, Vec<&PodReport>> = BTreeMap::new();
+        for (name, pod) in report.followed_pods() {
+            if let Some(Some(workload)) = self.workload_of.get(name) {
+                moved.entry(workload).or_default().push(pod);
+            }
+        }
+        moved
+    }
+
+    /// The watches that show the replacements. They include workloads whose pods may be moved later, so that they need no
+    /// restart then.
+    pub(super) fn selectors(&self, report: &NodeIncident) -> Vec<LabelSelector> {
+        let moved = self.moved(report);
+        let moved = moved.keys().filter_map(|name| self.workloads.get(*name));
+        let keys: BTreeSet<&String> = moved.map(|workload| &workload.id.label.0).collect();
+        let selector = |key: &String| {
+            let labels = self.workloads.values().map(|workload| &workload.id.label);
+            LabelSelector {
+                key: key.clone(),
+                values: labels
+                    .filter(|label| label.0 == *key)
+                    .map(|label| label.1.clone())
+                    .collect(),
+            }
+        };
+        keys.into_iter().take(MAX_SELECTORS).map(selector).collect()
+    }
+
+    /// Handles what a watch shows now. `now_ms` counts from the epoch.
+    pub(super) fn handle_change(&mut self, change: PodChange, report: &NodeIncident, now_ms: u64) {
+        let (pods, is_live) = match change {
+            PodChange::All(selector, pods) => {
+                let names: BTreeSet<&String> = pods.iter().map(|pod| &pod.name).collect();
+                for workload in self.workloads.values_mut() {
+                    let (key, value) = &workload.id.label;
+                    if *key == selector.key && selector.values.contains(value) {
+                        workload.is_listed = true;
+                        workload.survivors.retain(|name| names.contains(name));
+                        workload.new_pods.retain(|name, _| names.contains(name));
+                    }
+                }
+                (pods, false)
+            }
+            PodChange::Applied(pod) => (vec![pod], true),
+            PodChange::Gone(mut pod) => {
+                pod.phase = PodPhase::Leaving;
+                (vec![pod], true)
+            }
+        };
+        for mut pod in pods {
+            // A new pod that was sent to the dead node replaces nothing.
+            let is_on_dead_node = pod.node == report.node && report.heard_again_ms.is_none();
+            if is_on_dead_node || self.workload_of.contains_key(&pod.name) {
+                pod.phase = PodPhase::Leaving;
+            }
+            if let Some(workload) = pod
+                .workload
+                .as_ref()
+                .and_then(|id| self.workloads.get_mut(&id.name))
+            {
+                workload.handle_pod(pod, is_live, report.started_ms, now_ms);
+            }
+        }
+    }
+
+    /// The ReplicaSets that have not created all replacements.
+    fn lacking<'a>(&'a self, report: &'a NodeIncident) -> impl Iterator<Item = &'a Workload> {
+        let reports = report.workloads.iter();
+        let reports = reports.filter(|(_, workload)| workload.state == ReplacementState::NotCreated);
+        let workloads = reports.filter_map(|(name, _)| self.workloads.get(name));
+        workloads.filter(|workload| workload.id.is_replica_set)
+    }
+
+    /// Whether a ReplicaSet may say why a replacement is missing.
+    pub(super) fn has_owners_to_read(&self, report: &NodeIncident) -> bool {
+        self.lacking(report).next().is_some()
+    }
+
+    /// Returns at most `limit` of these ReplicaSets. They take turns.
+    pub(super) fn take_owners_to_read(
+        &mut self,
+        report: &NodeIncident,
+        limit: usize,
+        now_ms: u64,
+    ) -> Vec<String> {
+        let mut lacking: Vec<&Workload> = self.lacking(report).collect();
+        lacking.sort_by_key(|workload| workload.asked_ms);
+        let names: Vec<String> = lacking
+            .iter()
+            .take(limit)
+            .map(|workload| workload.id.name.clone())
+            .collect();
+        for name in &names {
+            if let Some(workload) = self.workloads.get_mut(name) {
+                workload.asked_ms = now_ms;
+            }
+        }
+        names
+    }
+
+    /// Handles the state of a ReplicaSet.
+    pub(super) fn handle_owner(&mut self, name: &str, owner: OwnerState) {
+        if let Some(workload) = self.workloads.get_mut(name) {
+            workload.owner = Some(owner);
+        }
+    }
+
+    /// Returns the workloads whose entry in the report is out of date, each with its new entry.
+    pub(super) fn changes(&self, report: &NodeIncident, now_ms: u64) -> Vec<(String, WorkloadReport)> {
+        let changes = self.moved(report).into_iter().filter_map(|(name, moved)| {
+            let workload = self.workloads.get(name).filter(|workload| workload.is_listed)?;
+            let mut new = workload.report(&moved, report, now_ms);
+            let Some(old) = report.workloads.get(name) else {
+                return Some((name.to_owned(), new));
+            };
+            // After a restart, the pods that are gone by now are missing here.
+            let is_settled = new.pods < old.pods || (new.pods == old.pods && old.state.is_final());
+            // When the node is back, its pods return and the ReplicaSet removes the surplus. That is no new obstacle.
+            if is_settled || (report.heard_again_ms.is_some() && new.state != ReplacementState::Ready) {
+                return None;
+            }
+            // Until this steward has read the ReplicaSet, what an earlier one has read there still counts.
+            let is_from_owner = matches!(
+                old.reason,
+                Some(Obstacle::Quota | Obstacle::Webhook | Obstacle::Refused)
+            );
+            if is_from_owner && workload.owner.is_none() && new.state == old.state {
+                return None;
+            }
+            if new.state == old.state && !new.state.is_final() {
+                new.since_ms = old.since_ms;
+            }
+            let mut earlier = old.reason.into_iter().chain(old.delayed_by);
+            new.delayed_by = earlier.find(|obstacle| Some(*obstacle) != new.reason);
+            (new != *old).then(|| (name.to_owned(), new))
+        });
+        changes.collect()
+    }
+}
+
+impl Workload {
+    /// `is_live`: the pod has changed just now, and is not from a list.
+    fn handle_pod(&mut self, pod: WatchedPod, is_live: bool, started_ms: u64, now_ms: u64) {
+        let ready_at = |since_ms: u64| {
+            let latest_ms = since_ms.saturating_add(ROUNDING_MS);
+            // An event is late if the watch was interrupted.
+            let is_fresh = is_live && now_ms <= latest_ms.saturating_add(CLOCK_TOLERANCE_MS);
+            if is_fresh { now_ms } else { now_ms.min(latest_ms) }
+        };
+        // Only the age can tell a Ready replacement from a survivor. For other pods, the clocks may differ.
+        let (ready_ms, tolerance_ms) = match pod.phase {
+            PodPhase::Leaving => {
+                self.survivors.remove(&pod.name);
+                self.new_pods.remove(&pod.name);
+                return;
+            }
+            PodPhase::Ready(since_ms) => (Some(ready_at(since_ms)), 0),
+            PodPhase::Pending(_) | PodPhase::Starting(_) => (None, CLOCK_TOLERANCE_MS),
+        };
+        if let Some(known) = self.new_pods.get_mut(&pod.name) {
+            (known.phase, known.ready_ms) = (pod.phase, known.ready_ms.or(ready_ms));
+        } else if self.survivors.contains(&pod.name)
+            || pod.created_ms.saturating_add(ROUNDING_MS + tolerance_ms) < started_ms
+        {
+            if self.survivors.len() < MAX_WORKLOAD_PODS {
+                self.survivors.insert(pod.name);
+            }
+        } else if self.new_pods.len() < MAX_WORKLOAD_PODS {
+            let new = NewPod {
+                created_ms: pod.created_ms,
+                phase: pod.phase,
+                ready_ms,
+            };
+            self.new_pods.insert(pod.name, new);
+        }
+    }
+
+    /// The state of the replacements for these moved pods.
+    fn report(&self, moved: &[&PodReport], incident: &NodeIncident, now_ms: u64) -> WorkloadReport {
+        // Kubernetes does not say which pod replaces which. Later ones come from scaling or from another failure. Among
+        // those of one second, the slowest ones count.
+        let mut new_pods: Vec<&NewPod> = self.new_pods.values().collect();
+        new_pods.sort_by_key(|pod| {
+            (
+                pod.created_ms,
+                std::cmp::Reverse(pod.ready_ms.unwrap_or(u64::MAX)),
+            )
+        });
+        new_pods.truncate(moved.len());
+        let no_leader = |lease: &str| incident.leases.contains_key(lease).then_some(Obstacle::NoLeader);
+        let waiting = new_pods.iter().filter(|pod| pod.ready_ms.is_none());
+        let waiting = waiting.filter_map(|pod| match &pod.phase {
+            PodPhase::Pending(None) => Some((ReplacementState::Pending, no_leader(SCHEDULER_LEASE), None)),
+            PodPhase::Pending(message) => Some((
+                ReplacementState::Pending,
+                Some(Obstacle::Unschedulable),
+                message.as_ref(),
+            )),
+            PodPhase::Starting(message) => Some((
+                ReplacementState::Starting,
+                message.as_ref().map(|_| Obstacle::Container),
+                message.as_ref(),
+            )),
+            PodPhase::Ready(_) | PodPhase::Leaving => None,
+        });
+        let slowest = waiting.max_by_key(|(state, _, message)| (*state, message.is_some()));
+        let owner = self.owner.as_ref();
+        let has_enough =
+            owner.is_some_and(|owner| self.survivors.len() + self.new_pods.len() >= owner.replicas);
+        let (state, reason, message) = if new_pods.len() < moved.len() && !has_enough {
+            let unwritten = || moved.iter().filter(|pod| pod.written_ms.is_none());
+            let (reason, message) = if let Some(failure) = owner.and_then(|owner| owner.failure.as_ref()) {
+                (Some(Obstacle::of_failed_create(failure)), Some(failure))
+            } else if new_pods.len() + unwritten().count() >= moved.len() {
+                let why = unwritten().find_map(|pod| pod.why.as_ref());
+                (why.map(|_| Obstacle::NotReleased), why)
+            } else {
+                (no_leader(CONTROLLER_MANAGER_LEASE), None)
+            };
+            (ReplacementState::NotCreated, reason, message)
+        } else if new_pods.len() < moved.len() {
+            slowest.unwrap_or((ReplacementState::NotNeeded, None, None))
+        } else {
+            slowest.unwrap_or((ReplacementState::Ready, None, None))
+        };
+        let ready_times = || new_pods.iter().filter_map(|pod| pod.ready_ms);
+        let since_ms = ready_times().max().filter(|_| state == ReplacementState::Ready);
+        WorkloadReport {
+            deployment: self.id.deployment.clone(),
+            pods: moved.len(),
+            ready: ready_times().count(),
+            state,
+            since_ms: since_ms.unwrap_or(now_ms).saturating_sub(incident.started_ms),
+            reason,
+            message: message.map(|message| cut(message, MAX_MESSAGE)),
+            delayed_by: None,
+        }
+    }
+}

@@ -1,0 +1,289 @@
+//! IO: reads, writes and removes `NodeIncident` objects. Each write names the version that it is based on, so stewards
+//! cannot overwrite each other.
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::TIMEOUT;
+use crate::kube::client::{Reply, Servers};
+use crate::kube::view::Page;
+use detector_core::node_incident::{API_VERSION, Draft, NodeIncident, PATH, StoredIncident, WritePlan};
+use detector_core::remediation::api::http::{self, Http, MERGE};
+
+/// Maximum number of objects. The oldest ones are removed.
+const MAX_OBJECTS: usize = 200;
+
+/// Maximum number of rounds of reading and writing. Each conflict needs another one, and so does a new object.
+const MAX_ROUNDS: usize = 4;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ListedObject {
+    metadata: ListedMeta,
+    #[serde(flatten)]
+    content: Map<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ListedMeta {
+    name: String,
+    resource_version: String,
+    /// The text sorts by time.
+    creation_timestamp: String,
+}
+
+/// Merges a draft into its object. Returns the name and the content of this object, or None if there is none.
+///
+/// # Errors
+/// Why the API server has not accepted it.
+pub(super) async fn write(
+    servers: &Servers,
+    draft: &Draft,
+) -> Result<Option<(String, NodeIncident)>, String> {
+    let mut known_name = draft.known_name.as_deref();
+    let mut is_created = false;
+    for _ in 0..MAX_ROUNDS {
+        let Some(listed) = list(servers, known_name).await? else {
+            tracing::info!("the resource NodeIncident is not installed; the incident is in this log only");
+            return Ok(None);
+        };
+        if listed.is_empty() && known_name.take().is_some() {
+            // Another steward has merged it into an older one.
+            continue;
+        }
+        if is_created {
+            remove_old(servers, &listed).await;
+        }
+        let stored: Vec<StoredIncident> = listed.into_iter().filter_map(ListedObject::read).collect();
+        let Some(plan) = draft.plan(&stored) else {
+            return Ok(None);
+        };
+        let is_done = execute(servers, &plan).await?;
+        // The next round finds an object that another steward has created at the same time.
+        is_created = is_done && plan.stored.is_none();
+        if is_done && !is_created {
+            return Ok(Some((plan.name.to_owned(), plan.report)));
+        }
+    }
+    Err(format!(
+        "the object changed {MAX_ROUNDS} times in a row, or this version cannot read it"
+    ))
+}
+
+impl ListedObject {
+    /// None: a later version has written it.
+    fn read(self) -> Option<StoredIncident> {
+        Some(StoredIncident {
+            name: self.metadata.name,
+            version: self.metadata.resource_version,
+            report: serde_json::from_value(Value::Object(self.content)).ok()?,
+        })
+    }
+}
+
+/// Lists the object with this name, or all. None: the resource is not installed.
+async fn list(servers: &Servers, name: Option<&str>) -> Result<Option<Vec<ListedObject>>, String> {
+    let selector = name.map(|name| format!("?fieldSelector=metadata.name%3D{name}"));
+    let request = http::get(format!("{PATH}{}", selector.unwrap_or_default()));
+    let reply = servers.pick(0).send_within(&request, TIMEOUT).await?;
+    match reply.code {
+        200 => serde_json::from_slice(&reply.body)
+            .map(|page: Page<ListedObject>| Some(page.items))
+            .map_err(|error| format!("invalid list: {error}")),
+        404 => Ok(None),
+        _ => Err(refusal(&reply)),
+    }
+}
+
+/// Returns false if an object has changed since it was read.
+async fn execute(servers: &Servers, plan: &WritePlan<'_>) -> Result<bool, String> {
+    let deletes = plan.duplicates.iter().map(|duplicate| {
+        let body = json!({"preconditions": {"resourceVersion": duplicate.version}});
+        with_body("DELETE", format!("{PATH}/{}", duplicate.name), body)
+    });
+    for request in write_request(plan).into_iter().chain(deletes).collect::<Vec<_>>() {
+        let reply = servers.pick(0).send_within(&request, TIMEOUT).await?;
+        match reply.code {
+            200..300 => {}
+            404 | 409 => return Ok(false),
+            _ => return Err(refusal(&reply)),
+        }
+    }
+    Ok(true)
+}
+
+/// None: the object is up to date.
+fn write_request(plan: &WritePlan<'_>) -> Option<Http> {
+    let Some(stored) = plan.stored else {
+        let mut object = json!(plan.report);
+        let fields = object.as_object_mut()?;
+        fields.insert("apiVersion".into(), json!(API_VERSION));
+        fields.insert("kind".into(), json!("NodeIncident"));
+        fields.insert("metadata".into(), json!({"name": plan.name}));
+        return Some(with_body("POST", PATH.to_owned(), object));
+    };
+    let mut patch = merge_patch(&json!(stored.report), json!(plan.report))?;
+    let version = json!({"resourceVersion": stored.version});
+    patch.as_object_mut()?.insert("metadata".into(), version);
+    Some(http::patch(format!("{PATH}/{}", plan.name), MERGE, patch))
+}
+
+/// The JSON merge patch (RFC 7386) between two documents. None: they are equal. Fields that this version does not know
+/// are in neither, so they stay.
+fn merge_patch(old: &Value, new: Value) -> Option<Value> {
+    match (old, new) {
+        (old, new) if *old == new => None,
+        (Value::Object(old), Value::Object(new)) => {
+            let removed = old.keys().filter(|key| !new.contains_key(*key));
+            let mut patch: Map<String, Value> = removed.map(|key| (key.clone(), Value::Null)).collect();
+            patch.extend(new.into_iter().filter_map(|(key, value)| {
+                let change = merge_patch(old.get(&key).unwrap_or(&Value::Null), value)?;
+                Some((key, change))
+            }));
+            Some(Value::Object(patch))
+        }
+        (_, new) => Some(new),
+    }
+}
+
+fn with_body(method: &'static str, path: String, body: Value) -> Http {
+    Http {
+        method,
+        ..http::patch(path, "application/json", body)
+    }
+}
+
+fn refusal(reply: &Reply) -> String {
+    format!("status {}: {}", reply.code, String::from_utf8_lossy(&reply.body))
+}
+
+/// Removes the oldest objects if there are too many.
+async fn remove_old(servers: &Servers, listed: &[ListedObject]) {
+    let mut all: Vec<&ListedMeta> = listed.iter().map(|object| &object.metadata).collect();
+    all.sort_unstable_by(|a, b| b.creation_timestamp.cmp(&a.creation_timestamp));
+    for ListedMeta { name, .. } in all.into_iter().skip(MAX_OBJECTS) {
+        let delete = Http {
+            method: "DELETE",
+            ..http::get(format!("{PATH}/{name}"))
+        };
+        if let Err(reason) = servers.pick(0).send_within(&delete, TIMEOUT).await {
+            tracing::warn!(name, reason, "cannot delete an old NodeIncident");
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test may panic")]
+mod tests {
+    use detector_core::incident::IncidentRecord;
+    use detector_core::node_incident::{IncidentReporter, ReportCommand};
+    use detector_core::time::Instant;
+
+    use super::*;
+    use crate::kube::fake_api::{FakeApiServer, Scenario};
+
+    const NAME: &str = "n1.0000000000000007";
+
+    /// The draft of a node whose verdict is on hold.
+    fn draft() -> Draft {
+        let record = json!({"v": 2, "incident": "0000000000000007", "node": "n1", "boot": "0000000000000001",
+            "steward": "n2", "at_us": 0, "wall_ms": 9_000, "step": "held", "hold": "storm"});
+        let record: IncidentRecord = serde_json::from_value(record).unwrap();
+        let mut reporter = IncidentReporter::default();
+        reporter.handle_record(&record, true, Instant(0));
+        match reporter.poll(reporter.poll_timeout()) {
+            Some(ReportCommand::Write(draft)) => *draft,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn listed(items: &[Value]) -> Scenario {
+        Scenario::Answer(200, json!({"items": items}).to_string())
+    }
+
+    fn status(code: u16) -> Scenario {
+        Scenario::Answer(code, "{}".into())
+    }
+
+    /// An object of the same incident.
+    fn object(name: &str, started_ms: u64) -> Value {
+        json!({"metadata": {"name": name, "resourceVersion": "5", "creationTimestamp": "9999"},
+            "node": "n1", "boot": "0000000000000001", "startedMs": started_ms})
+    }
+
+    #[tokio::test]
+    async fn new_object_takes_the_place_of_the_oldest_ones() {
+        let old = |number: usize| json!({"metadata": {"name": format!("n{number}"), "creationTimestamp": format!("{:04}", 9_998 - number)}});
+        let mut items: Vec<Value> = (0..=MAX_OBJECTS).map(old).collect();
+        let before = listed(&items);
+        items.push(object(NAME, 9_000));
+        let server = FakeApiServer::start(vec![before, status(201), listed(&items), status(200)]).await;
+        assert_eq!(write(&server.servers, &draft()).await.unwrap().unwrap().0, NAME);
+        let wanted = [
+            format!("GET {PATH}"),
+            format!("POST {PATH}"),
+            format!("GET {PATH}"),
+            format!("DELETE {PATH}/n199"),
+            format!("DELETE {PATH}/n200"),
+            format!("PATCH {PATH}/{NAME}"),
+        ];
+        assert_eq!(server.requests(), wanted);
+    }
+
+    #[tokio::test]
+    async fn objects_that_were_created_at_once_become_one_also_after_a_conflict() {
+        let both = || listed(&[object(NAME, 9_000), object("n1.other", 8_990)]);
+        let answers = vec![listed(&[]), status(201), both(), status(409), both(), status(200)];
+        let server = FakeApiServer::start(answers).await;
+        assert_eq!(
+            write(&server.servers, &draft()).await.unwrap().unwrap().0,
+            "n1.other"
+        );
+        let wanted = [
+            format!("PATCH {PATH}/n1.other"),
+            format!("GET {PATH}"),
+            format!("PATCH {PATH}/n1.other"),
+            format!("DELETE {PATH}/{NAME}"),
+        ];
+        assert_eq!(server.requests().split_off(3), wanted);
+    }
+
+    #[tokio::test]
+    async fn missing_resource_is_no_failure_and_a_refusal_is_one() {
+        let server = FakeApiServer::start(vec![status(404)]).await;
+        assert_eq!(write(&server.servers, &draft()).await, Ok(None));
+        for code in [403, 409, 429] {
+            let server = FakeApiServer::start(vec![listed(&[]), status(code)]).await;
+            assert!(write(&server.servers, &draft()).await.is_err(), "{code}");
+        }
+    }
+
+    #[test]
+    fn patch_names_its_version_and_only_what_has_changed() {
+        let report = |fields: Value| serde_json::from_value::<NodeIncident>(fields).unwrap();
+        let stored = StoredIncident {
+            name: NAME.to_owned(),
+            version: "5".to_owned(),
+            report: report(json!({"node": "n1", "heardAgainMs": 900, "leases": {"a/b": {"why": "no"}}})),
+        };
+        let patch = |report| {
+            let plan = WritePlan {
+                name: NAME,
+                stored: Some(&stored),
+                report,
+                duplicates: Vec::new(),
+            };
+            write_request(&plan).map(|request| request.body)
+        };
+        assert_eq!(patch(stored.report.clone()), None);
+        assert_eq!(
+            patch(report(
+                json!({"node": "n1", "leases": {"a/b": {"releasedMs": 7}}})
+            )),
+            Some(json!({"metadata": {"resourceVersion": "5"}, "heardAgainMs": null,
+                "leases": {"a/b": {"why": null, "releasedMs": 7}}}))
+        );
+    }
+}
