@@ -27,6 +27,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use detector_core::identity::MemberId;
+use detector_core::remediation::api::RequestId;
 use detector_core::rings::Rings;
 use detector_core::roster::{PublicKey, Roster};
 use detector_core::verdict::{JudgeEvent, Verdict};
@@ -48,7 +49,7 @@ pub use steward::StewardHost;
 
 use refusals::HostRefusals;
 use tcp_ping::TcpPingAnswer;
-use writer::{Attempt, Reply};
+use writer::{Attempt, CallStep, OpenCalls};
 
 /// Nanoseconds in a millisecond.
 pub const MS: u64 = 1_000_000;
@@ -71,11 +72,12 @@ enum ScheduledAction {
         event: JudgeEvent,
     },
     TcpPingAnswer(TcpPingAnswer),
-    Retry(Box<Attempt>),
-    Arrive(Box<Attempt>),
-    Execute(Box<Attempt>),
-    ExecuteLate(Box<Attempt>),
-    Reply(Box<Reply>),
+    Call(Box<Attempt>, Box<CallStep>),
+    Cancelled {
+        steward: usize,
+        restarts: u32,
+        id: RequestId,
+    },
     RemediationTimeout {
         steward: usize,
         restarts: u32,
@@ -138,6 +140,7 @@ impl Cluster {
                 id: members::steward_id(*host, 0),
                 remediator: None,
                 pending_events: VecDeque::new(),
+                calls: OpenCalls::default(),
                 writes: 0,
                 pending_fault: None,
                 wake: u64::MAX,
@@ -315,11 +318,12 @@ impl Cluster {
                 event,
             } => self.deliver_judge_event(steward, restarts, event),
             ScheduledAction::TcpPingAnswer(answer) => self.deliver_tcp_ping_answer(answer),
-            ScheduledAction::Retry(attempt) => self.retry(*attempt),
-            ScheduledAction::Arrive(attempt) => self.handle_arrival(attempt, now),
-            ScheduledAction::Execute(attempt) => self.answer_call(&attempt, now),
-            ScheduledAction::ExecuteLate(attempt) => drop(self.execute_call(&attempt, now)),
-            ScheduledAction::Reply(reply) => self.deliver_reply(*reply),
+            ScheduledAction::Call(attempt, step) => self.continue_call(attempt, *step, now),
+            ScheduledAction::Cancelled {
+                steward,
+                restarts,
+                id,
+            } => self.deliver_cancellation(steward, restarts, id),
             ScheduledAction::RemediationTimeout { steward, restarts } => {
                 if self.stewards[steward].wake == now {
                     self.call_remediator(

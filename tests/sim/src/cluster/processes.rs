@@ -10,6 +10,7 @@ use detector_core::remediation::{Config, Mode, Remediator, Settings};
 use detector_core::steward::{Steward, StewardRoster};
 use detector_core::time::{Instant, Wall};
 
+use super::writer::OpenCalls;
 use super::{Cluster, MS, Program, StewardHost};
 use crate::host::MESH_PORT;
 use crate::members;
@@ -103,6 +104,7 @@ impl Cluster {
         state.wake = u64::MAX;
         state.pending_fault = None;
         state.pending_events.clear();
+        state.calls = OpenCalls::default();
     }
 
     /// Starts a steward with a new id in the place of this one, and gives all processes the new roster.

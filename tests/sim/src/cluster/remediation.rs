@@ -6,7 +6,6 @@ use detector_core::time::Instant;
 use detector_core::verdict::JudgeEvent;
 
 use super::processes::stopped_until;
-use super::writer::Attempt;
 use super::{Cluster, Program, ScheduledAction};
 
 impl Cluster {
@@ -60,12 +59,8 @@ impl Cluster {
             .and_then(Remediator::poll_command)
         {
             match command {
-                Command::Call(request) => self.try_call(Attempt {
-                    steward,
-                    restarts,
-                    request,
-                    tries: 1,
-                }),
+                Command::Call(request) => self.start_call(steward, request),
+                Command::Cancel(id) => self.cancel_call(steward, id),
                 Command::Ask(ask) => {
                     let process = self.stewards[steward].process();
                     self.world.with_process(process, |program, now| {
@@ -74,7 +69,7 @@ impl Cluster {
                         }
                     });
                 }
-                Command::Cancel(_) | Command::DryRun(_) => {}
+                Command::DryRun(_) => {}
                 Command::Record(record) => {
                     let now = self.world.now();
                     self.results.incident_records.push((now, steward, record));

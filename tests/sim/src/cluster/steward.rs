@@ -7,6 +7,7 @@ use detector_core::remediation::Remediator;
 use detector_core::remediation::api::ApiEvent;
 
 use super::fault::StewardFault;
+use super::writer::OpenCalls;
 use crate::network::ProcessId;
 
 /// One of the stewards.
@@ -21,6 +22,8 @@ pub struct StewardHost {
     pub remediator: Option<Remediator>,
     /// Watch events that the steward has not received yet.
     pub pending_events: VecDeque<ApiEvent>,
+    /// Calls without an answer.
+    pub(super) calls: OpenCalls,
     /// Number of writes that the API server executed since this start.
     pub writes: u64,
     /// A fault, and the number of the write after which it happens.

@@ -1,9 +1,13 @@
-//! The writer between a remediation part and the API server. It checks the verdict before each try.
+//! The writer between a remediation part and the API server. It follows the rules of the real one: lanes, time limits,
+//! pauses, and a check of the verdict before each try and during a long one.
+
+use std::collections::BTreeMap;
 
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::{ApiEvent, Outcome, Request, RequestId};
+use detector_core::remediation::api::tries::{Lane, MAX_TRIES};
+use detector_core::remediation::api::{ApiEvent, Outcome, Precondition, Request, RequestId};
 use detector_core::remediation::double::{Access, Try, TryEnd};
-use detector_core::time::nanos;
+use detector_core::time::{Instant, nanos};
 
 use super::processes::stopped_until;
 use super::{Cluster, ScheduledAction};
@@ -12,112 +16,201 @@ use super::{Cluster, ScheduledAction};
 /// takes 5.9 ms.
 const TO_API: u64 = 3_000_000;
 
-/// Time after which the writer ends a try without an answer, in nanoseconds.
+/// Time after which the writer notices that no API server answers, or that a verdict has changed, in nanoseconds.
 pub(super) const TRY: u64 = WRITE_TIMEOUT.as_millis() as u64 * 1_000_000;
 
-/// The writer gives up after this number of tries.
-const TRIES: u32 = 6;
+/// The calls of one start of a steward that have no answer yet.
+#[derive(Debug, Default)]
+pub(super) struct OpenCalls {
+    /// Those that have a place in their lane.
+    running: BTreeMap<RequestId, Lane>,
+    /// Those that wait for one, the oldest first.
+    waiting: Vec<(Lane, Request)>,
+}
 
 /// A request on its way to the API server.
 #[derive(Clone, Debug)]
 pub(super) struct Attempt {
     /// Index of the steward.
-    pub steward: usize,
+    steward: usize,
     /// Number of restarts of the steward before it sent the request.
-    pub restarts: u32,
-    /// The request.
-    pub request: Request,
+    restarts: u32,
+    request: Request,
     /// Number of tries, with this one.
-    pub tries: u32,
+    tries: u32,
 }
 
-/// An answer on its way to a steward.
+/// The next thing that happens to an attempt.
 #[derive(Clone, Debug)]
-pub(super) struct Reply {
-    /// Index of the steward.
-    pub steward: usize,
-    /// Number of restarts of the steward before it sent the request.
-    pub restarts: u32,
-    /// Id of the answered request.
-    pub id: RequestId,
-    /// Number of tries that the request needed.
-    pub tries: u32,
-    /// The result.
-    pub outcome: Outcome,
+pub(super) enum CallStep {
+    /// The writer starts a try.
+    Start,
+    /// The try arrives at the API server.
+    Arrive,
+    /// The writer waits for the end of a try that has met a fault, until this time.
+    Wait(u64, TryEnd),
+    /// The API server executes the call, although the writer has hung up.
+    ExecuteLate,
+    /// The result arrives at the steward.
+    Deliver(Outcome),
 }
 
 impl Cluster {
-    /// Makes one try of a call. If the precondition no longer holds, the call fails without a try.
-    pub(super) fn try_call(&mut self, attempt: Attempt) {
-        let now = self.world.now();
-        let host = self.stewards[attempt.steward].host;
-        let local = self.world.clock(host);
-        let allowed = attempt.request.guard.as_ref().is_none_or(|guard| {
-            let remediator = self.stewards[attempt.steward].remediator.as_ref();
-            remediator.is_some_and(|remediator| remediator.verdicts().allow(guard, local))
-        });
-        if !allowed {
-            self.send_reply(&attempt, Outcome::Stale, now);
-        } else if self.reaches_api(host) {
-            let jitter = self.rng.below(TO_API / 2);
-            self.schedule
-                .push(now + TO_API + jitter, ScheduledAction::Arrive(Box::new(attempt)));
-        } else if attempt.tries >= TRIES {
-            self.send_reply(&attempt, Outcome::GaveUp("no answer".to_owned()), now + TRY);
-        } else {
-            let next = Attempt {
-                tries: attempt.tries + 1,
-                ..attempt
+    /// Starts a call, or lets it wait for a place in its lane.
+    pub(super) fn start_call(&mut self, steward: usize, request: Request) {
+        let lane = Lane::of(&request.call);
+        let calls = &mut self.stewards[steward].calls;
+        if calls.running.values().filter(|other| **other == lane).count() >= lane.width() {
+            calls.waiting.push((lane, request));
+            return;
+        }
+        calls.running.insert(request.id, lane);
+        self.try_call(Box::new(Attempt {
+            steward,
+            restarts: self.stewards[steward].restarts,
+            request,
+            tries: 1,
+        }));
+    }
+
+    /// Ends a call. A try that is on its way still arrives.
+    pub(super) fn cancel_call(&mut self, steward: usize, id: RequestId) {
+        let state = &mut self.stewards[steward];
+        let waiting = state
+            .calls
+            .waiting
+            .iter()
+            .position(|(_, request)| request.id == id);
+        let was_waiting = waiting
+            .map(|position| state.calls.waiting.remove(position))
+            .is_some();
+        if was_waiting || self.end_call(steward, id) {
+            let restarts = self.stewards[steward].restarts;
+            let action = ScheduledAction::Cancelled {
+                steward,
+                restarts,
+                id,
             };
-            self.schedule
-                .push(now + TRY, ScheduledAction::Retry(Box::new(next)));
+            self.schedule.push(self.world.now(), action);
         }
     }
 
-    /// Starts the next try, after one that got no answer.
-    pub(super) fn retry(&mut self, attempt: Attempt) {
-        if self.stewards[attempt.steward].restarts != attempt.restarts {
-            return;
+    /// Gives the remediation part the answer to a call that it has cancelled.
+    pub(super) fn deliver_cancellation(&mut self, steward: usize, restarts: u32, id: RequestId) {
+        let again = |id| ScheduledAction::Cancelled {
+            steward,
+            restarts,
+            id,
+        };
+        self.call_remediator(steward, restarts, id, again, |remediator, id, now| {
+            let (tries, outcome) = (0, Outcome::Stale);
+            remediator.handle_api(ApiEvent::Answered { id, tries, outcome }, now);
+        });
+    }
+
+    /// Takes the next step of a call.
+    pub(super) fn continue_call(&mut self, attempt: Box<Attempt>, step: CallStep, now: u64) {
+        let stopped = stopped_until(&self.world, &self.stewards[attempt.steward]);
+        match (step, stopped) {
+            (CallStep::Arrive, _) => self.handle_arrival(attempt, now),
+            (CallStep::ExecuteLate, _) => drop(self.execute_call(&attempt, now)),
+            // The writer has hung up.
+            (CallStep::Start | CallStep::Wait(..) | CallStep::Deliver(_), _) if !self.is_open(&attempt) => {}
+            (CallStep::Wait(until, _), None) if now < until && !self.verdict_stands(&attempt) => {
+                self.deliver(&attempt, Outcome::Stale);
+            }
+            (CallStep::Wait(until, end), _) => self.wait(attempt, until, end, now),
+            (step @ (CallStep::Start | CallStep::Deliver(_)), Some(until)) => {
+                self.schedule_step(until, attempt, step);
+            }
+            (CallStep::Start, None) => self.try_call(attempt),
+            (CallStep::Deliver(outcome), None) => self.deliver(&attempt, outcome),
         }
-        match stopped_until(&self.world, &self.stewards[attempt.steward]) {
-            Some(until) => self
-                .schedule
-                .push(until, ScheduledAction::Retry(Box::new(attempt))),
-            None => self.try_call(attempt),
-        }
+    }
+
+    fn schedule_step(&mut self, at: u64, attempt: Box<Attempt>, step: CallStep) {
+        self.schedule
+            .push(at, ScheduledAction::Call(attempt, Box::new(step)));
+    }
+
+    fn is_open(&self, attempt: &Attempt) -> bool {
+        let state = &self.stewards[attempt.steward];
+        state.restarts == attempt.restarts && state.calls.running.contains_key(&attempt.request.id)
+    }
+
+    fn allows(&self, steward: usize, guard: Option<Precondition>) -> bool {
+        let state = &self.stewards[steward];
+        guard.is_none_or(|guard| {
+            let remediator = state.remediator.as_ref();
+            remediator
+                .is_some_and(|remediator| remediator.verdicts().allow(&guard, self.world.clock(state.host)))
+        })
+    }
+
+    /// Whether a running try may go on. The time limit of a precondition is only for the start of a try.
+    fn verdict_stands(&self, attempt: &Attempt) -> bool {
+        let guard = attempt.request.guard.map(|guard| Precondition {
+            not_after: Instant::NEVER,
+            ..guard
+        });
+        self.allows(attempt.steward, guard)
+    }
+
+    /// Makes one try of a call. If the precondition no longer holds, the call fails without a try.
+    fn try_call(&mut self, mut attempt: Box<Attempt>) {
+        let now = self.world.now();
+        let (at, step) = if !self.allows(attempt.steward, attempt.request.guard) {
+            (now, CallStep::Deliver(Outcome::Stale))
+        } else if self.reaches_api(self.stewards[attempt.steward].host) {
+            (now + self.time_to_api(), CallStep::Arrive)
+        } else if attempt.tries >= MAX_TRIES {
+            (
+                now + TRY,
+                CallStep::Deliver(Outcome::GaveUp("no answer".to_owned())),
+            )
+        } else {
+            attempt.tries += 1;
+            (now + TRY, CallStep::Start)
+        };
+        self.schedule_step(at, attempt, step);
+    }
+
+    fn time_to_api(&mut self) -> u64 {
+        TO_API + self.rng.below(TO_API / 2)
     }
 
     /// A try arrives at the API server, and meets its faults.
-    pub(super) fn handle_arrival(&mut self, mut attempt: Box<Attempt>, now: u64) {
+    fn handle_arrival(&mut self, attempt: Box<Attempt>, now: u64) {
         let call = &attempt.request.call;
         let Some(effect) = self.api_mut().faults().effect(&Access::of(call)).cloned() else {
-            return self.answer_call(&attempt, now);
+            return self.wait(attempt, now, TryEnd::Execute, now);
         };
-        let course = Try::new(call, attempt.tries - 1, Some(&effect), self.rng.word());
-        if let Some(late) = course.late {
-            let action = ScheduledAction::ExecuteLate(attempt.clone());
-            self.schedule.push(now + nanos(late), action);
+        let Try { takes, end, late } = Try::new(call, attempt.tries - 1, Some(&effect), self.rng.word());
+        if let Some(late) = late {
+            self.schedule_step(now + nanos(late), attempt.clone(), CallStep::ExecuteLate);
         }
-        let at = now + nanos(course.takes);
-        match course.end {
-            TryEnd::Execute => self.schedule.push(at, ScheduledAction::Execute(attempt)),
-            TryEnd::Answer(outcome) => self.send_reply(&attempt, outcome, at + TO_API),
-            TryEnd::Again => {
-                attempt.tries += 1;
-                self.schedule.push(at + TO_API, ScheduledAction::Retry(attempt));
-            }
-        }
+        self.wait(attempt, now + nanos(takes), end, now);
     }
 
-    /// Executes a call, and sends its answer.
-    pub(super) fn answer_call(&mut self, attempt: &Attempt, now: u64) {
-        let outcome = self.execute_call(attempt, now);
-        let jitter = self.rng.below(TO_API / 2);
-        self.send_reply(attempt, outcome, now + TO_API + jitter);
+    /// Ends a try at `until`. Before that, the writer looks at the verdict from time to time.
+    fn wait(&mut self, mut attempt: Box<Attempt>, until: u64, end: TryEnd, now: u64) {
+        if now < until {
+            return self.schedule_step(until.min(now + TRY), attempt, CallStep::Wait(until, end));
+        }
+        let step = match end {
+            TryEnd::Execute => CallStep::Deliver(self.execute_call(&attempt, now)),
+            TryEnd::Answer(outcome) => CallStep::Deliver(outcome),
+            TryEnd::Again => {
+                attempt.tries += 1;
+                CallStep::Start
+            }
+        };
+        let at = now + self.time_to_api();
+        self.schedule_step(at, attempt, step);
     }
 
     /// Executes a call in the API server. This happens even if the sender no longer runs.
-    pub(super) fn execute_call(&mut self, attempt: &Attempt, now: u64) -> Outcome {
+    fn execute_call(&mut self, attempt: &Attempt, now: u64) -> Outcome {
         let Request { call, .. } = &attempt.request;
         let outcome = self.api_mut().call(call, now);
         let is_executed = call.is_write() && matches!(outcome, Outcome::Done(_));
@@ -132,31 +225,28 @@ impl Cluster {
         outcome
     }
 
-    /// Sends the result of a call back to the steward. It arrives at `at`.
-    fn send_reply(&mut self, attempt: &Attempt, outcome: Outcome, at: u64) {
-        let reply = Reply {
-            steward: attempt.steward,
-            restarts: attempt.restarts,
-            id: attempt.request.id,
-            tries: attempt.tries,
-            outcome,
+    /// Gives the place of a running call to the next one in its lane. Returns whether the call was running.
+    fn end_call(&mut self, steward: usize, id: RequestId) -> bool {
+        let calls = &mut self.stewards[steward].calls;
+        let Some(lane) = calls.running.remove(&id) else {
+            return false;
         };
-        self.schedule.push(at, ScheduledAction::Reply(Box::new(reply)));
+        if let Some(next) = calls.waiting.iter().position(|(other, _)| *other == lane) {
+            let (_, request) = calls.waiting.remove(next);
+            self.start_call(steward, request);
+        }
+        true
     }
 
-    /// Gives the result of a call to the remediation part.
-    pub(super) fn deliver_reply(&mut self, reply: Reply) {
-        let (steward, restarts) = (reply.steward, reply.restarts);
-        let again = |reply| ScheduledAction::Reply(Box::new(reply));
-        self.call_remediator(steward, restarts, reply, again, |remediator, reply, now| {
-            remediator.handle_api(
-                ApiEvent::Answered {
-                    id: reply.id,
-                    tries: reply.tries,
-                    outcome: reply.outcome,
-                },
-                now,
-            );
-        });
+    /// Gives the result of an open call to the remediation part, which runs.
+    fn deliver(&mut self, attempt: &Attempt, outcome: Outcome) {
+        let Attempt { steward, tries, .. } = *attempt;
+        let id = attempt.request.id;
+        self.end_call(steward, id);
+        let now = self.world.clock(self.stewards[steward].host);
+        if let Some(remediator) = &mut self.stewards[steward].remediator {
+            remediator.handle_api(ApiEvent::Answered { id, tries, outcome }, now);
+            self.execute_commands(steward);
+        }
     }
 }
