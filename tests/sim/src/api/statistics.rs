@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use detector_core::identity::MemberId;
 use detector_core::remediation::api::objects::PodRef;
 use detector_core::remediation::api::{Call, PodChange};
+use detector_core::remediation::ledger::Ledger;
 
 use super::Api;
 
@@ -27,6 +29,20 @@ pub(super) struct Statistics {
     requests: u64,
     writes: u64,
     by_node: BTreeMap<String, NodeWrites>,
+    /// The steward of each entry in the ledger, by its subject.
+    stewards: BTreeMap<MemberId, MemberId>,
+    takeovers: usize,
+}
+
+impl Statistics {
+    fn count_takeovers(&mut self, ledger: &Ledger) {
+        let now = ledger.entries.iter().map(|entry| (entry.subject, entry.steward));
+        let before = std::mem::replace(&mut self.stewards, now.collect());
+        self.takeovers += before
+            .iter()
+            .filter(|(subject, old)| self.stewards.get(subject).is_some_and(|new| new != *old))
+            .count();
+    }
 }
 
 impl Api {
@@ -48,6 +64,12 @@ impl Api {
         self.statistics.by_node.get(node).copied().unwrap_or_default()
     }
 
+    /// How often a steward has taken an entry of the ledger from another one.
+    #[must_use]
+    pub fn takeovers(&self) -> usize {
+        self.statistics.takeovers
+    }
+
     pub(super) fn count_request(&mut self) {
         self.statistics.requests += 1;
     }
@@ -55,6 +77,9 @@ impl Api {
     /// Counts a write that was executed.
     pub(super) fn count_write(&mut self, call: &Call) {
         self.statistics.writes += 1;
+        if let Call::Ledger { ledger, .. } = call {
+            self.statistics.count_takeovers(ledger);
+        }
         let of_pod = |pod: &PodRef| self.server.pods.get(&pod.uid).map(|pod| pod.node.clone());
         let node = match call {
             Call::Taints { node, .. } | Call::Slice { node, .. } => Some(node.clone()),

@@ -24,4 +24,5 @@ mod softirq;
 mod stalls;
 mod stewards;
 mod wakeups;
+mod webhooks;
 mod world;
