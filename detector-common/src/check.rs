@@ -5,6 +5,11 @@
 //! probe gets an echo, within the rate limit of the peer. Three conditions decide only whether the state
 //! changes: the sender is an observer now, its sequence is new, and it has heard this boot. So a restarted
 //! observer or an old roster never makes a healthy host silent.
+//!
+//! The rate limit is 1,000 echoes a second, and 200 at once. Replayed probes, and probes that name another boot, can
+//! use only half of the 200, so they cannot block the member's own probes. The eBPF program drops authentic packets
+//! that are over the limit or stale. All others that fail a check pass on unchanged: they may be for another program,
+//! and the agent's socket may know a later roster.
 
 use crate::bucket;
 use crate::packet::{Be64, Packet, VERSION, kind};

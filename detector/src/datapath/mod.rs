@@ -12,6 +12,39 @@
 //!   what it cannot use. Only `detector cleanup` removes them.
 //! - The agent's socket answers what the kernel leaves, with the same order of checks. Examples are a lost
 //!   hook, and a member that the maps do not hold. So a lost hook never makes a living host look dead.
+//!
+//! # Interfaces
+//!
+//! Each interface through which a route leads to a member gets a hook: the bond and not its members, the bridge and
+//! not its ports. Frames without an Ethernet header have no hook. Neither have probes that came through IPsec, because
+//! the kernel encrypts what a socket sends, but not the echo of a hook. On virtual interfaces XDP is always generic,
+//! because a veth driver can drop the echo without an error.
+//!
+//! Members in a VLAN are answered by the hook of the VLAN interface. If the NIC removes the tag and has a hook too,
+//! that hook answers, and the kernel puts the tag back. It leaves a tagged probe from behind a router to the VLAN's
+//! hook, because its echo would keep the wrong tag.
+//!
+//! # Way back
+//!
+//! | The member is | The echo leaves |
+//! |---|---|
+//! | on the same link | through the interface of the probe, to the hardware address that the probe came from |
+//! | behind a router, and this interface leads back | through this interface, to the neighbour that the routes name |
+//! | behind a router otherwise | through the first interface of the host's route to the member |
+//!
+//! Swapping the hardware addresses would send the frame to the router's own address, and some redundant networks
+//! drop such frames. XDP cannot look up neighbours, so the TC hook sends these echoes.
+//!
+//! A probe has the socket priority 6, and an echo at TC has 7. Both have DSCP CS6. The echo takes neither the mark nor
+//! the queue number of its probe.
+//!
+//! # Takeover
+//!
+//! 1. The next agent loads its program over the pinned maps. It keeps a pinned program with the same code, port and maps.
+//! 2. Otherwise it replaces the program of each link in one step, so every probe gets an answer.
+//! 3. If the layout of the maps differs, its program has new maps. It replaces the earlier one once it knows the members.
+//! 4. If it may not load programs, it removes the earlier hooks as soon as its socket can answer, because they would
+//!    consume its echoes. If that fails, it observes nobody, and `echo_obstacle` in its status says why.
 
 mod bpffs;
 mod cleanup;

@@ -11,6 +11,10 @@
 //!  canary_thread: datagrams that pass the receive softirq ─┬─▶ stall: observer not able, extra heartbeats
 //!                                                          └─▶ longest stall ─▶ upper half of the health word
 //! ```
+//!
+//! The agent tests its kernel at the start, because some distributions have the fix in older versions. Without a result,
+//! the host counts as one that may stall. During a stall it sends four heartbeats in each window, because sent packets
+//! still leave. As an observer, it counts a lost probe only if a later packet on the same path has arrived.
 
 pub mod canary_thread;
 pub mod deferral;

@@ -13,6 +13,25 @@
 //!
 //! Each file builds only on those before it: `thresholds`, `peer`, `records` and `weigh`; the states `dead`,
 //! `deaf`, `health` and `recovery` of a subject; `subject`; and this file with the table of all members.
+//!
+//! # Why a healthy host is not declared dead
+//!
+//! | Accident | Rule | Where |
+//! |---|---|---|
+//! | Busy CPUs, or a dead agent | The eBPF program sends the echo. | `detector-ebpf` |
+//! | The eBPF program is removed. | The agent's socket answers until it is back. | `detector::datapath` |
+//! | A restarted observer, or an old roster | Each authentic probe of a member gets an echo. | `detector_common::check` |
+//! | One address of the host fails. | Observers probe its other addresses too. | `observer::link` |
+//! | A full queue delays echoes. | The timeout follows the round trip, and a late echo is a sign of life. | `observer::link` |
+//! | A link always loses packets. | Each loss on it weighs less. | `thresholds` |
+//! | An observer is late, cut off or stalled. | It is not able. | `observer::self_check` |
+//! | The reports of an observer that hears the host are lost. | The verdict waits for it. | `weigh`, `dead` |
+//! | Reports are late, or the steward is. | Silence expires after 2.5 probe intervals, and at a late tick. | this file |
+//! | A firewall closes the mesh port. | The host says through the API server that it lives. | `agent::isolation`, `dead` |
+//! | The host can stall. | Its window is longer. | `subject` |
+//! | The host has a new key. | Losses with the old key do not count. | `weigh` |
+//! | The agent restarts, and its socket sent the echoes. | Its goodbye excuses the silence. | `health` |
+//! | Many hosts are silent, or the steward is cut off. | Every `Dead` is on hold. | `storm_guard` |
 
 mod dead;
 mod deaf;

@@ -1,5 +1,12 @@
 //! The roster: the list of all members and stewards. Hosts that hold the same version of it hold equal
 //! values.
+//!
+//! Each steward enters itself, with a new id and key after each start. The others remove it after 60 s of silence.
+//!
+//! Agents keep a copy on disk for outages of the API server. If it has not sent the newest roster after 10 s, an agent
+//! copies it from another agent. After an outage, an agent resumes its watches from a version up to which a steward has
+//! signed its roster, so thousands of agents do not list the ConfigMaps at once. If the roster has changed meanwhile,
+//! some agents list it, and the others copy it from them.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
