@@ -1,5 +1,5 @@
 //! Checks the Markdown pages of the repository: the target of each relative link exists, and each `cargo
-//! xtask …` command exists.
+//! xtask …` command exists. So does each page and heading to which the detector refers its users.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,17 +14,7 @@ use crate::command::{capture, tool};
 
 /// Checks all pages that git knows. The error lists all problems.
 pub(crate) fn check(root: &Path) -> Result<()> {
-    let mut list = tool("git");
-    list.args(["ls-files", "--cached", "--others", "--exclude-standard", "*.md"])
-        .current_dir(root);
-    let mut pages = BTreeMap::new();
-    for name in capture(&mut list)?.lines() {
-        let path = PathBuf::from(name);
-        // A page that was removed, but not committed, has no text.
-        if let Ok(text) = fs::read_to_string(root.join(&path)) {
-            pages.insert(path, text);
-        }
-    }
+    let pages = texts(root, "*.md")?;
     let mut errors = Vec::new();
     for (page, text) in &pages {
         for (line, content) in (1..).zip(text.lines()) {
@@ -34,10 +24,34 @@ pub(crate) fn check(root: &Path) -> Result<()> {
             errors.extend(problems.map(|problem| format!("\n  {}:{line}: {problem}", page.display())));
         }
     }
+    for (source, text) in texts(root, "detector/*.rs")? {
+        for (line, content) in (1..).zip(text.lines()) {
+            let problems = references(content)
+                .filter_map(|link| broken_link(root, Path::new("README.md"), link, &pages));
+            errors.extend(problems.map(|problem| format!("\n  {}:{line}: {problem}", source.display())));
+        }
+    }
     if !errors.is_empty() {
         bail!("{} errors in pages:{}", errors.len(), errors.concat());
     }
     Ok(())
+}
+
+/// The files with this pattern that git knows.
+fn texts(root: &Path, pattern: &str) -> Result<BTreeMap<PathBuf, String>> {
+    let mut list = tool("git");
+    list.args(["ls-files", "--cached", "--others", "--exclude-standard", pattern])
+        .current_dir(root);
+    // A file that was removed, but not committed, has no text.
+    let read = |name: &str| Some((PathBuf::from(name), fs::read_to_string(root.join(name)).ok()?));
+    Ok(capture(&mut list)?.lines().filter_map(read).collect())
+}
+
+/// The pages that a line of source code names, such as `deploy/README.md#ports`.
+fn references(line: &str) -> impl Iterator<Item = &str> {
+    line.split(|c: char| !c.is_alphanumeric() && !"/.#-_".contains(c))
+        .map(|word| word.trim_end_matches('.'))
+        .filter(|word| word.starts_with("deploy/") && word.contains(".md"))
 }
 
 /// Targets of `[text](target)`.
@@ -135,7 +149,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::{Path, PathBuf};
 
-    use super::{broken_link, commands, headings, links, unknown_command};
+    use super::{broken_link, commands, headings, links, references, unknown_command};
 
     #[test]
     fn link_needs_an_existing_file_and_heading() {
@@ -162,6 +176,15 @@ mod tests {
         assert_eq!(
             headings("# A b\ntext\n## `C`-d (e)").collect::<Vec<_>>(),
             ["a-b", "c-d-e"]
+        );
+    }
+
+    #[test]
+    fn source_line_gives_the_pages_that_it_names() {
+        let line = r#"("see deploy/a.md#b-c\n", "deploy/base", "in deploy/d.md.")"#;
+        assert_eq!(
+            references(line).collect::<Vec<_>>(),
+            ["deploy/a.md#b-c", "deploy/d.md"]
         );
     }
 

@@ -29,6 +29,7 @@ use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use api::ClusterApi;
+pub use story::advice;
 
 /// Name of the binary as a plugin of kubectl.
 const PLUGIN: &str = "kubectl-detector";

@@ -9,6 +9,7 @@ mod documents;
 mod incidents;
 mod kubernetes;
 mod metrics;
+mod pages;
 mod platforms;
 mod queries;
 mod texts;

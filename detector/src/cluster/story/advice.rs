@@ -8,11 +8,11 @@ use detector_core::verdict::Hold;
 
 /// A reason, and its cure. Both are whole sentences.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cluster) struct Advice {
+pub struct Advice {
     /// The reason.
-    pub(in crate::cluster) why: String,
+    pub why: String,
     /// What an operator can do.
-    pub(in crate::cluster) cure: String,
+    pub cure: String,
 }
 
 impl Advice {
@@ -25,7 +25,8 @@ impl Advice {
 }
 
 /// Explains a hold.
-pub(super) fn explain_hold(hold: Hold) -> Advice {
+#[must_use]
+pub fn explain_hold(hold: Hold) -> Advice {
     let (why, cure) = match hold {
         Hold::Storm => (
             "More than a third of all hosts were silent at once. A network fault is then more likely than so many deaths.",
@@ -81,7 +82,8 @@ const POWER_OFF: &str = "Make sure that the machine is off. Then delete its Node
     node.kubernetes.io/out-of-service=nodeshutdown:NoExecute on it.";
 
 /// Explains why a pod stayed. `text` is the reason in the incident.
-pub(super) fn explain_spared(text: &str) -> Advice {
+#[must_use]
+pub fn explain_spared(text: &str) -> Advice {
     let Some(reason) = StayReason::from_text(text) else {
         return Advice::new(
             format!("The steward's reason: {text}."),

@@ -1,6 +1,6 @@
 //! Tells an incident in plain sentences. `explain` prints them, and `report` puts them into a page.
 
-mod advice;
+pub mod advice;
 mod results;
 mod steps;
 mod writes;

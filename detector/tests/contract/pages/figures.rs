@@ -1,0 +1,508 @@
+//! Tables of measured figures, from the JSON files in `tests/lab/measured`.
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+use super::{Part, read, root, table};
+
+/// The parts of the page of figures.
+pub(super) const PARTS: &[Part] = &[
+    ("detection", detection),
+    ("scheduling", scheduling),
+    ("failover", failover),
+    ("production", production),
+    ("late-requests", late_requests),
+    ("connections", connections),
+    ("returns", returns),
+    ("scale", scale),
+    ("api-server", api_server),
+    ("peers", peers),
+    ("overhead", overhead),
+    ("soak", soak),
+    ("echo", echo),
+    ("cost", cost),
+    ("signals", signals),
+];
+
+/// A file of samples, and the arguments of `cargo xtask bench` that wrote it.
+#[derive(Clone, Copy)]
+struct Source(&'static str, &'static str);
+
+const DETECTION: Source = Source("detection", "detection --load");
+const FAILOVER: Source = Source("failover-handover", "failover --kills 9 --skip-stock --skip-busy");
+const STOCK: Source = Source("failover", "failover");
+const PRODUCTION: Source = Source("failover-production", "failover --production --kills 10");
+const CONNECTIONS: Source = Source(
+    "failover-connections",
+    "failover --kills 0 --skip-stock --skip-busy",
+);
+
+impl Source {
+    fn path(self) -> String {
+        format!("tests/lab/measured/{}.json", self.0)
+    }
+}
+
+/// One run of a bench.
+struct Run {
+    source: Source,
+    json: Value,
+}
+
+impl Run {
+    fn load(source: Source) -> Result<Self> {
+        let json = serde_json::from_str(&read(&source.path())?)?;
+        Ok(Self { source, json })
+    }
+
+    fn list(&self, key: &str) -> Result<&[Value]> {
+        let list = self.json.get(key).and_then(Value::as_array);
+        Ok(list.with_context(|| format!("{}.json has no list {key}", self.source.0))?)
+    }
+
+    fn figure(&self, series: &str, key: &str) -> Result<f64> {
+        let found = self.list("series")?.iter().find(|found| found["name"] == series);
+        let figure = found.and_then(|found| found[key].as_f64());
+        figure.with_context(|| format!("{}.json has no {key} of the series {series}", self.source.0))
+    }
+
+    fn p50(&self, series: &str) -> Result<String> {
+        self.figure(series, "p50_ms").map(number)
+    }
+
+    fn row(&self, label: &str, series: &str) -> Result<Vec<String>> {
+        let (max, n) = (self.figure(series, "max_ms")?, self.figure(series, "n")?);
+        Ok(vec![
+            label.to_owned(),
+            self.p50(series)?,
+            number(max),
+            n.to_string(),
+        ])
+    }
+
+    /// Rows for [`times`], from pairs of a label and a series.
+    fn rows(&self, rows: &[(&str, &str)]) -> Result<Vec<Vec<String>>> {
+        rows.iter()
+            .map(|(label, series)| self.row(label, series))
+            .collect()
+    }
+
+    /// A paragraph with the command, and with all that the file says about machine, commit and wrong verdicts.
+    fn method(&self) -> String {
+        let Source(file, arguments) = self.source;
+        let text = |key| self.json.get(key).and_then(Value::as_str);
+        let mut facts = Vec::from_iter(text("machine").map(machine));
+        facts.extend(text("commit").map(|commit| {
+            let modified = if commit.ends_with("-dirty") { "+" } else { "" };
+            format!("commit `{commit:.7}`{modified}")
+        }));
+        facts.extend(
+            self.json
+                .get("false_verdicts")
+                .map(|count| format!("{count} false verdicts")),
+        );
+        facts.push(format!("[samples]({file}.json)"));
+        format!("\n`cargo xtask bench {arguments}`: {}.\n", facts.join(", "))
+    }
+}
+
+/// The description of a machine without what the page says of all machines, and without the build of its kernel.
+fn machine(description: &str) -> String {
+    let cpu = description.strip_prefix("2 processors (");
+    match cpu.and_then(|rest| rest.split_once("), 24 GiB")) {
+        Some((cpu, kernel)) => format!("{cpu}{}", kernel.split('-').next().unwrap_or(kernel)),
+        None => description.to_owned(),
+    }
+}
+
+/// Two digits below 10, and a whole number with separators above.
+fn number(value: f64) -> String {
+    match value {
+        ..0.01 => format!("{value:.3}"),
+        ..0.995 => format!("{value:.2}"),
+        ..10.0 => format!("{value:.1}"),
+        _ => {
+            let mut digits = format!("{value:.0}");
+            for at in (1..digits.len()).rev().skip(2).step_by(3) {
+                digits.insert(at, ',');
+            }
+            digits
+        }
+    }
+}
+
+/// The figure with this key, and its unit. Empty if it was not measured.
+fn cell(object: &Value, key: &str, unit: &str) -> String {
+    let figure = object[key].as_f64();
+    figure.map_or_else(String::new, |figure| number(figure) + unit)
+}
+
+fn times(subject: &str, rows: Vec<Vec<String>>) -> String {
+    table(&[subject, "p50", "max", "n"], rows)
+}
+
+pub(super) fn headline() -> Result<String> {
+    let rows = [
+        ("Node declared dead", DETECTION, "idle/tc/verdict"),
+        ("No endpoint on it is ready", FAILOVER, "ours/endpoints"),
+        ("Replacement pods Ready", FAILOVER, "ours/ready"),
+        ("Open connections to it reset", CONNECTIONS, "hang/learned"),
+    ];
+    let rows = rows.into_iter().map(|(label, source, series)| {
+        let seconds = Run::load(source)?.figure(series, "p50_ms")? / 1000.0;
+        Ok(vec![label.to_owned(), format!("{} s", number(seconds))])
+    });
+    Ok(table(
+        &["From a power cut", "Median"],
+        rows.collect::<Result<Vec<_>>>()?,
+    ))
+}
+
+fn detection() -> Result<String> {
+    let lan = Run::load(DETECTION)?;
+    let fast = Run::load(Source(
+        "detection-fast",
+        "detection --profile fast --only idle/tc",
+    ))?;
+    let mut rows = lan.rows(&[
+        ("Idle, eBPF answers", "idle/tc/verdict"),
+        ("Idle, the socket answers", "idle/user/verdict"),
+        ("Busy, eBPF answers", "busy/tc/verdict"),
+        ("Busy, the socket answers", "busy/user/verdict"),
+        ("1 ± 0.5 ms of delay each way", "delayed/tc/verdict"),
+    ])?;
+    rows.push(fast.row("Idle, profile `fast`", "idle/tc/verdict")?);
+    Ok(times("Situation", rows) + &lan.method() + &fast.method())
+}
+
+fn scheduling() -> Result<String> {
+    let run = Run::load(Source(
+        "detection-scheduling",
+        "detection --load --realtime fifo,nice,normal --only busy/tc --echo tc --kills 20",
+    ))?;
+    let rows = run.rows(&[
+        ("`SCHED_FIFO`", "busy/tc/verdict"),
+        ("Nice −20", "busy/tc/nice/verdict"),
+        ("Normal", "busy/tc/normal/verdict"),
+    ])?;
+    Ok(times("Scheduling", rows) + &run.method())
+}
+
+fn failover() -> Result<String> {
+    let (run, stock) = (Run::load(FAILOVER)?, Run::load(STOCK)?);
+    let steps = [
+        ("Node declared dead", "verdict"),
+        ("Node tainted", "tainted"),
+        ("Last failed request begins", "client_window"),
+        ("No endpoint is ready, for good", "endpoints"),
+        ("Replacements created", "created"),
+        ("Replacements Ready", "ready"),
+    ];
+    let rows = steps.into_iter().map(|(label, step)| {
+        let mut row = run.row(label, &format!("ours/{step}"))?;
+        row.push(run.p50(&format!("ours_by_delete/{step}"))?);
+        row.push(stock.p50(&format!("stock/{step}"))?);
+        Ok(row)
+    });
+    let header = ["Step", "p50", "max", "n", "Deleted, p50", "Kubernetes alone, p50"];
+    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method() + &stock.method())
+}
+
+/// One row for each scenario that was measured. A step that never happened has an empty cell.
+fn production() -> Result<String> {
+    if !root().join(PRODUCTION.path()).exists() {
+        return Ok("No samples are stored for these clusters.\n".to_owned());
+    }
+    let run = Run::load(PRODUCTION)?;
+    let scenarios = [
+        ("Empty", "empty"),
+        ("Webhook of 0.6 s for pods, `Ignore`", "webhook_pods"),
+        ("Webhook of 0.6 s for Nodes, `Ignore`", "webhook_nodes"),
+        ("API server 100 ms away", "distant_api"),
+        ("Stacked, no leader dies", "stacked"),
+        (
+            "Stacked, one of three webhook pods dies, `Fail`",
+            "webhook_one_of_three",
+        ),
+        (
+            "Stacked, the only webhook pod dies and needs 5 s to start, `Fail`",
+            "webhook_only_pod",
+        ),
+        ("Stacked, all three leaders die", "leaders"),
+        (
+            "Stacked, all three leaders die, `release-leases`",
+            "leaders_released",
+        ),
+    ];
+    let rows = scenarios.into_iter().filter_map(|(label, scenario)| {
+        let figure = |step, key| run.figure(&format!("production/{scenario}/{step}"), key).ok();
+        let time = |step, key| figure(step, key).map(number).unwrap_or_default();
+        Some(vec![
+            label.to_owned(),
+            time("tainted", "p50_ms"),
+            time("created", "p50_ms"),
+            time("ready", "p50_ms"),
+            time("ready", "max_ms"),
+            format!(
+                "{} of {}",
+                figure("ready", "n").unwrap_or(0.0),
+                figure("cut", "n")?
+            ),
+        ])
+    });
+    let header = [
+        "Cluster",
+        "Tainted, p50",
+        "Replacements created, p50",
+        "Ready, p50",
+        "max",
+        "Cuts with Ready pods in 40 s",
+    ];
+    Ok(table(&header, rows) + &run.method())
+}
+
+fn late_requests() -> Result<String> {
+    let rows = [
+        ("1 s (default)", "busy/client_window"),
+        ("100 ms", "busy100/client_window"),
+    ];
+    Ok(times("`minSyncPeriod`", Run::load(STOCK)?.rows(&rows)?))
+}
+
+fn connections() -> Result<String> {
+    let run = Run::load(CONNECTIONS)?;
+    let rows = run.rows(&[
+        (
+            "Verdict to rejected TCP connections",
+            "hang/refused_after_verdict",
+        ),
+        (
+            "Verdict to rejected UDP packets",
+            "hang/refused_udp_after_verdict",
+        ),
+        ("Power cut to the end of an open connection", "hang/learned"),
+        (
+            "The same with `refuse-connections: off`",
+            "hang_without_refusals/learned",
+        ),
+    ])?;
+    Ok(times("Step", rows) + &run.method())
+}
+
+fn returns() -> Result<String> {
+    let rows = [
+        ("Paused for 0.4 s", "standstill_400/pods_back"),
+        ("Paused for 3 s", "standstill_3000/pods_back"),
+        ("Paused for 20 s", "standstill_20000/pods_back"),
+        ("Reboot", "reboot/pods_back"),
+    ];
+    Ok(times("Outage", Run::load(FAILOVER)?.rows(&rows)?))
+}
+
+fn scale() -> Result<String> {
+    let run = Run::load(Source("scale", "scale --nodes 100,1000,10000"))?;
+    let rows = run.list("points")?.iter().map(|point| {
+        vec![
+            cell(point, "n", ""),
+            cell(point, "verdict_p50_ms", " ms"),
+            cell(point, "verdict_p99_ms", " ms"),
+            cell(point, "tx_kib_s", " KiB/s"),
+            cell(point, "api_requests_death", ""),
+            point["false_verdicts"].to_string(),
+        ]
+    });
+    let header = [
+        "Nodes",
+        "Verdict, p50",
+        "p99",
+        "Sent by an idle node",
+        "API requests for a death",
+        "False verdicts",
+    ];
+    Ok(table(&header, rows) + &run.method())
+}
+
+fn api_server() -> Result<String> {
+    let run = Run::load(Source(
+        "api-server",
+        "api-server --nodes 5000 --lease-seconds 30 --kills 3 --seconds 20",
+    ))?;
+    let rows = [
+        ("Power cut to verdict, ms", "deaths", "verdict_ms"),
+        ("Verdict to taint, ms", "deaths", "tainted_ms"),
+        ("Memory of a steward, MiB", "stewards", "now_mib"),
+        ("Its peak, MiB", "stewards", "peak_mib"),
+    ];
+    let rows = rows.into_iter().map(|(label, list, key)| {
+        let samples: Vec<_> = run
+            .list(list)?
+            .iter()
+            .map(|sample| cell(sample, key, ""))
+            .collect();
+        Ok(vec![label.to_owned(), samples.join(", ")])
+    });
+    Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn peers() -> Result<String> {
+    let run = Run::load(Source("peers", "peers"))?;
+    let cells = run.list("cells")?;
+    let name = |cell: &Value| {
+        let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
+        format!("{peer}, {setting}")
+    };
+    let idle_cells = cells
+        .iter()
+        .filter(|cell| cell["n"] == 9 && cell["load"] == "idle");
+    let rows = idle_cells.map(|idle| {
+        let other = |nodes: u64, load: &str| {
+            let is_wanted =
+                |cell: &&Value| name(cell) == name(idle) && cell["n"] == nodes && cell["load"] == load;
+            cells.iter().find(is_wanted).unwrap_or(&Value::Null)
+        };
+        vec![
+            name(idle),
+            cell(idle, "detect_p50_ms", ""),
+            cell(idle, "detect_p99_ms", ""),
+            cell(idle, "tx_kib_s", ""),
+            cell(idle, "cpu_percent", ""),
+            cell(other(9, "busy"), "detect_p50_ms", ""),
+            cell(other(50, "idle"), "detect_p50_ms", ""),
+            format!("{} / {}", idle["false"], other(9, "busy")["false"]),
+        ]
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort();
+    let header = [
+        "Detector",
+        "p50",
+        "p99",
+        "Sent, KiB/s",
+        "CPU, %",
+        "Busy, p50",
+        "50 nodes, p50",
+        "Wrong",
+    ];
+    Ok(table(&header, rows) + &run.method())
+}
+
+fn overhead() -> Result<String> {
+    let run = Run::load(Source("overhead", "overhead --nodes 9,50,200"))?;
+    let rows = run.list("agents")?.iter().map(|agents| {
+        let state = if agents["state"] == "dead" {
+            ", one dead"
+        } else {
+            ""
+        };
+        vec![
+            format!("{}{state}", agents["n"]),
+            cell(agents, "cpu_percent", ""),
+            cell(agents, "bare_cpu_percent", ""),
+            cell(agents, "rss_mib", ""),
+            cell(agents, "tx_kib_s", ""),
+            cell(agents, "rx_kib_s", ""),
+            cell(agents, "wakeups_s", ""),
+        ]
+    });
+    let header = [
+        "Nodes",
+        "CPU, %",
+        "Bare sender, %",
+        "Memory, MiB",
+        "Sent, KiB/s",
+        "Received, KiB/s",
+        "Wake-ups/s",
+    ];
+    Ok(table(&header, rows) + &run.method())
+}
+
+fn soak() -> Result<String> {
+    Ok(Run::load(Source("soak", "soak --minutes 60"))?.method())
+}
+
+fn echo() -> Result<String> {
+    let run = Run::load(Source("echo", "echo"))?;
+    let rows = |rows: &[(&str, &str)], hooks: &[&str]| -> Result<Vec<Vec<String>>> {
+        let row = |&(label, series): &(&str, &str)| {
+            let figures = hooks
+                .iter()
+                .map(|hook| run.figure(&series.replace('*', hook), "median").map(number));
+            [Ok(label.to_owned())].into_iter().chain(figures).collect()
+        };
+        rows.iter().map(row).collect()
+    };
+    let packets = [
+        ("Unrelated TCP packet", "*/tcp_ns"),
+        ("Probe of a stranger", "*/stranger_ns"),
+        ("Probe with a forged tag", "*/forged_ns"),
+        ("Echo, noted", "*/echo_ns"),
+        ("Probe, answered", "*/probe_ns"),
+    ];
+    let round_trips = [
+        ("Idle, p50", "idle/*/p50_us"),
+        ("Idle, p99", "idle/*/p99_us"),
+        ("32 busy loops, p50", "loops/*/p50_us"),
+        ("32 busy loops, p99", "loops/*/p99_us"),
+    ];
+    Ok(format!(
+        "{}\n{}{}",
+        table(&["Packet, ns", "TC", "XDP"], rows(&packets, &["tc", "xdp"])?),
+        table(
+            &["Round trip, µs", "TC", "Generic XDP", "Socket"],
+            rows(&round_trips, &["tc", "xdp", "user"])?
+        ),
+        run.method()
+    ))
+}
+
+fn cost() -> Result<String> {
+    let run = Run::load(Source("cost", "cost"))?;
+    let rows = [
+        ("System call", "syscall"),
+        ("Process that starts and ends", "fork"),
+        ("HTTP health check over loopback", "request"),
+        ("Empty TCP connection over loopback", "connect"),
+    ];
+    let rows = rows.into_iter().map(|(label, work)| {
+        let p50 = |programs| run.figure(&format!("guest/{work}/{programs}"), "p50_ms");
+        let percent = (p50("with")? / p50("without")? - 1.0) * 100.0;
+        Ok(vec![label.to_owned(), format!("{percent:.1} %")])
+    });
+    Ok(table(&["Work", "More instructions"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn signals() -> Result<String> {
+    let run = Run::load(Source("signals", "signals"))?;
+    let rows = run.rows(&[
+        ("Host: cable pulled", "guest/link down"),
+        ("Host: watched process killed", "guest/process exit"),
+        ("Host: no process can start", "guest/fork failure"),
+        ("Stewards: cable pulled", "stewards/link cut"),
+        (
+            "Stewards: container runtime killed",
+            "stewards/container runtime killed",
+        ),
+        (
+            "Stewards: no process can start",
+            "stewards/no process can be started",
+        ),
+        ("Stewards: `reboot -f`", "stewards/reboot -f"),
+        ("Stewards: `poweroff -f`", "stewards/poweroff -f"),
+        ("Stewards: `halt -f`", "stewards/halt -f"),
+        ("Stewards: `kexec`", "stewards/kexec"),
+        (
+            "Stewards: SIGTERM to an agent, in a lab",
+            "machine/goodbye to the last steward",
+        ),
+    ])?;
+    Ok(times("Fault", rows) + &run.method())
+}
+
+#[test]
+fn number_keeps_two_digits_and_separates_thousands() {
+    let numbers = [0.003, 0.44, 7.53, 141.8, 1747.7, 342_008.4, 1_234_567.0].map(number);
+    assert_eq!(
+        numbers,
+        ["0.003", "0.44", "7.5", "142", "1,748", "342,008", "1,234,567"]
+    );
+}
