@@ -130,7 +130,7 @@ impl PlanReport {
             None => text.push_str("\nLeases are not checked. This needs the output of `kubectl get leases -A -o json`, or the right to run it.\n"),
             Some([]) => {}
             Some(leases) => text.push_str(&format!(
-                "\nThis node holds these Leases. Each has no leader until it expires, unless the option release-leases lists it:\n  {}\n",
+                "\nThis node holds these Leases. After its death, each has no leader until it expires or is released:\n  {}\n",
                 leases.join("\n  ")
             )),
         }
