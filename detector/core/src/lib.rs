@@ -41,6 +41,7 @@ pub mod verdict;
 
 // From a verdict to calls of the API.
 pub mod leases;
+pub mod rehearsal;
 pub mod remediation;
 
 // What users see from outside.

@@ -18,6 +18,7 @@ use crate::kube::client::Servers;
 use crate::kube::drill::DrillRequests;
 use crate::kube::incident_objects::IncidentObjects;
 use crate::kube::publisher::{ConfigMapState, ConfigMapWrite, Publisher};
+use crate::kube::rehearsal::Rehearsals;
 use crate::kube::status_map::StatusMap;
 use crate::kube::view::{ConfigMapView, NodeView};
 use crate::kube::writer::Writer;
@@ -135,6 +136,11 @@ pub async fn run(
             identity.settings.scope.clone(),
             answer_sender,
         ),
+        rehearsals: Rehearsals::new(
+            Arc::clone(&servers),
+            identity.settings.scope.clone(),
+            clock::now(),
+        ),
         scope: identity.settings.scope,
         servers: Arc::clone(&servers),
         updates: update_sender.clone(),
@@ -154,7 +160,8 @@ pub async fn run(
             .remediator
             .poll_timeout()
             .min(steward.publisher.poll_timeout(now))
-            .min(steward.incidents.poll_timeout());
+            .min(steward.incidents.poll_timeout())
+            .min(steward.rehearsals.rehearser.poll_timeout());
         tokio::select! {
             biased;
             // 1. Events of the judge. A host that is heard again must stop its remediation at once.
@@ -177,7 +184,9 @@ pub async fn run(
                     next = updates.try_recv().ok();
                 }
             },
-            // 4. Timers.
+            // 4. The reply to a rehearsal.
+            reply = steward.rehearsals.reply() => steward.rehearsals.rehearser.handle_reply(reply, clock::now()),
+            // 5. Timers.
             () = clock::sleep_until(at) => {},
         }
         steward.execute_commands(&mut output);
@@ -201,6 +210,7 @@ struct RemediationLoop {
     progress: RosterProgress,
     incidents: IncidentObjects,
     status_map: Arc<Mutex<StatusMap>>,
+    rehearsals: Rehearsals,
     drills: DrillRequests,
     own_node: String,
     mode: Mode,
@@ -221,6 +231,7 @@ impl RemediationLoop {
             StewardInput::JudgeEvent(judgement) => {
                 // This comes first. It changes the verdict that the writer checks before each try.
                 self.remediator.handle_judge_event(&judgement, now);
+                self.rehearsals.rehearser.handle_judge_event(&judgement, now);
                 if let JudgeEvent::Suspected { subject, .. }
                 | JudgeEvent::Changed {
                     subject,
@@ -238,7 +249,7 @@ impl RemediationLoop {
         }
     }
 
-    /// Writes the state of the mesh for operators. Only the first steward does so.
+    /// Writes the state of the mesh and the last rehearsal for operators. Only the first steward does so.
     fn publish_status(&self, status: Box<StewardStatus>, now: Instant) {
         if !self.remediator.is_first() {
             return;
@@ -246,6 +257,7 @@ impl RemediationLoop {
         let (own_node, mode, is_paused) = (self.own_node.clone(), self.mode, self.remediator.is_paused());
         let wall_ms = self.servers.correct_clock(clock::wall()).ms;
         let (members, status_map) = (Arc::clone(&self.members), Arc::clone(&self.status_map));
+        let rehearsal = self.rehearsals.rehearser.report().cloned();
         let server = self.servers.pick(0);
         // With 10,000 members, the document takes 90 ms. No write of the remediation may wait for it.
         tokio::spawn(async move {
@@ -256,10 +268,11 @@ impl RemediationLoop {
                 wall_ms,
             };
             let status = MeshStatus::new(&status, &members, facts);
-            let request = status_map
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .write(&status, now);
+            let request = status_map.lock().unwrap_or_else(PoisonError::into_inner).write(
+                &status,
+                rehearsal.as_ref(),
+                now,
+            );
             let Some(request) = request else {
                 return;
             };
@@ -300,10 +313,12 @@ impl RemediationLoop {
                 let (node, id) = (view.node(&self.scope), MemberId::of_node(&view.metadata.uid));
                 self.identities.handle_status(id, view.boot(), node.is_lost, now);
                 self.publisher.handle_member(view.member(), now);
+                self.rehearsals.rehearser.handle_node(&node, now);
                 self.remediator.handle_api(ApiEvent::Node(node), now);
             }
             WatchUpdate::NodeGone(uid) => {
                 self.publisher.handle_member_gone(&uid, now);
+                self.rehearsals.rehearser.handle_node_gone(&uid, now);
                 self.remediator.handle_api(ApiEvent::NodeGone { uid }, now);
             }
             WatchUpdate::Synced => self.publisher.handle_synced(now),
@@ -381,6 +396,8 @@ impl RemediationLoop {
         if let Some(publish) = self.publisher.poll(now) {
             self.publish(publish);
         }
+        let wall = self.servers.correct_clock(clock::wall());
+        self.rehearsals.advance(&self.remediator, wall);
     }
 
     fn publish(&self, publish: ConfigMapWrite) {

@@ -12,8 +12,10 @@ use detector::kube::conditions::{self, ConditionNames};
 use detector::kube::publisher::ConfigMapWrite;
 use detector::kube::view::{NamespaceView, NodeView, PodView};
 use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::leases::{Lease, LeaseName};
 use detector_core::names;
 use detector_core::profile::Profile;
+use detector_core::rehearsal::report::{self, Report};
 use detector_core::remediation::api::http::{Http, build_request};
 use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, Node, Owner, Pod, PodRef};
 use detector_core::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, Request};
@@ -172,6 +174,30 @@ fn config_maps_keep_their_keys() {
     assert_eq!(http.body.pointer("/data/members"), Some(&json!("text")));
 }
 
+#[test]
+fn report_of_a_rehearsal_keeps_its_key_and_fields() {
+    let problem = |write: &str, fault: &str| {
+        format!(
+            r#"{{"write":"{write}","node":"n1","namespace":"shop","name":"web","took_ms":612,"fault":{fault}}}"#
+        )
+    };
+    let problems = [
+        problem("slice", r#""slow""#),
+        problem("handover", r#""refused","code":400,"message":"no""#),
+        problem("mark", r#""unanswered","reason":"late""#),
+    ];
+    let text = format!(
+        r#"{{"finished_ms":7,"nodes":["n1"],"writes":{{"taint":1,"slice":2,"handover":3,"mark":4}},"problems":[{}]}}"#,
+        problems.join(",")
+    );
+    assert_eq!(report::KEY, "rehearsal.json");
+    assert_eq!(
+        serde_json::to_string(&Report::decode(&text).unwrap()).unwrap(),
+        text
+    );
+    assert!(Report::decode(&text.replace("\"node\":", "\"later\":1,\"node\":")).is_ok());
+}
+
 /// The text in this field of an object.
 fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object.get(field).and_then(Value::as_str).unwrap()
@@ -186,6 +212,18 @@ fn id(name: &str) -> MemberId {
     MemberId::of_node(&format!("uid-{name}"))
 }
 
+fn scheduler_lease() -> Lease {
+    Lease {
+        id: LeaseName {
+            namespace: "kube-system".to_owned(),
+            name: "kube-scheduler".to_owned(),
+        },
+        resource_version: "30".to_owned(),
+        holder: "n1_5c0e".to_owned(),
+        is_coordinated: false,
+    }
+}
+
 /// A steward in mode `observe`, in a cluster of nine members. The member `n1` has a Node with one pod.
 struct Cluster {
     remedy: Remediator,
@@ -194,6 +232,8 @@ struct Cluster {
     pod: Pod,
     /// Whether a confirmation finds the node silent.
     is_silent: bool,
+    /// Whether the API server fails to list pods.
+    is_list_broken: bool,
     /// All requests that `enforce` would have sent.
     requests: Vec<Http>,
 }
@@ -219,7 +259,10 @@ impl Cluster {
             own: steward.id,
             own_node: steward.node.clone(),
             profile: Profile::LAN,
-            settings: Settings::default(),
+            settings: Settings {
+                release_leases: vec![scheduler_lease().id],
+                ..Settings::default()
+            },
             seed: 1,
         };
         let mut node = Node {
@@ -264,6 +307,7 @@ impl Cluster {
             node: node.clone(),
             pod,
             is_silent: true,
+            is_list_broken: false,
             requests: Vec::new(),
         };
         let members = ["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9"].map(member);
@@ -326,6 +370,8 @@ impl Cluster {
             Command::Call(Request { id, call, .. }) => {
                 let outcome = match call {
                     Call::ReadNode { .. } => Outcome::Done(Answer::Node(self.node.clone())),
+                    Call::ListLeases => Outcome::Done(Answer::Leases(vec![scheduler_lease()])),
+                    Call::ListPods { .. } if self.is_list_broken => Outcome::GaveUp("503".to_owned()),
                     Call::ListPods { .. } => Outcome::Done(Answer::Pods(vec![self.pod.clone()])),
                     Call::ReadNamespace { .. } => Outcome::Done(Answer::Namespace {
                         opted_out: false,
@@ -453,6 +499,30 @@ fn remediation_keeps_taint_marks_and_events() {
     cluster.run(20);
     cluster.assert_event("Normal", "NodeReturned");
     cluster.assert_event("Warning", "EndpointsMissing");
+}
+
+/// The admission policy of the chart allows no other patch.
+#[test]
+fn release_of_a_lease_keeps_its_patch_and_event() {
+    let mut cluster = Cluster::new(|_, _| ());
+    cluster.judge(Verdict::Dead, Causes::NONE);
+    cluster.run(10);
+    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-scheduler";
+    let patch = json!({
+        "metadata": {"resourceVersion": "30"},
+        "spec": {"holderIdentity": "", "leaseDurationSeconds": 1},
+    });
+    assert_eq!(cluster.written(path, ""), &patch);
+    cluster.assert_event("Warning", "LeaseReleased");
+}
+
+#[test]
+fn stalled_remediation_keeps_its_event() {
+    let mut cluster = Cluster::new(|_, _| ());
+    cluster.is_list_broken = true;
+    cluster.judge(Verdict::Dead, Causes::NONE);
+    cluster.run(30);
+    cluster.assert_event("Warning", "RemediationStalled");
 }
 
 #[test]
