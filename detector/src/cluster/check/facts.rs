@@ -5,8 +5,10 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
+use super::rehearsal::Rehearsal;
 use crate::cluster::installation::Installation;
 use crate::kube::view::Meta;
+use detector_core::leases::Lease;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::remediation::api::objects::Taint;
 
@@ -28,6 +30,12 @@ pub(super) struct Facts {
     /// Time in ms that the clock of each Node is ahead of the API server's. Negative if it is behind. None: the user may
     /// not read the Leases.
     pub(super) clocks: Option<BTreeMap<String, i64>>,
+    /// The Leases in `kube-system`. Empty if the user may not read them.
+    pub(super) leases: Vec<Lease>,
+    /// The Leases in the stewards' option `release-leases`.
+    pub(super) released_leases: Vec<String>,
+    /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
+    pub(super) rehearsal: Option<Result<Rehearsal, String>>,
 }
 
 /// One Node.
@@ -44,6 +52,8 @@ pub(super) struct NodeFacts {
 pub(super) struct Spec {
     pub(super) unschedulable: bool,
     pub(super) taints: Vec<Taint>,
+    #[serde(rename = "providerID")]
+    pub(super) provider_id: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -81,6 +91,15 @@ impl NodeFacts {
     pub(super) fn is_ready(&self) -> bool {
         let mut conditions = self.status.conditions.iter();
         conditions.any(|condition| condition.r#type == "Ready" && condition.status == "True")
+    }
+
+    /// The names by which a process on this host may call itself.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        let addresses = self.status.addresses.iter();
+        let hostnames = addresses.filter(|address| address.r#type == "Hostname");
+        hostnames
+            .map(|address| address.address.as_str())
+            .chain([self.metadata.name.as_str()])
     }
 
     /// Addresses at which other hosts can reach this one.

@@ -13,7 +13,7 @@ pub(super) struct Finding {
     pub(super) level: Level,
     /// What was found.
     pub(super) found: String,
-    /// How to correct it. Empty if there is nothing to do.
+    /// How to correct it, or advice if it is fine. Empty if there is nothing to do.
     pub(super) cure: String,
     /// Page and heading in the repository that explain it.
     pub(super) docs: &'static str,
@@ -54,8 +54,16 @@ pub(super) fn render(findings: &[Finding]) -> String {
     let mut text = String::new();
     for finding in findings {
         let found = finding.found.replace('\n', " ");
-        let below = [format!("cure: {}", finding.cure), format!("see {}", finding.docs)];
-        let below = below.into_iter().filter(|_| finding.level > Level::Fine);
+        let word = if finding.level > Level::Fine {
+            "cure"
+        } else {
+            "advice"
+        };
+        let below = [
+            format!("{word}: {}", finding.cure),
+            format!("see {}", finding.docs),
+        ];
+        let below = below.into_iter().filter(|_| !finding.cure.is_empty());
         text.push_str(&format_finding(
             finding.check,
             width,

@@ -24,6 +24,9 @@ pub(super) const POLICIES: [&str; 8] = [
     "node-failure-detector-steward-slices",
 ];
 
+/// The policy that the chart adds for the option `release-leases`.
+const LEASE_POLICY: &str = "node-failure-detector-steward-leases";
+
 /// A link that loses more than this, in thousandths, is nearly closed.
 const CLOSED: u16 = 500;
 
@@ -45,7 +48,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         return findings;
     }
     findings.push(workloads(facts));
-    findings.extend(facts.policies.as_ref().map(check_policies));
+    findings.extend(
+        facts
+            .policies
+            .iter()
+            .map(|policies| check_policies(facts, policies)),
+    );
     findings.push(keys(facts));
     match &facts.mesh {
         Some(mesh) => findings.extend([ports(mesh), profiles(mesh)]),
@@ -57,6 +65,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
         )),
     }
+    findings.extend(super::rehearsal::findings(facts));
     findings
 }
 
@@ -94,14 +103,16 @@ fn ready(name: &str, workload: &Workload) -> (String, bool) {
     )
 }
 
-fn check_policies(policies: &BTreeSet<String>) -> Finding {
+fn check_policies(facts: &Facts, policies: &BTreeSet<String>) -> Finding {
     const DOCS: &str = "deploy/README.md#installed-objects";
-    let missing = POLICIES.iter().filter(|name| !policies.contains(**name));
+    let for_leases = (!facts.released_leases.is_empty()).then_some(LEASE_POLICY);
+    let needed: Vec<&str> = POLICIES.into_iter().chain(for_leases).collect();
+    let missing = needed.iter().filter(|name| !policies.contains(**name));
     let missing: Vec<&str> = missing.copied().collect();
     if missing.is_empty() {
         return Finding::fine(
             "admission policies",
-            format!("all {} are bound", POLICIES.len()),
+            format!("all {} are bound", needed.len()),
             DOCS,
         );
     }
@@ -112,7 +123,11 @@ fn check_policies(policies: &BTreeSet<String>) -> Finding {
             "missing, or without a binding that denies: {}",
             missing.join(", ")
         ),
-        "install the chart or the manifests again. Without them, a stolen token can do more harm",
+        if missing == [LEASE_POLICY] {
+            "set release-leases as a value of the chart, which also grants the permission. Until then, no Lease is released"
+        } else {
+            "install the chart or the manifests again. Without them, a stolen token can do more harm"
+        },
         DOCS,
     )
 }
@@ -150,10 +165,9 @@ fn ports(mesh: &MeshStatus) -> Finding {
         .filter(|(_, node)| !matches!(node.verdict, Verdict::Dead | Verdict::Leaving | Verdict::Away));
     let mut closed: Vec<String> = living
         .flat_map(|(subject, node)| {
-            let bad = node
-                .links
-                .iter()
-                .filter(|(_, link)| link.rtt_us.is_none() || link.loss >= CLOSED);
+            let bad = node.links.iter().filter(|(_, link)| {
+                !node.is_assumed(**link) && (link.rtt_us.is_none() || link.loss >= CLOSED)
+            });
             let mut paths: Vec<String> = bad
                 .map(|(observer, _)| format!("{observer} to {subject}"))
                 .collect();

@@ -1,14 +1,17 @@
 //! `detector cluster check`: whether a cluster is suitable, and what is wrong with an installation.
 //!
 //! ```text
-//!  API server ─▶ read (IO) ─▶ Facts ─▶ nodes, installed (rules) ─▶ Findings ─▶ text, JSON, exit code
+//!  API server ─▶ read (IO) ─▶ Facts ─▶ rules (the other files) ─▶ Findings ─▶ text, JSON, exit code
 //! ```
 
 mod facts;
 mod finding;
 mod installed;
+mod leaders;
 mod nodes;
 mod read;
+mod rehearsal;
+mod webhooks;
 
 use std::process::ExitCode;
 
@@ -38,6 +41,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
 
 fn diagnose(facts: &Facts) -> Vec<Finding> {
     let mut findings = nodes::findings(facts);
+    findings.extend(leaders::finding(facts));
     findings.extend(installed::findings(facts));
     findings
 }

@@ -8,11 +8,16 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::facts::Facts;
+use super::rehearsal::Rehearsal;
+use super::webhooks::{ConfiguredWebhook, Target, admission};
+use crate::cli::raw::variable;
 use crate::cluster::api::{ClusterApi, has_code};
-use crate::cluster::installation::{Installation, Named};
-use crate::kube::view::Meta;
+use crate::cluster::installation::{Component, Installation, Named};
+use crate::kube::view::{ConfigMapView, LeaseView, Meta, WebhooksView};
 use detector_core::names;
-use detector_core::remediation::api::http::Http;
+use detector_core::rehearsal::report::{self, Problem, Report};
+use detector_core::remediation::api::http::{Http, config_map};
+use detector_core::remediation::api::webhook::{Admission, Phase};
 
 /// Group and name of each resource that the installation creates.
 const RESOURCES: [(&str, &str); 14] = [
@@ -40,6 +45,9 @@ const BINDINGS: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissio
 
 /// Kubelets renew these objects every 10 s.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+
+/// The control plane elects its leaders here.
+const ELECTIONS: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -74,15 +82,19 @@ struct LeaseSpec {
 }
 
 pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
-    let (version, forbidden, nodes, installation, policies, mesh, clocks) = tokio::try_join!(
-        api.get::<Version>("/version"),
-        forbidden(api),
-        api.list("/api/v1/nodes"),
-        Installation::read(api),
-        async { if_allowed(policies(api).await) },
-        api.mesh_status(),
-        async { if_allowed(clocks(api).await) },
-    )?;
+    let (version, forbidden, nodes, installation, policies, mesh, clocks, leases, released_leases, rehearsal) =
+        tokio::try_join!(
+            api.get::<Version>("/version"),
+            forbidden(api),
+            api.list("/api/v1/nodes"),
+            Installation::read(api),
+            async { if_allowed(policies(api).await) },
+            api.mesh_status(),
+            async { if_allowed(clocks(api).await) },
+            async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
+            released_leases(api),
+            rehearsal(api),
+        )?;
     Ok(Facts {
         version: version.unwrap_or_default().git_version,
         forbidden,
@@ -91,6 +103,9 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         policies,
         mesh,
         clocks,
+        leases: leases.iter().flatten().map(LeaseView::lease).collect(),
+        released_leases,
+        rehearsal,
     })
 }
 
@@ -152,4 +167,84 @@ async fn clocks(api: &ClusterApi) -> anyhow::Result<BTreeMap<String, i64>> {
         Some((lease.metadata.name, renewed.as_millisecond() - now_ms))
     };
     Ok(leases.into_iter().filter_map(ahead).collect())
+}
+
+/// The stewards' option `release-leases`, as the chart and `kubectl set env` write it.
+async fn released_leases(api: &ClusterApi) -> anyhow::Result<Vec<String>> {
+    let stewards: Vec<Value> = api.list(&Component::Steward.workloads_path()).await?;
+    let name = variable("release-leases");
+    Ok(stewards
+        .iter()
+        .filter_map(|stewards| {
+            stewards
+                .pointer("/spec/template/spec/containers/0/env")?
+                .as_array()
+        })
+        .flatten()
+        .filter(|entry| entry["name"] == name)
+        .filter_map(|entry| entry["value"].as_str())
+        .flat_map(|text| text.split(',').map(str::trim))
+        .filter(|lease| !lease.is_empty())
+        .map(str::to_owned)
+        .collect())
+}
+
+/// Reads the last rehearsal, and what explains its problems.
+async fn rehearsal(api: &ClusterApi) -> anyhow::Result<Option<Result<Rehearsal, String>>> {
+    let map: Option<ConfigMapView> = api.get(&config_map(names::STATUS)).await?;
+    let Some(text) = map.and_then(|mut map| map.data.remove(report::KEY)) else {
+        return Ok(None);
+    };
+    let report = match Report::decode(&text) {
+        Ok(report) => report,
+        Err(error) => return Ok(Some(Err(error))),
+    };
+    let (now_ms, targets, webhooks) = tokio::try_join!(
+        api.time_ms(),
+        try_join_all(report.problems.iter().map(|problem| target(api, problem))),
+        async { if_allowed(webhooks(api).await) },
+    )?;
+    Ok(Some(Ok(Rehearsal {
+        age_s: now_ms.saturating_sub(report.finished_ms) / 1_000,
+        report,
+        targets,
+        webhooks,
+    })))
+}
+
+async fn webhooks(api: &ClusterApi) -> anyhow::Result<Vec<ConfiguredWebhook>> {
+    let mut webhooks = Vec::new();
+    for phase in [Phase::Mutating, Phase::Validating] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
+        for configuration in api.list::<WebhooksView>(&path).await? {
+            webhooks.extend(ConfiguredWebhook::all_of(configuration, phase));
+        }
+    }
+    Ok(webhooks)
+}
+
+/// Reads the labels of the object of a problem, and of its namespace.
+async fn target(api: &ClusterApi, problem: &Problem) -> anyhow::Result<Target> {
+    let labels = async |path: String| {
+        let object = if_allowed(api.get::<Named>(&path).await)?.flatten();
+        anyhow::Ok(object.map(|object| object.metadata.labels))
+    };
+    let Problem { namespace, name, .. } = problem;
+    let Admission { group, resource, .. } = admission(problem.write);
+    let root = if group.is_empty() {
+        "/api/v1".to_owned()
+    } else {
+        format!("/apis/{group}/v1")
+    };
+    if namespace.is_empty() {
+        let object = labels(format!("{root}/{resource}/{name}")).await?;
+        return Ok(Target {
+            object,
+            namespace: None,
+        });
+    }
+    Ok(Target {
+        object: labels(format!("{root}/namespaces/{namespace}/{resource}/{name}")).await?,
+        namespace: labels(format!("/api/v1/namespaces/{namespace}")).await?,
+    })
 }

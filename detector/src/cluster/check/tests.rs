@@ -1,5 +1,8 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod leaders;
+mod rehearsal;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -11,7 +14,9 @@ use super::{diagnose, installed};
 use crate::cluster::fixture::mesh;
 use crate::cluster::installation::{Installation, Workload};
 use crate::doctor::Level;
+use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
+use detector_core::rehearsal::report::{Fault, Write};
 use detector_core::verdict::Verdict;
 
 fn node(number: u8) -> Value {
@@ -49,6 +54,7 @@ fn healthy() -> Facts {
             ("n0".to_owned(), -9_000),
             ("n1".to_owned(), 900),
         ])),
+        ..Facts::default()
     }
 }
 
@@ -211,6 +217,25 @@ fn lost_paths_are_closed_ports_unless_the_host_is_dead() {
     assert_eq!(problems(|facts| close(facts, Verdict::Dead)), []);
 }
 
+/// Earlier stewards publish such links for up to 20 s after an agent has started.
+#[test]
+fn assumed_loss_rate_is_no_closed_port() {
+    let set_link = |rtt_us, loss| {
+        move |facts: &mut Facts| {
+            let node = facts.mesh.as_mut().unwrap().nodes.get_mut("n1").unwrap();
+            node.links.insert("n2".to_owned(), LinkStatus { rtt_us, loss });
+        }
+    };
+    assert_eq!(problems(set_link(None, 500)), []);
+    assert_eq!(problems(set_link(Some(200), 500)), []);
+    assert_problem(
+        "UDP ports 273 and 274",
+        Level::Degraded,
+        "n2 to n1",
+        set_link(Some(200), 620),
+    );
+}
+
 #[test]
 fn known_policies_are_those_of_the_manifests() {
     let manifest = include_str!("../../../../deploy/base/admission.yaml");
@@ -232,8 +257,12 @@ fn each_finding_names_a_heading_that_exists() {
     let mut twins = healthy();
     add_node(&mut twins, "/status/addresses/1/address", json!("10.0.0.1"));
     let empty = Facts::default();
+    let slow = rehearsal::with_problem(Write::Taint, Fault::Slow, &json!([]));
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for finding in [healthy(), bad, twins, empty].iter().flat_map(diagnose) {
+    for finding in [healthy(), bad, twins, empty, slow, leaders::stacked("")]
+        .iter()
+        .flat_map(diagnose)
+    {
         let (page, anchor) = finding.docs.split_once('#').unwrap();
         let text = std::fs::read_to_string(root.join(page)).unwrap();
         let headings = text.lines().filter(|line| line.starts_with('#'));

@@ -13,6 +13,7 @@ mod lab;
 mod no_api_server;
 mod oldest;
 mod plan;
+mod rehearsal;
 mod scenarios;
 mod score;
 mod shared;

@@ -1,0 +1,83 @@
+//! The admission webhooks of a cluster, and which of them the API server calls for a write of the stewards.
+
+use std::fmt;
+
+use crate::kube::view::WebhooksView;
+use detector_core::rehearsal::report::Write;
+use detector_core::remediation::api::webhook::{Admission, Labels, Phase, Webhook};
+
+/// The condition under which a webhook does not get the stewards' requests.
+pub(super) const EXEMPTION: &str =
+    "request.userInfo.username != 'system:serviceaccount:node-failure-detector:steward'";
+
+/// A webhook, and the object in which an operator finds it.
+#[derive(Debug)]
+pub(super) struct ConfiguredWebhook {
+    pub(super) phase: Phase,
+    configuration: String,
+    webhook: Webhook,
+}
+
+/// The labels by which webhooks select a write. None: they could not be read, so each selector may match.
+#[derive(Debug, Default)]
+pub(super) struct Target {
+    pub(super) object: Option<Labels>,
+    pub(super) namespace: Option<Labels>,
+}
+
+/// A write, as admission sees it.
+pub(super) const fn admission(write: Write) -> Admission {
+    let (group, resource, subresource) = match write {
+        Write::Taint => ("", "nodes", ""),
+        Write::Slice => ("discovery.k8s.io", "endpointslices", ""),
+        Write::Handover => ("", "pods", ""),
+        Write::Mark => ("", "pods", "status"),
+    };
+    Admission {
+        operation: "UPDATE",
+        group,
+        resource,
+        subresource,
+        is_namespaced: !matches!(write, Write::Taint),
+    }
+}
+
+impl ConfiguredWebhook {
+    /// The webhooks of one configuration.
+    pub(super) fn all_of(view: WebhooksView, phase: Phase) -> impl Iterator<Item = Self> {
+        view.webhooks.into_iter().map(move |webhook| Self {
+            phase,
+            configuration: view.metadata.name.clone(),
+            webhook,
+        })
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.webhook.name
+    }
+
+    /// Whether the API server may call it for this write. Of `matchConditions`, only [`EXEMPTION`] is understood.
+    pub(super) fn matches(&self, write: Write, target: &Target) -> bool {
+        let mut conditions = self.webhook.match_conditions.iter();
+        let is_exempt =
+            conditions.any(|condition| condition.expression.trim().replace('"', "'") == EXEMPTION);
+        !is_exempt
+            && self.webhook.matches(
+                admission(write),
+                target.object.as_ref(),
+                target.namespace.as_ref(),
+            )
+    }
+}
+
+impl fmt::Display for ConfiguredWebhook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} (in {}/{})",
+            self.name(),
+            self.phase.resource(),
+            self.configuration
+        )
+    }
+}
