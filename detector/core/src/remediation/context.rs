@@ -9,6 +9,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
+use crate::node_incident::CANCELLED;
 use crate::profile::{OBSERVERS, WRITE_TIMEOUT};
 use crate::remediation::api::http::{self, reachable_condition};
 use crate::remediation::api::objects::{EventObject, Node, OwnTaint, Owner, Taint};
@@ -378,7 +379,7 @@ impl Context {
                     write,
                     object,
                     reason: if pending.is_cancelled {
-                        String::from("cancelled")
+                        CANCELLED.to_owned()
                     } else {
                         other.describe()
                     },

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detector_core::incident::{ObserverVote, Step};
 use detector_core::node_incident::{NodeIncident, PodOutcome, PodReport, TimelineStep};
 use detector_core::remediation::Mode;
-use detector_core::verdict::Verdict;
+use detector_core::verdict::{Hold, Verdict};
 use k8s_openapi::jiff::Timestamp;
 
 use super::api::NamedIncident;
@@ -256,6 +256,8 @@ fn limits(report: &NodeIncident) -> Vec<Advice> {
     let mut holds = BTreeSet::new();
     for step in &report.timeline {
         if let Step::Held { hold } = step.step
+            // The ledger cannot be read for a moment while etcd elects a leader. That is nothing to repair.
+            && (hold != Hold::Ledger || report.pods_moved == 0)
             && holds.insert(hold)
         {
             limits.push(explain_hold(hold));
