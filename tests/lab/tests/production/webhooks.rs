@@ -1,0 +1,109 @@
+//! Webhooks that are slow, or that die with the node.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use detector_core::incident::{Step, WriteKind};
+use detector_lab::failover::production::{
+    ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, Scenario, VICTIM, await_recovery,
+};
+use detector_lab::webhook::{Rule, TIMEOUT, Webhook};
+use detector_lab::workload::await_returned_pods;
+
+use crate::{LIMIT, recover};
+
+const NEAR: Scenario = Scenario::new(ControlPlane::Near);
+/// For webhooks that die. Only on a node can an agent close the API server's connections to a dead pod.
+const STACKED: Scenario = Scenario::new(ControlPlane::Stacked);
+
+/// The webhook also delays the writes that give the pods back.
+#[test]
+fn pods_are_replaced_and_return_despite_a_slow_webhook() -> Result<()> {
+    let (lab, outcome) = recover(NEAR.with(SLOW_WEBHOOK))?;
+    check_delayed("the creation", outcome.timeline.created)?;
+    check_steward_keeps_its_place(&outcome)?;
+    lab.heal(VICTIM)?;
+    await_recovery(&lab)?;
+    await_returned_pods(&lab, LIMIT)?;
+    lab.down()
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn taint_comes_and_goes_despite_a_slow_webhook() -> Result<()> {
+    let (lab, outcome) = recover(NEAR.with(Webhook {
+        rule: Rule::ValidateNodes,
+        ..SLOW_WEBHOOK
+    }))?;
+    check_delayed("the taint", outcome.timeline.tainted)?;
+    lab.heal(VICTIM)?;
+    await_recovery(&lab)?;
+    lab.down()
+}
+
+/// Each API server has idle connections to the pod that dies.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn replacements_do_not_wait_for_dead_connections_to_a_webhook() -> Result<()> {
+    let (lab, outcome) = recover(STACKED.with(REPLICATED_WEBHOOK))?;
+    let created = outcome.timeline.created.context("not created")?;
+    ensure!(
+        created < ms(TIMEOUT),
+        "created after {created:.0} ms, so a call of the webhook timed out"
+    );
+    lab.down()
+}
+
+/// No pod can be changed until the webhook is back, so the stewards must go on for that long.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn pods_are_replaced_when_the_only_pod_of_a_webhook_is_back() -> Result<()> {
+    let cold_start = Duration::from_secs(12);
+    let (lab, outcome) = recover(STACKED.with(Webhook {
+        cold_start,
+        ..SINGLE_WEBHOOK
+    }))?;
+    let created = outcome.timeline.created.context("not created")?;
+    ensure!(
+        created >= ms(cold_start),
+        "created after {created:.0} ms, when the webhook could not answer"
+    );
+    check_steward_keeps_its_place(&outcome)?;
+    lab.down()
+}
+
+/// Checks that a step has waited for the slow webhook, but not for luck: on a busy machine, one of many tries with a
+/// short time limit gets through in the end.
+fn check_delayed(step: &str, at: Option<f64>) -> Result<()> {
+    let expected = ms(SLOW_WEBHOOK.delay)..10_000.0;
+    ensure!(
+        at.is_some_and(|at| expected.contains(&at)),
+        "{step} came after {at:?} ms, and not in {expected:?}"
+    );
+    Ok(())
+}
+
+/// Checks that the stewards do not take the handovers from each other while these wait. On a busy machine, a renewal may
+/// be late once or twice.
+fn check_steward_keeps_its_place(outcome: &Outcome) -> Result<()> {
+    let handovers = outcome.records.iter().filter(|record| {
+        matches!(
+            record.step,
+            Step::Decided {
+                write: WriteKind::HandOver,
+                ..
+            }
+        )
+    });
+    let mut stewards: Vec<_> = handovers.map(|record| &record.steward).collect();
+    stewards.dedup();
+    ensure!(
+        (1..=3).contains(&stewards.len()),
+        "the stewards took turns: {stewards:?}"
+    );
+    Ok(())
+}
+
+fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
+}
