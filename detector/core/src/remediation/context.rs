@@ -395,7 +395,7 @@ impl Context {
         Some(pending)
     }
 
-    /// Records that a write has arrived, although its call has failed.
+    /// Records that a write has arrived, although this steward has no answer that says so.
     pub(super) fn record_unanswered(&mut self, incident: &Incident, write: WriteKind, object: String) {
         self.stalls
             .note(incident, (write, &object), CallEnd::Over, (self.now, self.now));

@@ -190,6 +190,14 @@ impl NodePods {
                     // The handover has arrived, and only its answer was lost.
                     let deployment = work.pod.owner.clone().unwrap_or_default();
                     self.summary.note_handover(work.pod.id.clone(), deployment);
+                }
+                // The steward that handed it over may have died before it could report that.
+                let of_this_death = context
+                    .ledger
+                    .get(node.incident.subject)
+                    .map(|entry| entry.incident);
+                let handover = work.pod.handover.as_ref();
+                if work.was_offered || handover.map(|handover| handover.incident) == of_this_death {
                     context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
                 }
             } else if work.cannot_be_deleted() {

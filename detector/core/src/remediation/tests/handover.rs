@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::judge::BOOT;
-use super::world::{RemediationHarness, kind, ms};
+use super::world::{RemediationHarness, kind, ms, steps};
 use crate::identity::{BootId, IncidentId};
+use crate::incident::{Step, WriteKind};
 use crate::message::GoodbyeReason;
 use crate::remediation::Mode;
 use crate::remediation::api::objects::Handover;
@@ -293,6 +294,17 @@ fn next_steward_marks_a_pod_that_was_only_handed_over() {
     harness.run(ms(5_000));
     assert_eq!(is_marked(&harness), [true; 2]);
     assert_eq!(harness.count("hand over"), 2, "no pod is handed over twice");
+    let reported = steps(&harness.stewards[1]).into_iter();
+    let reported = reported.filter(|step| {
+        matches!(
+            step,
+            Step::Written {
+                write: WriteKind::HandOver,
+                ..
+            }
+        )
+    });
+    assert_eq!(reported.count(), 2, "the incident must name these pods");
 }
 
 #[test]
