@@ -5,9 +5,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use detector_core::incident::{Step, WriteKind};
 use detector_lab::failover::production::{
-    ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, Scenario, VICTIM, await_recovery,
+    ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, SURVIVORS, Scenario, VICTIM,
+    VICTIM_PODS, await_recovery,
 };
-use detector_lab::webhook::{Rule, TIMEOUT, Webhook};
+use detector_lab::webhook::{FailurePolicy, MUTATED, Rule, TIMEOUT, Webhook};
 use detector_lab::workload::await_returned_pods;
 
 use crate::{LIMIT, recover};
@@ -69,6 +70,37 @@ fn pods_are_replaced_when_the_only_pod_of_a_webhook_is_back() -> Result<()> {
         "created after {created:.0} ms, when the webhook could not answer"
     );
     check_steward_keeps_its_place(&outcome)?;
+    lab.down()
+}
+
+/// With `Ignore`, a replacement that is created too early would run without its sidecar.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn replacements_get_the_mutation_of_a_webhook_that_died() -> Result<()> {
+    let (lab, _) = recover(STACKED.with(Webhook {
+        rule: Rule::MutatePods,
+        failure_policy: FailurePolicy::Ignore,
+        cold_start: Duration::from_secs(2),
+        ..SINGLE_WEBHOOK
+    }))?;
+    // The other pods are older than the webhook.
+    let selector = format!("app=nginx,{MUTATED}");
+    let nodes = lab.kubectl(&[
+        "get",
+        "pods",
+        "-l",
+        &selector,
+        "-o",
+        "jsonpath={.items[*].spec.nodeName}",
+    ])?;
+    let mutated = nodes
+        .split_whitespace()
+        .filter(|node| SURVIVORS.contains(node))
+        .count();
+    ensure!(
+        mutated == VICTIM_PODS,
+        "{mutated} of {VICTIM_PODS} replacements have the mutation"
+    );
     lab.down()
 }
 
