@@ -147,12 +147,7 @@ impl ForcedMove {
             return;
         }
         if matches!(self.stage, Stage::Ending) {
-            let pause = if self.rounds == 0 {
-                Duration::ZERO
-            } else {
-                NEXT_LOOK
-            };
-            self.stage = Stage::Resting(context.now + schedule::retry_pause(self.rounds).max(pause));
+            self.rest(context.now);
         }
         match &self.stage {
             Stage::Resting(at) if context.now >= self.due.before(SURVEY_LEAD).max(*at) => {
@@ -207,6 +202,15 @@ impl ForcedMove {
         );
     }
 
+    /// Pauses until the next round. The first one after a change of the standing follows at once.
+    fn rest(&mut self, now: Instant) {
+        let pause = match self.rounds {
+            0 => Duration::ZERO,
+            rounds => schedule::retry_pause(rounds).max(NEXT_LOOK),
+        };
+        self.stage = Stage::Resting(now + pause);
+    }
+
     /// Cancels the reads of this round. Its writes go on, and their answers count.
     fn end_round(&mut self, incident: &Incident, context: &mut Context) {
         self.stage = Stage::Ending;
@@ -247,7 +251,7 @@ impl ForcedMove {
             return;
         };
         if survey.has_failed() || context.now > valid_until {
-            self.stage = Stage::Resting(context.now + schedule::retry_pause(self.rounds).max(NEXT_LOOK));
+            self.rest(context.now);
             return;
         }
         let mut pods = Coverage::of(&survey, candidates, force);
@@ -372,7 +376,7 @@ impl ForcedMove {
         };
         if context.now >= round.valid_until {
             self.end_round(incident, context);
-            self.stage = Stage::Resting(context.now + schedule::retry_pause(self.rounds).max(NEXT_LOOK));
+            self.rest(context.now);
             return;
         }
         let is_kubelet_silent = self.heartbeat.check(incident, context);
@@ -430,7 +434,7 @@ impl ForcedMove {
             );
         }
         if self.open == 0 {
-            self.stage = Stage::Resting(context.now + schedule::retry_pause(self.rounds).max(NEXT_LOOK));
+            self.rest(context.now);
         }
     }
 
