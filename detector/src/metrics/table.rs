@@ -191,7 +191,7 @@ pub(super) const FENCE_WANTED: Metric = metric(
     Kind::Gauge,
     Role::Steward,
     &[],
-    "Dead Nodes whose pods wait for a proof",
+    "Nodes that wait for a proof, or for a reboot after one",
 );
 pub(super) const WRITES: Metric = metric(
     "node_failure_detector_writes_total",
