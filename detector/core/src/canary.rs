@@ -6,7 +6,7 @@
 //! processor has one queue. So a later packet never arrives before an earlier one.
 //!
 //! A processor that cannot be preempted runs no ksoftirqd either. It holds the sender before the canary is sent, so the
-//! time that the sender needs to move there can count as a delay too.
+//! time that the sender needs to move there, or to wake up there, can count as a delay too.
 //!
 //! A processor is *blind* if it delivers no canaries. This happens if a cpuset keeps the agent off the
 //! processor, or if a firewall drops packets of the host to itself. A blind processor is no evidence for or
@@ -186,6 +186,12 @@ impl Canaries {
         if let Some(since) = self.moving_since.take() {
             self.note_delay(now.since(since), now);
         }
+    }
+
+    /// Records that the sender woke up so `late`, and has lately been `queued` for a processor so long. Only that part is a
+    /// delay: a paused VM or a frozen cgroup makes it late too, but does not keep it in a run queue.
+    pub fn note_late_wake_up(&mut self, late: Duration, queued: Duration, now: Instant) {
+        self.note_delay(late.min(queued), now);
     }
 
     /// Records that a canary was sent on this processor.
@@ -446,6 +452,18 @@ mod tests {
             (Duration::from_millis(300), at(310))
         );
         assert!(!state.is_stalled(STALL_LIMIT, at(400)));
+    }
+
+    #[test]
+    fn late_wake_up_is_a_stall_only_in_a_run_queue() {
+        let ms = Duration::from_millis;
+        let mut canaries = Canaries::new([0], STALL_LIMIT, at(0));
+        canaries.note_late_wake_up(ms(5_000), ms(2), at(5_000));
+        let paused = canaries.state();
+        assert_eq!((paused.worst, paused.late_at), (ms(2), Instant(0)));
+        canaries.note_late_wake_up(ms(300), ms(304), at(6_000));
+        let blocked = canaries.state();
+        assert_eq!((blocked.worst, blocked.late_at), (ms(300), at(6_000)));
     }
 
     #[test]

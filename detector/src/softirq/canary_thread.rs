@@ -1,10 +1,10 @@
 //! IO: the thread that measures the receive path. On each processor in turn, it sends a datagram to itself, a
 //! *canary*, and waits for it.
 
-use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::thread::{CpuSet, sched_setaffinity};
@@ -16,7 +16,7 @@ use super::fix::online_processors;
 use crate::clock;
 use crate::thread::{self, Scheduling};
 
-/// Interval at which the list of online processors is read.
+/// Interval at which the list of online processors and the time in run queues are read.
 const PROCESSORS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Length of a canary. It holds the processor and the time of sending.
@@ -44,17 +44,20 @@ pub fn start(shared: &Arc<SharedReceivePath>, stall_limit: Duration, realtime: b
 fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, shared: &Weak<SharedReceivePath>) {
     let mut canaries = Canaries::new(online_processors(), stall_limit, clock::now());
     let mut counted_at = clock::now();
+    let mut run_queue = RunQueue::default();
+    run_queue.take();
     while let Some(shared) = shared.upgrade() {
         let begun = clock::now();
         if begun.since(counted_at) >= PROCESSORS_INTERVAL {
             counted_at = begun;
             canaries.set_processors(online_processors());
+            run_queue.take();
         }
         let is_testing_all = shared.is_testing_all();
         // An ordinary thread also waits for busy loops, which says nothing about softirqs.
-        let times_moves = *scheduling == Scheduling::Fifo && shared.may_defer();
+        let times_waits = *scheduling == Scheduling::Fifo && shared.may_defer();
         for processor in canaries.next_processors(is_testing_all, begun) {
-            if times_moves {
+            if times_waits {
                 // A blocked processor holds this thread in the move. Readers must see that while it lasts.
                 canaries.note_moving(clock::now());
                 shared.publish(&canaries.state());
@@ -77,6 +80,27 @@ fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, share
             receive(socket, &mut canaries);
             shared.publish(&canaries.state());
         }
+        // A block of the processor on which this thread sleeps shows only when it is over.
+        let now = clock::now();
+        if times_waits && now.since(next) >= stall_limit {
+            canaries.note_late_wake_up(now.since(next), run_queue.take(), now);
+        }
+    }
+}
+
+/// The time for which this thread was ready to run, but had no processor.
+#[derive(Default)]
+struct RunQueue {
+    total: Duration,
+}
+
+impl RunQueue {
+    /// Returns the time since the last call. It is zero on a kernel without `CONFIG_SCHED_INFO`.
+    fn take(&mut self) -> Duration {
+        let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+        let nanos = text.split(' ').nth(1).and_then(|field| field.parse().ok());
+        let total = nanos.map_or(self.total, Duration::from_nanos);
+        total.saturating_sub(std::mem::replace(&mut self.total, total))
     }
 }
 
