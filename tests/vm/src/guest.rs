@@ -52,12 +52,41 @@ pub enum Device {
         tap: String,
         /// Last byte of the MAC address. It must be unique on the network.
         last_byte: u8,
+        /// The emulated hardware.
+        model: CardModel,
     },
     /// A clock that counts instructions. Each takes one nanosecond, and waiting takes no time. So the
     /// measured cost of a program does not depend on other work on this machine.
     InstructionClock,
     /// A second CPU.
     SecondCpu,
+}
+
+/// The hardware of a network card.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CardModel {
+    /// virtio-net, which keeps sending while softirqs wait.
+    Virtio,
+    /// Intel's 82574L. Like most real cards, it stops sending until a softirq has freed the sent packets.
+    E1000e,
+}
+
+impl CardModel {
+    /// Name of its kernel module.
+    #[must_use]
+    pub const fn module(self) -> &'static str {
+        match self {
+            Self::Virtio => "virtio_net",
+            Self::E1000e => "e1000e",
+        }
+    }
+
+    const fn qemu_device(self) -> &'static str {
+        match self {
+            Self::Virtio => "virtio-net-pci",
+            Self::E1000e => "e1000e",
+        }
+    }
 }
 
 /// The results of a guest.
@@ -162,12 +191,17 @@ impl Device {
                 "if=none,id=snapshots,format=qcow2,file={}",
                 file.display()
             )),
-            Self::Card { tap, last_byte } => qemu
+            Self::Card {
+                tap,
+                last_byte,
+                model,
+            } => qemu
                 .arg("-netdev")
                 .arg(format!("tap,id=net-{tap},ifname={tap},script=no,downscript=no"))
                 .arg("-device")
                 .arg(format!(
-                    "virtio-net-pci,id={tap},netdev=net-{tap},mac=52:54:00:00:00:{last_byte:02x},romfile="
+                    "{},id={tap},netdev=net-{tap},mac=52:54:00:00:00:{last_byte:02x},romfile=",
+                    model.qemu_device()
                 )),
             Self::InstructionClock => qemu.args(["-icount", "shift=0,sleep=off"]),
             // The last option wins.

@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::debian::Suite;
 
-/// Pattern for the packages that contain kernels.
-const PACKAGES: &str = "^linux-(image|binary|modules)-[0-9].*-cloud-amd64$";
+/// Pattern for the packages with kernels for VMs. They are small, and boot quickly.
+const CLOUD: &str = "^linux-(image|binary|modules)-[0-9].*-cloud-amd64$";
+/// Pattern for the packages with kernels that have all drivers.
+const GENERIC: &str = "^linux-(image|binary|modules)-[0-9].*[0-9]-amd64$";
 /// Version of the files in a cache entry. With a new version, kernels are downloaded again.
 const ENTRY_FORMAT: &str = "1";
 
@@ -123,13 +125,25 @@ impl Kernel {
     /// # Errors
     /// If Debian's packages cannot be downloaded.
     pub fn find(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+        Self::among(CLOUD, line, cache, progress)
+    }
+
+    /// The same with the drivers for real hardware.
+    ///
+    /// # Errors
+    /// If Debian's packages cannot be downloaded.
+    pub fn find_generic(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+        Self::among(GENERIC, line, cache, progress)
+    }
+
+    fn among(pattern: &str, line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
         let key = Key::default()
             .text(ENTRY_FORMAT)
-            .text(PACKAGES)
+            .text(pattern)
             .text(&format!("{:?}", line.source()));
         let folder = cache.entry(&format!("kernel-{}", line.name()), &key, |folder| {
             progress.stage(&format!("kernel {} fetched", line.name()), |_| {
-                fetch(line, folder)
+                fetch(pattern, line, folder)
             })
         })?;
         let release = fs::read_to_string(folder.join("release"))?;
@@ -157,11 +171,11 @@ impl Kernel {
 
 /// Downloads the newest kernel of a line. An index can name packages that its mirror no longer has. Then the
 /// previous release is used.
-fn fetch(line: Line, folder: &Path) -> Result<()> {
+fn fetch(pattern: &str, line: Line, folder: &Path) -> Result<()> {
     let (suite, _) = line.source();
     let apt = tempfile::tempdir_in(folder)?;
     let suite = Suite::open(suite, apt.path())?;
-    let names = suite.names(PACKAGES)?;
+    let names = suite.names(pattern)?;
     let mut errors = Vec::new();
     for (release, packages) in candidates(line, &names) {
         let unpacked = tempfile::tempdir_in(folder)?;

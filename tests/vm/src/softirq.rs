@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  hub (bridge, foreign packets) ─┬ steward-1 … steward-3, node-1 …   in namespaces: this machine's kernel
-//!                                 ├ node-4 or node-2, node-3          guests (tap, virtio-net): busy loops
+//!                                 ├ the last one or two nodes         guests (tap): busy loops
 //!                                 └ prober                            probes a guest every 10 ms: round trips, gaps
 //! ```
 //! Before the last step, nothing is lost, paused or cut on purpose. So each `Dead` before it is false.
@@ -12,6 +12,7 @@ mod guards;
 mod load;
 mod member;
 mod results;
+mod sender;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,7 +30,7 @@ use serde::{Deserialize, Serialize};
 pub use self::load::Load;
 use self::member::Member;
 pub use self::results::{Row, StallResults};
-use crate::guest::Device;
+use crate::guest::{CardModel, Device};
 use crate::kernel::Kernel;
 use crate::rootfs::{Parts, Rootfs};
 
@@ -47,6 +48,10 @@ pub enum Loaded {
     Subject,
     /// Two of three members. They are a quorum of the observers of the third.
     Observers,
+    /// One of twelve members. Above nine, the observers of a member are not its subjects.
+    OneOfTwelve,
+    /// One of four members. It also sends all that it can, through a card whose queue stops during a stall.
+    Sender,
 }
 
 impl Loaded {
@@ -56,14 +61,24 @@ impl Loaded {
         match self {
             Self::Subject => "subject",
             Self::Observers => "observers",
+            Self::OneOfTwelve => "one of twelve",
+            Self::Sender => "sender",
         }
     }
 
     /// Numbers of members on this machine and of guests.
     const fn members(self) -> (u8, u8) {
         match self {
-            Self::Subject => (3, 1),
+            Self::Subject | Self::Sender => (3, 1),
             Self::Observers => (1, 2),
+            Self::OneOfTwelve => (11, 1),
+        }
+    }
+
+    const fn card(self) -> CardModel {
+        match self {
+            Self::Subject | Self::Observers | Self::OneOfTwelve => CardModel::Virtio,
+            Self::Sender => CardModel::E1000e,
         }
     }
 }
@@ -137,7 +152,7 @@ impl StallTest<'_> {
             ..MeshOptions::new("softirq", detector, launcher)
         };
         let mut mesh = Mesh::up(&options, progress)?;
-        let boot = |number| Member::boot(self, &rootfs, &mesh, &name(number), devices);
+        let boot = |number| Member::boot(self, &rootfs, &mesh, &name(number), loaded.card(), devices);
         let mut guests: Vec<Member> = (here + 1..=last).map(boot).collect::<Result<_>>()?;
         for guest in &mut guests {
             guest.await_boot()?;

@@ -9,7 +9,7 @@ pub const STEWARDS: u8 = 3;
 /// Maximum number of agents in a mesh.
 pub const MAX_NODES: u8 = 200;
 /// UDP port of every steward.
-pub(super) const STEWARD_PORT: u16 = 274;
+pub const STEWARD_PORT: u16 = 274;
 
 /// IP version of the hosts' addresses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

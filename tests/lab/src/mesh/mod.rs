@@ -50,7 +50,7 @@ use crate::process;
 use crate::progress::Progress;
 
 pub use self::doctor::DoctorReport;
-pub use self::identity::{Family, MAX_NODES, Role, STEWARDS};
+pub use self::identity::{Family, MAX_NODES, Role, STEWARD_PORT, STEWARDS};
 pub use self::incident_log::{Death, dead_evidence};
 pub use self::link_faults::{LinkFault, LinkFaults};
 pub use self::options::{MeshOptions, MissingFeature};

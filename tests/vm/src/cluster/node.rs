@@ -11,7 +11,7 @@ use detector_lab::lab::Lab;
 use detector_lab::topology::Host;
 use detector_lab::{guest_node, process};
 
-use crate::guest::{Device, Guest};
+use crate::guest::{CardModel, Device, Guest};
 use crate::kernel::Kernel;
 use crate::machine::Machine;
 use crate::plan::{GuestMessage, Plan, Step};
@@ -136,6 +136,7 @@ impl<'a> GuestNode<'a> {
                 Device::Card {
                     tap: self.host.name(),
                     last_byte: self.host.0,
+                    model: CardModel::Virtio,
                 },
                 Device::Disk(self.disk.clone()),
             ],

@@ -6,13 +6,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use detector_lab::cache::Cache;
 use detector_lab::progress::Progress;
 use detector_lab::report;
 use xtask_options::SoftirqOptions;
 
 use super::BuiltPrograms;
 use super::count::CheckCount;
-use crate::kernel::Line;
+use crate::kernel::{Kernel, Line};
 use crate::results::Outcome;
 use crate::softirq::{DEFAULT_MODE, Load, Loaded, MeshPrograms, StallResults, StallTest};
 
@@ -29,17 +30,26 @@ impl BuiltPrograms {
     }
 }
 
-/// Measures and prints the whole table. Fails if a check does, or if a fix leaves longer gaps than the control has.
+/// Measures and prints the whole table. Results replace those of the same case in the file. Fails if a check does, or if a fix leaves longer gaps than the control has.
 pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: &Path) -> Result<ExitCode> {
     let programs = programs.for_meshes()?;
     let time = Duration::from_secs(options.seconds);
     let mut progress = Progress::terminal();
     let mut count = CheckCount::default();
-    let mut all = Vec::new();
+    let mut all = options.json.as_deref().map_or(Ok(Vec::new()), read)?;
     print!("{}", StallResults::HEAD);
     for line in &options.kernels {
-        let kernel = super::kernel(line, &mut progress)?;
         for case in &options.cases {
+            let find = if case == "sender" {
+                Kernel::find_generic
+            } else {
+                Kernel::find
+            };
+            let kernel = find(
+                line.parse().map_err(anyhow::Error::msg)?,
+                &Cache::open()?,
+                &mut progress,
+            )?;
             for (place, mode) in options.modes.iter().enumerate() {
                 let name = format!("{line}-{case}-{mode}");
                 let test = StallTest {
@@ -54,18 +64,25 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                         add(&mut count, &name, test.check_guards(&mut progress));
                         continue;
                     }
-                    ("guards", _) | ("flood", "leave") => continue,
+                    ("guards", _) | ("flood" | "twelve", "leave") => continue,
                     // No mode changes such a kernel.
                     _ if !test.defers() && place > 0 => continue,
                     ("subject", "leave") => (Loaded::Subject, &Load::ORDINARY),
                     ("subject", _) => (Loaded::Subject, &Load::ALL),
                     ("observers", _) => (Loaded::Observers, &Load::ORDINARY),
+                    ("twelve", _) => (Loaded::OneOfTwelve, &[Load::HEAVY]),
+                    ("sender", _) => (Loaded::Sender, &[Load::of(5_000)]),
                     ("flood", _) => (Loaded::Subject, &[Load::FLOOD]),
                     (unknown, _) => bail!("unknown case {unknown}"),
                 };
                 let results = test.measure(loaded, loads, time, &mut progress);
                 let outcome = results.and_then(|results| {
                     let outcome = check(&results);
+                    all.retain(|old| {
+                        !(old.kernel == results.kernel
+                            && old.mode == results.mode
+                            && old.has_loads_of(&results))
+                    });
                     all.push(results);
                     outcome
                 });
@@ -81,7 +98,10 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
         .iter()
         .filter(|results| results.defers && !results.can_stall())
     {
-        if let Some(control) = all.iter().find(|control| is_control(control, results)) {
+        if let Some(control) = all
+            .iter()
+            .find(|control| !control.defers && control.has_loads_of(results))
+        {
             let name = format!(
                 "gaps of {}, {}, {}",
                 results.kernel,
@@ -98,10 +118,13 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
     })
 }
 
-/// Whether `control` had the same loads on a kernel that delays no softirqs.
-fn is_control(control: &StallResults, results: &StallResults) -> bool {
-    let loads = |results: &StallResults| results.rows.iter().map(|row| row.load).collect::<Vec<_>>();
-    !control.defers && control.loaded == results.loaded && loads(control) == loads(results)
+/// Reads the results of an earlier run, if there was one.
+fn read(path: &Path) -> Result<Vec<StallResults>> {
+    if !path.exists() {
+        return Ok(Vec::new());
+    }
+    serde_json::from_slice(&fs::read(path)?)
+        .with_context(|| format!("{} is no result of this bench: name another file", path.display()))
 }
 
 fn compare_gaps(results: &StallResults, control: &StallResults) -> Result<()> {

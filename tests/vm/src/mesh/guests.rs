@@ -17,7 +17,7 @@ use detector_lab::netns::{Bridge, Namespace};
 use detector_lab::process;
 
 use super::driver::echo;
-use crate::guest::{Device, Guest};
+use crate::guest::{CardModel, Device, Guest};
 use crate::kernel::Kernel;
 use crate::machine::{GuestLine, Machine};
 use crate::plan::{GuestMessage, InteractiveRun, Plan, Step};
@@ -217,6 +217,7 @@ impl<'a> Guests<'a> {
                 Device::Card {
                     tap: mesh_guest.tap(),
                     last_byte: mesh_guest.number,
+                    model: CardModel::Virtio,
                 },
                 Device::Snapshots(self.snapshots(&mesh_guest.name)),
             ],

@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use detector_core::long_window::WindowReason;
 use detector_core::profile::STALL_WINDOW;
+use detector_core::verdict::Verdict;
 use detector_lab::progress::Progress;
 use detector_lab::wait::until;
 
 use super::member::Member;
-use super::{Loaded, Rig, StallTest};
+use super::{Load, Loaded, Rig, StallTest};
 use crate::guest::Device;
 
 const ORDINARY: &str = "SCHED_OTHER 0";
@@ -18,10 +19,6 @@ const RAISED: &str = "SCHED_FIFO 1";
 
 /// The sysctl that limits real-time threads.
 const THROTTLING: &str = "/proc/sys/kernel/sched_rt_runtime_us";
-
-/// Most blocks of a CPU until the agent has seen one. It misses those of the CPU on which its canary thread sleeps, so half
-/// of them here.
-const BLOCKS: usize = 20;
 
 /// Time limit for the agent and the stewards to report a change.
 const REPORTED: Duration = Duration::from_secs(20);
@@ -35,12 +32,15 @@ impl StallTest<'_> {
         let mut rig = self.start(Loaded::Subject, &[Device::SecondCpu], progress)?;
         let window_ms = self.window_ms()?;
         rig.await_window(None).context("no option given")?;
+        let mut excused = 0;
         if self.defers() {
             rig.subject()?
                 .await_ksoftirqd([RAISED; 2])
                 .context("no option given")?;
             rig.check_throttling().context("without throttling")?;
-            rig.check_blocked_cpu(window_ms).context("a blocked CPU")?;
+            excused = rig
+                .check_blocked_cpu(window_ms, progress)
+                .context("a blocked CPU")?;
             rig.subject()?.check_cleanup().context("cleanup")?;
         } else {
             let guest = rig.subject()?;
@@ -49,7 +49,7 @@ impl StallTest<'_> {
             ensure!(!removed.contains("softirq"), "{removed}");
         }
         let mistakes = rig.mesh.false_verdicts()?;
-        ensure!(mistakes.is_empty(), "{mistakes:#?}");
+        ensure!(mistakes.len() == excused, "{mistakes:#?}");
         rig.down()
     }
 }
@@ -84,22 +84,40 @@ impl Rig {
         self.await_window(None)
     }
 
-    /// A block that is too short for a verdict widens the window for the next one. A real-time loop above the agent's
-    /// priority stands in for a system call that cannot be preempted.
-    fn check_blocked_cpu(&mut self, window_ms: u64) -> Result<()> {
-        let block = format!(
+    /// Blocks the CPU that receives the packets. Each block must widen the window, so that a second one of its length
+    /// causes no verdict. Returns the number of verdicts during the first block that is longer than the window.
+    fn check_blocked_cpu(&mut self, window_ms: u64, progress: &mut Progress) -> Result<usize> {
+        self.subject()?
+            .run("for irq in /proc/irq/*/virtio*; do echo 2 >$irq/../smp_affinity; done")?;
+        let _floods = self.flood(Load::HEAVY.rate)?;
+        let (short_ms, long_ms) = (window_ms * 6 / 10, window_ms * 6);
+        let short = self.block_cpu(short_ms)?;
+        let (first, second) = (self.block_cpu(long_ms)?, self.block_cpu(long_ms)?);
+        progress.print(format!(
+            "`Dead` of all stewards: {short} in a block of {short_ms} ms, {first} in one of {long_ms} ms, {second} in the next"
+        ));
+        ensure!(short + second == 0, "a block within the window caused a verdict");
+        Ok(first)
+    }
+
+    /// Returns the number of verdicts that a block causes. A real-time loop above the agent's priority stands in for a
+    /// system call that cannot be preempted.
+    fn block_cpu(&mut self, ms: u64) -> Result<usize> {
+        let before = self.mesh.false_verdicts()?.len();
+        self.subject()?.run(&format!(
             "busybox taskset -p 1 $$ >/dev/null; busybox taskset 2 chrt -f 50 sh -c 'while :; do :; done' & \
-             busybox usleep {}; kill -9 $!; busybox usleep 300000",
-            window_ms * 700
-        );
-        for _ in 0..BLOCKS {
-            let guest = self.subject()?;
-            guest.run(&block)?;
-            if guest.status()?.long_window.is_some() {
-                return self.await_window(Some(WindowReason::Stalled));
-            }
-        }
-        bail!("the agent has seen none of {BLOCKS} blocks")
+             busybox usleep {ms}000; kill -9 $!"
+        ))?;
+        until(
+            &format!("the window is longer than two blocks of {ms} ms"),
+            REPORTED,
+            || {
+                let judged = self.judged()?;
+                Ok(judged.verdict == Verdict::Alive && judged.window_ms > 2 * ms)
+            },
+        )?;
+        self.await_window(Some(WindowReason::Stalled))?;
+        Ok(self.mesh.false_verdicts()?.len() - before)
     }
 }
 

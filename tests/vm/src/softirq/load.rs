@@ -1,5 +1,6 @@
 //! Loads the guests in several ways, one after the other, and then cuts the power of a host.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -31,8 +32,11 @@ pub struct Load {
 }
 
 impl Load {
-    /// Traffic that leaves time for the loops, and traffic that hardly does.
-    pub const ORDINARY: [Self; 2] = [Self::of(2_000), Self::of(20_000)];
+    /// Traffic that hardly leaves time for the loops.
+    pub const HEAVY: Self = Self::of(20_000);
+
+    /// Light and heavy traffic.
+    pub const ORDINARY: [Self; 2] = [Self::of(2_000), Self::HEAVY];
 
     /// More packets than an emulated CPU can receive.
     pub const FLOOD: Self = Self::of(100_000);
@@ -40,10 +44,10 @@ impl Load {
     /// The loads that a fix must bear: with the loops in a cgroup too, and without an agent.
     pub const ALL: [Self; 5] = [
         Self::of(2_000),
-        Self::of(20_000),
+        Self::HEAVY,
         Self {
             in_cgroup: true,
-            ..Self::of(20_000)
+            ..Self::HEAVY
         },
         Self {
             killed: true,
@@ -51,7 +55,7 @@ impl Load {
         },
         Self {
             killed: true,
-            ..Self::of(20_000)
+            ..Self::HEAVY
         },
     ];
 
@@ -87,7 +91,7 @@ impl StallTest<'_> {
         let mut rows = Vec::new();
         for load in loads {
             let mut row;
-            (prober, row) = rig.measure(prober, *load, time)?;
+            (prober, row) = rig.measure(prober, loaded, *load, time)?;
             // Under load, the agent may get no CPU for an answer.
             if !load.killed {
                 status = rig.subject()?.status()?;
@@ -98,7 +102,7 @@ impl StallTest<'_> {
         let floods = rig.flood(loads.last().context("no load")?.rate)?;
         let judged = rig.judged()?;
         let death = match loaded {
-            Loaded::Subject => {
+            Loaded::Subject | Loaded::OneOfTwelve | Loaded::Sender => {
                 let process = rig.subject()?.process();
                 rig.mesh.cut_external(&subject, judged.boot, process)?
             }
@@ -131,7 +135,7 @@ impl StallTest<'_> {
 
 impl Rig {
     /// Sends foreign packets to all guests, and waits until the load has settled.
-    fn flood(&self, rate: u64) -> Result<Vec<Flood>> {
+    pub(super) fn flood(&self, rate: u64) -> Result<Vec<Flood>> {
         let start = |guest: &Member| {
             let flood = Flood::start(self.mesh.hub(), rate)?;
             flood.set_target(Some(self.mesh.address(guest.name())?));
@@ -142,7 +146,13 @@ impl Rig {
         floods
     }
 
-    fn measure(&mut self, prober: MemberProber, load: Load, time: Duration) -> Result<(MemberProber, Row)> {
+    fn measure(
+        &mut self,
+        prober: MemberProber,
+        loaded: Loaded,
+        load: Load,
+        time: Duration,
+    ) -> Result<(MemberProber, Row)> {
         let (dead, deaf) = self.mistakes()?;
         for guest in &mut self.guests {
             guest.move_loops(load.in_cgroup)?;
@@ -150,15 +160,22 @@ impl Rig {
                 guest.kill_agent()?;
             }
         }
+        let sender = (loaded == Loaded::Sender)
+            .then(|| self.start_sender())
+            .transpose()?;
         let floods = self.flood(load.rate)?;
         let before = self.subject()?.cpu_ticks()?;
-        let (prober, echoes) = prober.probe_for(time)?;
+        let probe = || prober.probe_for(time);
+        let ((prober, echoes), sent) = match sender {
+            Some(sender) => sender
+                .during(self.mesh.hub(), time, probe)
+                .map(|(done, sent)| (done, Some(sent)))?,
+            None => (probe()?, None),
+        };
         let window_ms = self.judged()?.window_ms;
         let after = self.subject()?.cpu_ticks()?;
         drop(floods);
         let mistakes = self.mistakes()?;
-        #[expect(clippy::cast_possible_truncation, reason = "the times are far below 49 days")]
-        let whole = |times: &[f64]| times.iter().map(|ms| ms.round() as u32).collect();
         let row = Row {
             load,
             asked: echoes.sent,
@@ -168,8 +185,9 @@ impl Rig {
             window_ms,
             stall_ms: None,
             user_percent: (after.user - before.user) * 100 / (after.all - before.all).max(1),
-            round_trips: whole(&echoes.round_trips),
-            gaps: whole(&echoes.gaps),
+            round_trips: histogram(&echoes.round_trips),
+            gaps: histogram(&echoes.gaps),
+            sent,
         };
         Ok((prober, row))
     }
@@ -189,4 +207,14 @@ impl Rig {
         });
         Ok((dead, deaf.count()))
     }
+}
+
+/// Counts how often each whole number of ms occurs.
+#[expect(clippy::cast_possible_truncation, reason = "the times are far below 49 days")]
+fn histogram(times: &[f64]) -> Vec<(u32, usize)> {
+    let mut counts = BTreeMap::new();
+    for ms in times {
+        *counts.entry(ms.round() as u32).or_default() += 1;
+    }
+    counts.into_iter().collect()
 }

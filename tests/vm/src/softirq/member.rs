@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use detector_core::long_window::LongWindow;
 use detector_lab::mesh::Mesh;
 use rustix::process::Pid;
 use serde::Deserialize;
 
 use super::{DEFAULT_MODE, READY, StallTest};
-use crate::guest::{Device, Guest};
+use crate::guest::{CardModel, Device, Guest};
 use crate::machine::Machine;
 use crate::plan::{GuestMessage, InteractiveRun, Order, Plan, Step};
 use crate::rootfs::{Content, Rootfs};
@@ -28,8 +27,8 @@ const ROSTER: &str = "/roster.toml";
 const STATE: &str = "/var/lib/node-failure-detector";
 const SOCKET: &str = "/run/node-failure-detector/agent.sock";
 const CGROUPS: &str = "/sys/fs/cgroup";
-/// Kernel modules for networks.
-const MODULES: [&str; 5] = ["virtio_pci", "virtio_net", "sch_ingress", "cls_bpf", "af_packet"];
+/// Kernel modules for networks, beside that of the card.
+const MODULES: [&str; 4] = ["virtio_pci", "sch_ingress", "cls_bpf", "af_packet"];
 
 /// A running guest. It is killed when this value is dropped.
 #[derive(Debug)]
@@ -48,7 +47,6 @@ pub(super) struct MemberStatus {
     pub(super) softirqs: String,
     pub(super) softirq_fault: Option<String>,
     pub(super) stall_ms: f64,
-    pub(super) long_window: Option<LongWindow>,
 }
 
 /// CPU time of a guest since its boot, in ticks.
@@ -66,6 +64,7 @@ impl Member {
         rootfs: &Rootfs,
         mesh: &Mesh,
         name: &str,
+        model: CardModel,
         devices: &[Device],
     ) -> Result<Self> {
         let folder = test.folder.join(name);
@@ -88,10 +87,12 @@ impl Member {
             ..Plan::default()
         };
         let initramfs = folder.join("initramfs");
-        rootfs.write(test.kernel, &MODULES, &plan, &files(mesh, name)?, &initramfs)?;
+        let modules = [MODULES.as_slice(), &[model.module()]].concat();
+        rootfs.write(test.kernel, &modules, &plan, &files(mesh, name)?, &initramfs)?;
         let card = Device::Card {
             tap: name.to_owned(),
             last_byte: name.bytes().last().unwrap_or_default(),
+            model,
         };
         let guest = Guest {
             kernel: test.kernel,

@@ -4,6 +4,7 @@ use detector::softirq::deferral::Deferral;
 use detector_core::profile::{MIN_REPORTED_STALL_MS, STALL_WINDOW};
 use serde::{Deserialize, Serialize};
 
+use super::sender::Sent;
 use super::{Load, Loaded};
 
 /// Above this rate, a host that stalls loses most echoes, and its death may get no verdict.
@@ -29,10 +30,13 @@ pub struct Row {
     pub stall_ms: Option<f64>,
     /// Share of the guest's CPU that was left for processes.
     pub user_percent: u64,
-    /// Round trips, in ms.
-    pub round_trips: Vec<u32>,
-    /// Times from one echo to the next, in ms.
-    pub gaps: Vec<u32>,
+    /// Round trips in ms, each with its count.
+    pub round_trips: Vec<(u32, usize)>,
+    /// Times from one echo to the next in ms, each with its count.
+    pub gaps: Vec<(u32, usize)>,
+    /// What the guest has sent, if it is a [`Loaded::Sender`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sent: Option<Sent>,
 }
 
 /// The results of a measurement.
@@ -77,6 +81,13 @@ impl StallResults {
         self.defers && self.mode == "leave"
     }
 
+    /// Whether both had the same members under the same loads.
+    #[must_use]
+    pub fn has_loads_of(&self, other: &Self) -> bool {
+        let loads = |results: &Self| results.rows.iter().map(|row| row.load).collect::<Vec<_>>();
+        self.loaded == other.loaded && loads(self) == loads(other)
+    }
+
     /// The longest time without an echo under any load, in ms.
     #[must_use]
     pub fn longest_gap(&self) -> u32 {
@@ -106,6 +117,10 @@ impl StallResults {
             check(
                 row.false_dead == 0,
                 format!("{load:?}: {} false `Dead` verdicts", row.false_dead),
+            );
+            check(
+                row.sent.is_none_or(|sent| sent.bulk_kib > 0),
+                format!("{load:?}: the guest sent no bulk traffic"),
             );
             if self.can_stall() {
                 let is_long = u128::from(row.window_ms) >= STALL_WINDOW.as_millis();
@@ -171,6 +186,12 @@ impl StallResults {
                 row.deaf,
             ));
         }
+        for sent in self.rows.iter().filter_map(|row| row.sent) {
+            text.push_str(&format!(
+                "beside {} KiB, {} messages reached a steward; the longest gap has {} ms\n",
+                sent.bulk_kib, sent.messages, sent.longest_gap_ms
+            ));
+        }
         text.push_str(&format!(
             "{}: {}; can stall: {}; a death: {}\n",
             head.join(", "),
@@ -190,6 +211,6 @@ impl StallResults {
 
 impl Row {
     fn longest_gap(&self) -> u32 {
-        self.gaps.iter().copied().max().unwrap_or_default()
+        self.gaps.iter().map(|(ms, _)| *ms).max().unwrap_or_default()
     }
 }

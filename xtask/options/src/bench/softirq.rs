@@ -10,7 +10,7 @@ use crate::{KERNELS, PROFILES};
 const MODES: [&str; 4] = ["auto", "leave", "fifo", "threaded"];
 
 /// The cases. Each boots guests of its own.
-const CASES: [&str; 4] = ["guards", "subject", "observers", "flood"];
+const CASES: [&str; 6] = ["guards", "subject", "observers", "twelve", "sender", "flood"];
 
 /// Measures echoes and verdicts of guests whose softirqs wait for busy processors.
 #[derive(Debug, Args)]
@@ -21,7 +21,7 @@ pub struct SoftirqOptions {
     /// Value of the agents' `--softirq` (may be repeated). For auto, the agents get no option
     #[arg(long = "cure", value_name = "MODE", default_values = ["auto", "leave"], value_parser = MODES)]
     pub modes: Vec<String>,
-    /// The limits of auto, a loaded subject, loaded observers, or a flooded subject (may be repeated)
+    /// The limits of auto, a loaded subject, loaded observers, a mesh of twelve, bulk traffic from an e1000e, or a flood (may be repeated)
     #[arg(long = "case", value_name = "NAME", default_values = CASES, value_parser = CASES)]
     pub cases: Vec<String>,
     /// Seconds for each load
@@ -30,7 +30,7 @@ pub struct SoftirqOptions {
     /// Profile of all agents and stewards
     #[arg(long, default_value = "cloud", value_parser = PROFILES)]
     pub profile: String,
-    /// Writes the samples to this file
+    /// Writes the samples to this file. If it exists, only the measured cases are replaced
     #[arg(long)]
     pub json: Option<PathBuf>,
 }
