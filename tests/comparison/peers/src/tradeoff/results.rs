@@ -105,6 +105,18 @@ impl Point {
     }
 }
 
+/// How much slower `point` is than the fastest other detector that makes mistakes no more often, in ms.
+fn behind_ms(point: &Point, all: &[Point]) -> Option<f64> {
+    let rate = |point: &Point| point.mistakes as f64 / point.node_hours;
+    let rivals = all
+        .iter()
+        .filter(|other| other.peer != point.peer && other.fault == point.fault && rate(other) <= rate(point));
+    let fastest = rivals
+        .filter_map(|rival| rival.detect_p50_ms)
+        .min_by(f64::total_cmp)?;
+    Some(point.detect_p50_ms? - fastest)
+}
+
 /// The time of these slots for all nodes.
 fn node_hours<'a>(slots: impl Iterator<Item = &'a Slot>) -> f64 {
     let seconds: f64 = slots.map(|slot| slot.total().as_secs_f64()).sum();
@@ -193,6 +205,7 @@ impl Results {
             vec![
                 format!("{}: {} {}", point.fault, point.peer, point.setting),
                 figure(point.detect_p50_ms, 0),
+                figure(behind_ms(point, &self.points), 0),
                 point
                     .deaths_ms
                     .iter()
@@ -212,6 +225,7 @@ impl Results {
         let header = [
             "fault and detector",
             "p50 ms",
+            "behind ms",
             "missed",
             "mistakes",
             "node-hours",
@@ -287,7 +301,7 @@ mod tests {
     use serde_json::{Value, json};
     use xtask_options::TradeoffOptions;
 
-    use super::{CONTENDERS, Point, Results, Usage};
+    use super::{CONTENDERS, Point, Results, Usage, behind_ms};
     use crate::journal::{Entry, Statement};
     use crate::peer::neighbours;
     use crate::tradeoff::{tally, trace};
@@ -328,8 +342,27 @@ mod tests {
             assert_eq!(points.pointer(&format!("/3/{name}")), Some(expected), "{name}");
         }
         assert_eq!(points.pointer("/4/fault"), Some(&Value::from("mix")));
-        assert_eq!(points.pointer("/4/mistakes"), Some(&Value::from(12)));
+        assert_eq!(points.pointer("/4/mistakes"), Some(&Value::from(24)));
         Ok(())
+    }
+
+    #[test]
+    fn only_a_rival_with_as_few_mistakes_for_each_hour_is_ahead() {
+        let point = |peer: &str, ms, mistakes, node_hours| Point {
+            peer: peer.to_owned(),
+            detect_p50_ms: Some(ms),
+            mistakes,
+            node_hours,
+            ..Point::default()
+        };
+        let all = [
+            point("ours", 50.0, 6, 1.0),
+            point("ours", 30.0, 6, 1.0),
+            point("careless", 20.0, 7, 1.0),
+            point("partly measured", 25.0, 4, 0.5),
+            point("rival", 42.0, 6, 1.0),
+        ];
+        assert_eq!(all.first().and_then(|ours| behind_ms(ours, &all)), Some(8.0));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The trace of faults, which follows from a seed. This module does no IO.
 //!
-//! It has a calm beginning, and then one part for each kind of fault. A part consists of rounds: one death, and three
+//! It has a calm beginning, and then one part for each kind of fault. A part consists of rounds: one death, and some
 //! faults. Faults are far denser than in any real cluster, so that a run of minutes shows differences.
 
 use std::ops::RangeInclusive;
@@ -18,8 +18,6 @@ pub(super) const CALM: Duration = Duration::from_secs(8);
 const DEATH: Duration = Duration::from_secs(1);
 /// Time after each event. Late verdicts still belong to the event.
 const GAP: Duration = Duration::from_millis(400);
-/// Number of faults in a round.
-const FAULTS: usize = 3;
 /// The rounds with loss take these rates in turn, in percent of the packets in each direction.
 const LOSS_PERCENT: [u8; 3] = [1, 5, 20];
 /// One of so many bursts hits only one link.
@@ -57,6 +55,15 @@ impl Fault {
                 "all packets are lost for 5 to 500 ms: of a node, or of one link in every fourth burst"
             }
             Self::Loss => "all links lose 1, 5 or 20 % of the packets in each direction, independently",
+        }
+    }
+
+    /// Number of its events in a round. Every detector mistakes a long pause or burst for a death, so only many lengths
+    /// tell two neighbouring settings apart.
+    const fn events(self) -> usize {
+        match self {
+            Self::Starved | Self::Loss => 3,
+            Self::Pause | Self::Burst => 9,
         }
     }
 
@@ -123,8 +130,15 @@ pub(super) fn generate(seed: u64, rounds: u16) -> Vec<Slot> {
     }];
     let mut victim = 0;
     for fault in Fault::ALL {
-        let lengths = lengths(fault.lengths_ms(), usize::from(rounds) * FAULTS, &mut random);
-        for (round, loss_percent) in lengths.chunks(FAULTS).zip(LOSS_PERCENT.into_iter().cycle()) {
+        let lengths = lengths(
+            fault.lengths_ms(),
+            usize::from(rounds) * fault.events(),
+            &mut random,
+        );
+        for (round, loss_percent) in lengths
+            .chunks(fault.events())
+            .zip(LOSS_PERCENT.into_iter().cycle())
+        {
             let faults = round.iter().map(|(rank, length)| (Some(*rank), *length));
             for (rank, length) in std::iter::once((None, DEATH)).chain(faults) {
                 victim = victim % NODES + 1;
@@ -179,7 +193,7 @@ mod tests {
 
     #[test]
     fn each_doubling_of_the_length_has_as_many_pauses() {
-        let trace = generate(1, 9);
+        let trace = generate(1, 3);
         for shortest in [5, 10, 20, 40, 80, 160, 320, 640] {
             let pauses = trace.iter().filter(|slot| slot.event == Event::Pause);
             let count = pauses
