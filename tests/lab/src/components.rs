@@ -141,6 +141,8 @@ impl Components<'_> {
             "--use-service-account-credentials=true".to_owned(),
             format!("--cluster-signing-cert-file={}", self.pki("ca.crt")),
             format!("--cluster-signing-key-file={}", self.pki("ca.key")),
+            // A claim that it sees before its volume is bound only at the next sync, by default after 15 s.
+            "--pvclaimbinder-sync-period=1s".to_owned(),
         ]);
         self.service(on, CONTROLLER_MANAGER, flags)
     }
