@@ -1,4 +1,4 @@
-//! A guest that sends all that it can. During a stall, its card's queue stops, and so do its signs of life.
+//! A guest that sends all that it can. During a stall, its card's queue can stop, and its signs of life with it.
 
 use std::io::Read as _;
 use std::net::{IpAddr, Shutdown, TcpStream};
