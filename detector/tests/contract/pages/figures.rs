@@ -1,5 +1,7 @@
 //! Tables of measured figures, from the JSON files in `tests/lab/measured`.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
@@ -27,6 +29,7 @@ pub(super) const PARTS: &[Part] = &[
     ("echo", echo),
     ("cost", cost),
     ("signals", signals),
+    ("softirq", softirq),
 ];
 
 /// A file of samples, and the arguments of `cargo xtask bench` that wrote it.
@@ -95,12 +98,17 @@ impl Run {
     /// A paragraph with the command, and with all that the file says about machine, commit and wrong verdicts.
     fn method(&self) -> String {
         let Source(file, arguments) = self.source;
-        let text = |key| self.json.get(key).and_then(Value::as_str);
-        let mut facts = Vec::from_iter(text("machine").map(machine));
-        facts.extend(text("commit").map(|commit| {
+        let mut facts: Vec<_> = texts(&self.json, "machine").into_iter().map(machine).collect();
+        let commits = texts(&self.json, "commit").into_iter().map(|commit| {
             let modified = if commit.ends_with("-dirty") { "+" } else { "" };
-            format!("commit `{commit:.7}`{modified}")
-        }));
+            format!("`{commit:.7}`{modified}")
+        });
+        match commits.collect::<Vec<_>>().as_slice() {
+            [one] => facts.push(format!("commit {one}")),
+            [one, other] => facts.push(format!("commits {one} and {other}")),
+            // The page names the first and the last.
+            _ => {}
+        }
         facts.extend(
             self.json
                 .get("false_verdicts")
@@ -109,6 +117,14 @@ impl Run {
         facts.push(format!("[samples]({file}.json)"));
         format!("\n`cargo xtask bench {arguments}`: {}.\n", facts.join(", "))
     }
+}
+
+/// The different texts with this key, at any depth. The parts of a file can be from several runs.
+fn texts<'a>(json: &'a Value, key: &str) -> BTreeSet<&'a str> {
+    let fields = json.as_object().into_iter().flat_map(|object| object.values());
+    let inner = fields.chain(json.as_array().into_iter().flatten());
+    let own = json.get(key).and_then(Value::as_str);
+    inner.flat_map(|inner| texts(inner, key)).chain(own).collect()
 }
 
 /// The description of a machine without what the page says of all machines, and without the build of its kernel.
@@ -426,31 +442,20 @@ fn api_server() -> Result<String> {
     Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }
 
-/// Only medians, because builds disturbed this run.
+/// The fastest detectors with a vote.
 fn shortest_window() -> Result<String> {
-    let run = Run::load(Source(
+    peers_of(Source(
         "peers-20ms",
-        "peers --peer node-failure-detector,foca --setting tuned",
-    ))?;
-    let cells = run.list("cells")?;
-    let row = |peer: &str| {
-        let medians = [(9, "idle"), (9, "busy"), (50, "idle")].map(|(nodes, load)| {
-            let is_wanted =
-                |cell: &&Value| cell["peer"] == peer && cell["n"] == nodes && cell["load"] == load;
-            cell(
-                cells.iter().find(is_wanted).unwrap_or(&Value::Null),
-                "detect_p50_ms",
-                "",
-            )
-        });
-        [vec![peer.to_owned()], medians.to_vec()].concat()
-    };
-    let rows = ["node-failure-detector", "foca"].map(row);
-    Ok(table(&["Tuned, p50", "Idle", "Busy", "50 nodes"], rows) + &run.method())
+        "peers --peer node-failure-detector,foca,memberlist --setting tuned",
+    ))
 }
 
 fn peers() -> Result<String> {
-    let run = Run::load(Source("peers", "peers"))?;
+    peers_of(Source("peers", "peers"))
+}
+
+fn peers_of(source: Source) -> Result<String> {
+    let run = Run::load(source)?;
     let cells = run.list("cells")?;
     let name = |cell: &Value| {
         let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
@@ -493,7 +498,7 @@ fn peers() -> Result<String> {
 
 /// The mix of all faults, with one row for each detector and one column for each setting.
 fn tradeoff() -> Result<String> {
-    let run = Run::load(Source("tradeoff", "tradeoff --rounds 6"))?;
+    let run = Run::load(Source("tradeoff", "tradeoff"))?;
     let points = run.list("points")?;
     let rows = ["node-failure-detector", "foca", "memberlist", "keepalived-bfd"].map(|peer| {
         let mut mix: Vec<_> = points
@@ -623,6 +628,49 @@ fn signals() -> Result<String> {
         ),
     ])?;
     Ok(times("Fault", rows) + &run.method())
+}
+
+/// The longest gap between echoes and the time to a verdict, with one column for each kernel.
+fn softirq() -> Result<String> {
+    let run = Run::load(Source("softirq", "softirq"))?;
+    let all = run.json.as_array().context("softirq.json is no list")?;
+    let cases = [
+        (
+            "Busy subject, also with its agent killed",
+            "subject",
+            "auto",
+            2_000,
+        ),
+        ("Busy observers", "observers", "auto", 2_000),
+        ("One of twelve members", "one_of_twelve", "auto", 20_000),
+        ("Bulk traffic from an e1000e", "sender", "auto", 5_000),
+        ("Flood of 100,000 packets a second", "subject", "auto", 100_000),
+        ("Busy subject with `leave`", "subject", "leave", 2_000),
+        ("The e1000e with `leave`", "sender", "leave", 5_000),
+    ];
+    let rows = cases.map(|(label, loaded, mode, first_rate)| {
+        let cells = ["5.10.", "6.1.", "6.12."].map(|kernel| {
+            let results = all.iter().find(|results| {
+                results["kernel"]
+                    .as_str()
+                    .is_some_and(|own| own.starts_with(kernel))
+                    && (&results["loaded"], &results["cure"]) == (&loaded.into(), &mode.into())
+                    && results["rows"][0]["rate"] == first_rate
+            })?;
+            let loads = results["rows"].as_array()?.iter();
+            let gaps = loads.filter_map(|load| load["gaps"].as_array()?.last()?[0].as_f64());
+            let verdict = results["verdict_ms"]
+                .as_f64()
+                .map_or_else(|| "none".into(), number);
+            Some(format!("{} / {verdict}", number(gaps.reduce(f64::max)?)))
+        });
+        [
+            vec![label.to_owned()],
+            cells.map(Option::unwrap_or_default).to_vec(),
+        ]
+        .concat()
+    });
+    Ok(table(&["Load", "Linux 5.10", "6.1", "6.12 (control)"], rows) + &run.method())
 }
 
 #[test]
