@@ -2,17 +2,15 @@
 //!
 //! The crate `detector_core` decides. This crate reads clocks, loads kernel programs, and executes commands. The
 //! library is internal to this repository: users rely on the binary, its configuration, its outputs and its
-//! Kubernetes objects.
+//! Kubernetes objects. The crate `detector_client` has the commands for a laptop, and what they share with this crate.
 //!
 //! | module | reaches |
 //! |---|---|
 //! | [`cli`] | nothing: it turns options into a configuration |
 //! | [`clock`] | clocks, boot id, random numbers |
 //! | [`datapath`] | kernel programs that answer probes, their maps and pins |
-//! | [`cluster`] | the API server, for people at a laptop |
 //! | [`disk`] | the state directory: key, copy of the roster, incidents; the file of a static roster |
 //! | [`doctor`] | the whole host, for `detector doctor` |
-//! | `encoding` | nothing: it decodes files that people write |
 //! | [`host`] | services, processes and mounts of the host, and the log of its kernel |
 //! | [`kube`] | the API servers |
 //! | [`memory`] | the memory of the process: locked pages, pages that only the start needed |
@@ -20,7 +18,6 @@
 //! | [`netlink`] | interfaces, routes and packet filter of the host, by netlink |
 //! | [`realtime`] | the mesh socket, the real-time threads, and their queues to tokio |
 //! | [`refusals`] | the packet filter: connections to dead pods |
-//! | [`saved_file`] | logs and objects that people have saved |
 //! | [`signals`] | programs at functions of the kernel |
 //! | [`softirq`] | softirqs of the kernel: an experiment, canaries, the scheduling of threads |
 //! | [`status`] | the Unix socket of `detector status` |
@@ -28,11 +25,9 @@
 
 pub mod cli;
 pub mod clock;
-pub mod cluster;
 pub mod datapath;
 pub mod disk;
 pub mod doctor;
-mod encoding;
 pub mod host;
 pub mod kube;
 pub mod memory;
@@ -40,7 +35,6 @@ pub mod metrics;
 pub mod netlink;
 pub mod realtime;
 pub mod refusals;
-pub mod saved_file;
 pub mod signals;
 pub mod softirq;
 pub mod status;

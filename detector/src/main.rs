@@ -10,8 +10,9 @@ use anyhow::Context;
 use detector::cli::{Action, DiagnoseConfig, PlanConfig, action, command, environment};
 use detector::host::saved_log::{Diagnosis, SavedMounts};
 use detector::kube::client::Servers;
-use detector::kube::{give_back, plan};
-use detector::{cluster, datapath, disk, doctor, refusals, saved_file, status};
+use detector::{datapath, disk, doctor, refusals, status};
+use detector_client::kube::{give_back, plan};
+use detector_client::{cluster, saved_file};
 use detector_core::roster;
 
 fn main() -> ExitCode {
@@ -104,7 +105,7 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
         Action::GiveBack { kubeconfig } => {
             let lines = daemon::small_runtime()?.block_on(async {
                 let servers = Servers::connect(kubeconfig.as_deref()).await?;
-                give_back::run(&servers).await
+                give_back::run(&*servers).await
             })?;
             daemon::print_line(&if lines.is_empty() {
                 "no pod is handed over".to_owned()
@@ -155,7 +156,7 @@ fn print_plan(config: &PlanConfig) -> anyhow::Result<()> {
     let report = if config.files.is_empty() {
         daemon::small_runtime()?.block_on(async {
             let servers = Servers::connect(config.kubeconfig.as_deref()).await?;
-            plan::from_cluster(node, &servers, scope, force).await
+            plan::from_cluster(node, &*servers, scope, force).await
         })?
     } else {
         plan::from_files(node, &config.files, scope, force)?

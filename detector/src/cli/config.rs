@@ -1,7 +1,7 @@
-//! All options of agents and stewards, and the configuration that they result in.
+//! The configuration that results from the options of agents and stewards.
 //!
 //! A new option needs a row in [`TABLE`], a field in the configuration of its role or in the remediation's settings,
-//! and the line in `validate` that fills this field. Tests write the chart's schema and the manual from the row.
+//! and the line in `validate` that fills this field.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use tracing_subscriber::filter::Targets;
 
-use super::parse::{self, one_of, optional};
-use super::raw::{ConfigError, Kind, OptionSpec, RawOptions, Role};
+use super::parse::{self, SWITCH, one_of, optional};
+use super::raw::{ConfigError, RawOptions};
 pub use crate::datapath::EchoChoice;
 use crate::doctor;
 use crate::host::rules::{Problem, Rule};
@@ -18,324 +18,10 @@ use crate::host::user_rules::UserRules;
 use crate::kube::conditions::ConditionNames;
 use crate::refusals::RefusalChoice;
 use crate::softirq::fix::SoftirqMode;
+pub use detector_client::options::TABLE;
+use detector_client::options::steward::{force, kubeconfig, scope};
 use detector_core::profile::Profile;
-use detector_core::remediation::scope::{Labels, Scope};
-use detector_core::remediation::{Force, Mode, Settings};
-
-const fn option(
-    name: &'static str,
-    role: Role,
-    kind: Kind,
-    default: &'static str,
-    help: &'static str,
-) -> OptionSpec {
-    OptionSpec {
-        name,
-        role,
-        kind,
-        default,
-        help,
-    }
-}
-
-/// The names in a table of values.
-#[expect(clippy::indexing_slicing, reason = "the compiler evaluates this function")]
-const fn words<T, const N: usize>(table: &[(&'static str, T); N]) -> [&'static str; N] {
-    let (mut words, mut index) = ([""; N], 0);
-    while index < N {
-        words[index] = table[index].0;
-        index += 1;
-    }
-    words
-}
-
-/// All options of both roles: name, role, kind of value, default value and help text.
-pub const TABLE: &[OptionSpec] = &[
-    option(
-        "node-name",
-        Role::Both,
-        Kind::Text,
-        "",
-        "Name of the Node on which this process runs. In a pod, set it from spec.nodeName.",
-    ),
-    option(
-        "profile",
-        Role::Both,
-        Kind::Profile,
-        "lan",
-        "Time without echoes before a host is declared dead: fast (60 ms), lan (120 ms), cloud (500 ms), wan (2 s), \
-         or a window from 20ms to 10s, such as 40ms or 1.5s. It must be the same for all agents and stewards.",
-    ),
-    option(
-        "port",
-        Role::Both,
-        Kind::Port,
-        "273",
-        "UDP port of all agents, 1-65535. It must be the same for all agents and stewards. \
-         CNI plugins do not rewrite ports below 1024.",
-    ),
-    option(
-        "steward-port",
-        Role::Steward,
-        Kind::Port,
-        "274",
-        "UDP port of this steward, 1-65535",
-    ),
-    option(
-        "address",
-        Role::Steward,
-        Kind::IpAddress,
-        "",
-        "IP address at which agents reach this steward. The default is the address of its Node, also if it changes.",
-    ),
-    option(
-        "roster",
-        Role::Both,
-        Kind::Text,
-        "",
-        "TOML file with a static list of members, for labs without Kubernetes",
-    ),
-    option(
-        "kubeconfig",
-        Role::Both,
-        Kind::Path,
-        "",
-        "Kubeconfig file. The default is the service account of the pod.",
-    ),
-    option(
-        "mode",
-        Role::Steward,
-        Kind::OneOf(&words(&MODES)),
-        "observe",
-        "What a steward does for failed hosts: observe (only record what it would write) or enforce (also write)",
-    ),
-    option(
-        "enforce-nodes",
-        Role::Steward,
-        Kind::Text,
-        "",
-        "With mode enforce: only for nodes with one of these labels, as KEY or KEY=VALUE. All others are observed. \
-         The default is all nodes. Example: pool=canary",
-    ),
-    option(
-        "enforce-namespaces",
-        Role::Steward,
-        Kind::Text,
-        "",
-        "With mode enforce: only for pods in namespaces with one of these labels. The default is all namespaces. \
-         Example: kubernetes.io/metadata.name=shop",
-    ),
-    option(
-        "protect-nodes",
-        Role::Steward,
-        Kind::Text,
-        "",
-        "Nodes that stewards only report: labels as KEY or KEY=VALUE, or control-plane for all nodes of the control plane. \
-         Control-plane nodes with a taint against ordinary pods are always protected. Example: control-plane,pool=database",
-    ),
-    option(
-        "rebalance",
-        Role::Steward,
-        Kind::OneOf(&words(&SWITCH)),
-        "off",
-        "Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)",
-    ),
-    option(
-        "refuse-connections",
-        Role::Both,
-        Kind::OneOf(&words(&REFUSALS)),
-        "auto",
-        "Whether connections to dead pods are rejected instead of getting no answer: auto or on (yes, as far as the network plugin \
-         lets nftables see them), or off",
-    ),
-    option(
-        "end-connections-after",
-        Role::Steward,
-        Kind::Seconds,
-        "10",
-        "Seconds after a host's death when existing connections to its pods end, 1-3600. New ones are refused at once. \
-         Pods without a replacement, such as databases, keep them until Kubernetes has seen the death, too.",
-    ),
-    option(
-        "release-leases",
-        Role::Steward,
-        Kind::Leases,
-        "",
-        "Leader election Leases that stewards release if their holder's node is dead, so that another replica takes over \
-         sooner: up to 16, as NAMESPACE/NAME. If the node was only paused, there are two leaders for some seconds. \
-         Only the Helm chart grants the permission. Example: kube-system/kube-scheduler",
-    ),
-    option(
-        "force",
-        Role::Steward,
-        Kind::OneOf(&words(&SWITCH)),
-        "off",
-        "Whether pods that must run only once, such as databases, move when there is a proof that their host writes no \
-         more: off or on. Such a host then needs a reboot.",
-    ),
-    option(
-        "force-after",
-        Role::Steward,
-        Kind::ForceDelay,
-        "3.5",
-        "With force: seconds of silence before pods are forced or a fence is asked for, 2-3600. It should outlast the \
-         longest gap of your network.",
-    ),
-    option(
-        "force-drivers",
-        Role::Steward,
-        Kind::Keys,
-        "",
-        "With force: CSI drivers whose detach takes a host's access away, for the proof Storage. A driver that does not \
-         gives a volume two writers. Example: ebs.csi.aws.com",
-    ),
-    option(
-        "force-off-taints",
-        Role::Steward,
-        Kind::Keys,
-        "",
-        "With force: keys of taints that prove that a host is off, beside node.kubernetes.io/out-of-service. \
-         Example: node.cloudprovider.kubernetes.io/shutdown",
-    ),
-    option(
-        "force-lease-namespaces",
-        Role::Steward,
-        Kind::Namespaces,
-        "",
-        "With force: namespaces in which stewards release the leader election Leases of a host that is off, such as that \
-         of a CSI attacher. Only the Helm chart grants the permission. Example: ceph-csi",
-    ),
-    option(
-        "echo",
-        Role::Agent,
-        Kind::OneOf(&words(&ECHOES)),
-        "auto",
-        "What answers probes: auto or tc (eBPF program at TC ingress), xdp (eBPF program at XDP) or user (socket of \
-         the agent). If the kernel refuses XDP, TC is used. If it refuses TC, the socket is used.",
-    ),
-    option(
-        "bpffs",
-        Role::Agent,
-        Kind::Path,
-        "/sys/fs/bpf",
-        "Mount point of the BPF file system. The agent mounts it if necessary.",
-    ),
-    option(
-        "state-dir",
-        Role::Both,
-        Kind::Path,
-        "/var/lib/node-failure-detector",
-        "Directory of the key, the copy of the roster and the incidents. Its mode must be 0700.",
-    ),
-    option(
-        "status-socket",
-        Role::Both,
-        Kind::Path,
-        "",
-        "Unix socket for `detector status`. The default is /run/node-failure-detector/<role>.sock.",
-    ),
-    option(
-        "metrics",
-        Role::Both,
-        Kind::AddressOrOff,
-        "off",
-        "IP:PORT at which this process offers Prometheus metrics, or off. There is no login and no encryption.",
-    ),
-    option(
-        "kubelet-healthz",
-        Role::Agent,
-        Kind::AddressOrOff,
-        "127.0.0.1:10248",
-        "IP:PORT of the kubelet's health check, or off. The agent calls it every second.",
-    ),
-    option(
-        "kube-proxy-healthz",
-        Role::Agent,
-        Kind::AddressOrOff,
-        "127.0.0.1:10256",
-        "IP:PORT of kube-proxy's health check, or off. The agent calls it every second. \
-         A kube-proxy that never answered is not missed.",
-    ),
-    option(
-        "kubelet-port",
-        Role::Agent,
-        Kind::PortOrOff,
-        "10250",
-        "TCP port of all kubelets, or off. If a host falls silent, agents send a TCP ping to this port. \
-         An answer delays the verdict by up to 1 s.",
-    ),
-    option(
-        "container-runtimes",
-        Role::Agent,
-        Kind::ProcessNames,
-        "containerd,crio",
-        "Container runtimes, of which at least one must run: up to 7 names of processes, of systemd units such as \
-         containerd.service, or of cgroups such as /podruntime/runtime. With cri-dockerd, set dockerd. \
-         A runtime that never ran on this host is not missed.",
-    ),
-    option(
-        "network-agents",
-        Role::Agent,
-        Kind::ProcessNames,
-        "calico-node,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube",
-        "Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes.",
-    ),
-    option(
-        "conditions",
-        Role::Agent,
-        Kind::OneOf(&words(&CONDITION_NAMES)),
-        "own",
-        "Names of the Node's health conditions: own (with our prefix), shared (without a prefix, such as KernelReady) or \
-         off (no conditions). With shared, EKS and Karpenter replace a machine if a condition is False.",
-    ),
-    option(
-        "problem-rules",
-        Role::Agent,
-        Kind::ProblemRules,
-        "",
-        "Rules for single problems of the host: severity (ignore, event or condition), lasts (seconds until a problem is \
-         reported), calms (seconds until it counts as over) and times (how often it must happen). \
-         Example: InterfaceNotUp.lasts=30,TaskHung.severity=condition,TaskHung.times=3",
-    ),
-    option(
-        "kernel-log-rules",
-        Role::Agent,
-        Kind::Text,
-        "",
-        "Your own rules for the kernel log, or a file with them: lines REASON=PATTERN or CONDITION/REASON=PATTERN, or the \
-         JSON of node-problem-detector's kernel monitor",
-    ),
-    option(
-        "realtime",
-        Role::Both,
-        Kind::OneOf(&words(&REALTIME)),
-        "fifo",
-        "Scheduling of the thread that sends and receives packets: fifo (SCHED_FIFO, or nice -20 if it is refused) or normal",
-    ),
-    option(
-        "softirq",
-        Role::Agent,
-        Kind::OneOf(&words(&SOFTIRQ_MODES)),
-        "auto",
-        "What the agent changes if the kernel delays received packets while CPUs are busy: auto (fifo, unless the \
-         kernel sets no limit for real-time threads), leave (nothing, but this host has a longer window), fifo \
-         (real-time priority for ksoftirqd) or threaded (real-time NAPI threads)",
-    ),
-    option(
-        "log-format",
-        Role::Both,
-        Kind::OneOf(&words(&LOG_FORMATS)),
-        "text",
-        "Format of the log: text or json",
-    ),
-    option(
-        "log",
-        Role::Both,
-        Kind::Text,
-        "info",
-        "Log levels, also by module, such as info or warn,detector=debug",
-    ),
-];
+use detector_core::remediation::{Mode, Settings};
 
 /// Source of the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -447,8 +133,6 @@ const CONDITION_NAMES: [(&str, Option<ConditionNames>); 3] = [
 
 const MODES: [(&str, Mode); 2] = [("observe", Mode::Observe), ("enforce", Mode::Enforce)];
 
-const SWITCH: [(&str, bool); 2] = [("off", false), ("on", true)];
-
 const REFUSALS: [(&str, RefusalChoice); 3] = [
     ("auto", RefusalChoice::Auto),
     ("on", RefusalChoice::On),
@@ -458,11 +142,6 @@ const REFUSALS: [(&str, RefusalChoice); 3] = [
 const REALTIME: [(&str, bool); 2] = [("fifo", true), ("normal", false)];
 
 const LOG_FORMATS: [(&str, bool); 2] = [("text", false), ("json", true)];
-
-/// The kubeconfig file. None: the service account of the pod.
-pub(super) fn kubeconfig(raw: &RawOptions) -> Result<Option<PathBuf>, ConfigError> {
-    raw.get("kubeconfig", |text| optional(text, parse::path))
-}
 
 /// Reads the path of the unix socket for `detector status`. The default depends on the role.
 pub(super) fn status_socket(raw: &RawOptions, role: &str) -> Result<PathBuf, ConfigError> {
@@ -577,26 +256,6 @@ impl StewardConfig {
             remediation,
         })
     }
-}
-
-/// The options of the forced move. They are validated even if it is off.
-pub(super) fn force(raw: &RawOptions) -> Result<Option<Force>, ConfigError> {
-    let force = Force {
-        after: raw.get("force-after", parse::force_delay)?,
-        drivers: raw.get("force-drivers", parse::drivers)?,
-        lease_namespaces: raw.get("force-lease-namespaces", parse::lease_namespaces)?,
-        off_taints: raw.get("force-off-taints", parse::off_taints)?,
-    };
-    Ok(raw.get("force", |text| one_of(text, &SWITCH))?.then_some(force))
-}
-
-/// The options that limit the remediation to some nodes and namespaces.
-pub(super) fn scope(raw: &RawOptions) -> Result<Scope, ConfigError> {
-    Ok(Scope {
-        protected_nodes: raw.get("protect-nodes", Labels::parse)?,
-        enforced_nodes: raw.get("enforce-nodes", Labels::parse)?,
-        enforced_namespaces: raw.get("enforce-namespaces", Labels::parse)?,
-    })
 }
 
 /// Validates the options of `detector doctor`. They are options of an agent, but the name of the Node may be missing.

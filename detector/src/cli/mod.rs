@@ -7,19 +7,19 @@
 pub mod config;
 mod diagnose;
 mod parse;
-pub(crate) mod plan;
-pub mod raw;
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
-use crate::{cluster, doctor};
+use crate::doctor;
 use config::{AgentConfig, Common, StewardConfig, TABLE};
+use detector_client::cluster;
+use detector_client::options::{config_file, flags, from_flags, is_json, plan, steward};
+pub use detector_client::options::{environment, raw};
 pub use diagnose::DiagnoseConfig;
 pub use plan::PlanConfig;
-use raw::{ConfigError, OptionSpec, RawOptions, Role, ValueSource, variable};
+use raw::{ConfigError, RawOptions, Role};
 
 /// The subcommand to run, with its validated options.
 #[derive(Debug)]
@@ -187,35 +187,6 @@ fn role(name: &'static str, role: Role, about: &'static str) -> Command {
         .args(flags(|option| option.is_for(role)))
 }
 
-fn config_file() -> Arg {
-    Arg::new("config")
-        .long("config")
-        .value_parser(clap::value_parser!(PathBuf))
-        .help("TOML file with options. Its keys are the names of the flags, such as node-name.")
-}
-
-/// The flags of these options.
-fn flags(is_wanted: impl Fn(&OptionSpec) -> bool) -> impl Iterator<Item = Arg> {
-    let options = TABLE.iter().filter(move |option| is_wanted(option));
-    options.map(|option| {
-        let default = if option.default.is_empty() {
-            String::new()
-        } else {
-            format!(", default: {}", option.default)
-        };
-        let variable = variable(option.name);
-        Arg::new(option.name)
-            .long(option.name)
-            .help(format!("{} [env: {variable}{default}]", option.help))
-    })
-}
-
-/// Looks up an environment variable. What is not UTF-8 is replaced, and the check of the option then refuses it.
-#[must_use]
-pub fn environment(name: &str) -> Option<String> {
-    Some(std::env::var_os(name)?.to_string_lossy().into_owned())
-}
-
 /// Turns the parsed command line into an [`Action`]. `environment` looks up an environment variable.
 ///
 /// # Errors
@@ -280,7 +251,7 @@ pub fn action(
         Some(("give-back", give_back)) => {
             let raw = from_flags(Role::Steward, give_back, &environment, None)?;
             Ok(Action::GiveBack {
-                kubeconfig: config::kubeconfig(&raw)?,
+                kubeconfig: steward::kubeconfig(&raw)?,
             })
         }
         Some(("plan", matches)) => Ok(Action::Plan(plan::config(matches, environment)?)),
@@ -289,55 +260,12 @@ pub fn action(
     }
 }
 
-/// Whether the option `--output` has the value `json`.
-pub(crate) fn is_json(matches: &ArgMatches) -> bool {
-    let output = matches.get_one::<String>("output");
-    output.is_some_and(|output| output.eq_ignore_ascii_case("json"))
-}
-
 /// The configuration file that has the same effect as these options. One file may serve both roles, so it does not
 /// contain the default that depends on the role.
 fn to_toml(raw: &RawOptions, common: &Common) -> String {
     raw.to_toml(TABLE, |name| {
         (name == "status-socket").then(|| common.status_socket.display().to_string())
     })
-}
-
-fn raw(
-    role: Role,
-    matches: &ArgMatches,
-    environment: impl Fn(&str) -> Option<String>,
-) -> Result<RawOptions, ConfigError> {
-    let mut raw = match matches.get_one::<PathBuf>("config") {
-        Some(path) => {
-            let text = raw::read_file(path).map_err(|error| ConfigError {
-                field: "config".to_owned(),
-                problem: format!("{}: {error}", path.display()),
-                origin: ValueSource::Flag,
-            })?;
-            from_flags(role, matches, &environment, Some((path, &text)))?
-        }
-        None => from_flags(role, matches, &environment, None)?,
-    };
-    // Rules have a `=` or a `{`, and a comment starts with `#`.
-    raw.replace_path_by_content("kernel-log-rules", |text| {
-        !text.is_empty() && !text.contains(['=', '{', '#'])
-    })?;
-    Ok(raw)
-}
-
-fn from_flags(
-    role: Role,
-    matches: &ArgMatches,
-    environment: &impl Fn(&str) -> Option<String>,
-    file: Option<(&Path, &str)>,
-) -> Result<RawOptions, ConfigError> {
-    let given = |name: &str| matches.try_get_one::<String>(name).ok().flatten().cloned();
-    let flags: BTreeMap<_, _> = TABLE
-        .iter()
-        .filter_map(|option| Some((option.name.to_owned(), given(option.name)?)))
-        .collect();
-    RawOptions::collect(TABLE, role, &flags, environment, file)
 }
 
 #[cfg(test)]
@@ -394,6 +322,31 @@ mod tests {
             Ok(Action::Plan(config)) if config.node == "n2" && config.files.len() == 2
         ));
         assert!(matches!(run(&["version"]), Ok(Action::Version)));
+    }
+
+    #[test]
+    fn command_line_of_the_cleanup_is_valid() {
+        let agents = serde_json::json!({"spec": {"template": {"spec": {"containers": [{}]}}}});
+        let set = detector_client::cluster::cleanup_daemon_set(&agents).unwrap();
+        let stay = set.pointer("/spec/template/spec/containers/0/command").unwrap();
+        let words = stay
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(serde_json::Value::as_str);
+        let matches = command().try_get_matches_from(words).unwrap();
+        let action = action(&matches, |_| None).unwrap();
+        assert!(
+            matches!(
+                action,
+                Action::Cleanup {
+                    stays: true,
+                    state_dir: Some(_),
+                    ..
+                }
+            ),
+            "{action:?}"
+        );
     }
 
     #[test]

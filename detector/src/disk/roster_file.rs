@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Interval;
 
 use crate::clock;
-use crate::encoding::decode;
+use detector_client::encoding::decode;
 use detector_core::roster::{Roster, file};
 
 /// Interval at which the file is read again.

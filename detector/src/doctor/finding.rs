@@ -1,19 +1,8 @@
 //! Findings of the doctor, and their text for people.
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-/// State of a feature. The discriminant is the exit code of `detector doctor`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[repr(u8)]
-pub enum Level {
-    /// The feature has all that the agent uses.
-    Fine = 0,
-    /// Something is missing. The agent runs, and does something else instead.
-    Degraded = 1,
-    /// The agent cannot run.
-    CannotRun = 2,
-}
+use detector_client::diagnosis::{Level, format_finding};
 
 /// Result of the checks of one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -84,26 +73,6 @@ impl Finding {
 pub fn worst(findings: &[Finding]) -> Level {
     let levels = findings.iter().map(|finding| finding.level);
     levels.max().unwrap_or(Level::Fine)
-}
-
-/// Formats one finding: a line with its name and level, and then these lines below what was found.
-pub(crate) fn format_finding(
-    name: &str,
-    width: usize,
-    level: Level,
-    found: &str,
-    below: impl IntoIterator<Item = String>,
-) -> String {
-    let mark = match level {
-        Level::Fine => "ok",
-        Level::Degraded => "DEGRADED",
-        Level::CannotRun => "CANNOT RUN",
-    };
-    let mut text = format!("{name:<width$}  {mark:<10}  {found}\n");
-    for line in below {
-        text.push_str(&format!("{:width$}  {:10}  {line}\n", "", ""));
-    }
-    text
 }
 
 /// Text for people: one line for each feature. The lines below a problem say what the agent does instead, and

@@ -1,20 +1,13 @@
 //! Findings about the kernel: its features, and what it allows this process to do.
 
 use super::facts::{Capabilities, Cgroups, Config, Facts};
-use super::finding::{Finding, Level};
+use super::finding::Finding;
 use crate::datapath::{EchoChoice, EchoMode, KernelSupport};
 use crate::realtime::socket::RECEIVE_BUFFER;
 use crate::thread::Scheduling;
-
-/// The oldest supported kernel. Older kernels are not tested, and their verifiers refuse the kernel program.
-pub(crate) const OLDEST_KERNEL: (u32, u32) = (5, 10);
+use detector_client::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version};
 
 const SOCKET_ANSWERS: &str = "the agent's socket answers probes. It is slower on a busy host, and does not answer while the agent restarts";
-
-/// Platforms that refuse privileged pods, by the first letters of their Nodes' names. A pod knows the name of its Node
-/// without a request to the API server.
-pub(crate) const UNPRIVILEGED_PLATFORMS: [(&str, &str); 2] =
-    [("gk3-", "GKE Autopilot"), ("fargate-", "EKS Fargate")];
 
 pub(super) fn findings(config: &Config, facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![
@@ -56,12 +49,6 @@ fn fine_if_socket_is_chosen(config: &Config, finding: Finding) -> Finding {
         );
     }
     finding
-}
-
-/// The first two numbers of a release, such as that of a kernel.
-pub(crate) fn version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit());
-    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
 fn release(facts: &Facts) -> Finding {

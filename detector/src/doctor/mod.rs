@@ -13,11 +13,9 @@ mod kernel;
 mod node;
 mod read;
 
+pub use detector_client::diagnosis::Level;
 pub use facts::{Capabilities, Cgroups, Config, Facts, Port, RunningAgent, StateDirFacts};
-pub(crate) use finding::format_finding;
-pub use finding::{Finding, Level, render, worst};
-pub(crate) use kernel::{OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version};
-pub(crate) use node::window_level;
+pub use finding::{Finding, render, worst};
 pub use read::read;
 
 /// Judges all features. A feature comes after those that it needs.

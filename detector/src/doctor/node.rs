@@ -1,10 +1,10 @@
 //! Findings about port, files and interfaces of the host, and about the running agent.
 
 use super::facts::{Config, Facts, Port, RunningAgent};
-use super::finding::{Finding, Level};
+use super::finding::Finding;
 use crate::datapath::EchoChoice;
+use detector_client::diagnosis::{Level, window_level};
 use detector_core::identity::MemberId;
-use detector_core::long_window::WindowReason;
 
 pub(super) fn findings(config: &Config, facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![port(config, facts), state(config, facts), interfaces(facts)];
@@ -192,14 +192,6 @@ fn scheduling(config: &Config, agent: &RunningAgent) -> Finding {
         );
     }
     Finding::fine("agent's thread", agent.scheduling.clone())
-}
-
-/// How bad a longer window is. One that shrinks again by itself is no problem.
-pub(crate) const fn window_level(reason: WindowReason) -> Level {
-    match reason {
-        WindowReason::MayStall => Level::Degraded,
-        WindowReason::Stalled | WindowReason::Unreported => Level::Fine,
-    }
 }
 
 fn window(agent: &RunningAgent) -> Finding {

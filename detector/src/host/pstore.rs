@@ -13,6 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::log_rules::meaning;
 use super::rules::Problem;
+pub use detector_client::crash::Crash;
 
 const PSTORE: &str = "sys/fs/pstore";
 const ARCHIVE: &str = "var/lib/systemd/pstore";
@@ -32,35 +33,6 @@ const MAX_RECORD: u64 = 1 << 20;
 
 /// Longest quotation of a message, in characters. Three of them fit into the note of an Event.
 const MAX_QUOTED: usize = 64;
-
-const NOTE_START: &str = "an earlier boot crashed at ";
-
-/// An oops or panic of an earlier boot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Crash {
-    /// When it happened. If the record has no time, this is the start of the next boot.
-    pub at: Timestamp,
-    /// What the kernel said: the fault, the function, and the panic.
-    pub cause: String,
-}
-
-impl Crash {
-    /// The text for an Event or a condition.
-    #[must_use]
-    pub fn note(&self) -> String {
-        format!("{NOTE_START}{}: {}", self.at, self.cause)
-    }
-
-    /// Finds the text of [`Self::note`] at the end of a message.
-    #[must_use]
-    pub fn from_note(message: &str) -> Option<Self> {
-        let (at, cause) = message.split_once(NOTE_START)?.1.split_once(": ")?;
-        Some(Self {
-            at: at.parse().ok()?,
-            cause: cause.to_owned(),
-        })
-    }
-}
 
 /// Finds the newest crash. `root` is the host's root directory, and `booted` the start of this boot in Unix time.
 #[must_use]

@@ -3,9 +3,9 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use hyper::header::{DATE, HeaderMap};
-use k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
+use hyper::header::HeaderMap;
 
+use detector_client::kube::exchange::date_ms;
 use detector_core::time::Wall;
 
 /// A smaller difference counts as none. The server names whole seconds, and its answer is on the way for some time.
@@ -47,18 +47,11 @@ impl ApiClock {
     }
 }
 
-/// When the server sent an answer with these headers, in ms since the epoch. It names whole seconds.
-#[must_use]
-pub fn date_ms(headers: &HeaderMap) -> Option<i64> {
-    let date = headers.get(DATE)?.as_bytes();
-    let date = DateTimeParser::new().parse_timestamp(date).ok()?;
-    Some(date.as_millisecond())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use detector_core::time::Instant;
+    use hyper::header::DATE;
 
     /// 2026-01-01T00:02:00Z.
     const TRUE_TIME: u64 = 1_767_225_720_000;

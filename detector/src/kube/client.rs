@@ -11,22 +11,24 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hyper::http::{Request, Response, Uri};
+use hyper::http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::Client;
 use kube::client::{Body, ClientBuilder, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use serde_json::Value;
 use thiserror::Error;
 use tokio::sync::watch;
 use tower::{BoxError, ServiceBuilder};
 
 use crate::clock;
 use crate::kube::api_clock::ApiClock;
-use crate::kube::reply;
 use crate::kube::view::{Page, SliceView};
 use crate::kube::watch_lines::WatchLines;
+pub use detector_client::kube::exchange::Reply;
+use detector_client::kube::exchange::{error_with_causes, request};
+use detector_client::kube::operator::OperatorApi;
+use detector_client::kube::rights::PING_PATH;
 use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::remediation::api::http::{self, Http};
 use detector_core::time::{Instant, Wall};
@@ -34,9 +36,6 @@ use detector_core::time::{Instant, Wall};
 /// Interval of small requests to each server. They find connections that the server has closed, and servers
 /// that are dead.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Path of these requests. The FlowSchema of the stewards names it.
-pub(super) const PING_PATH: &str = "/version";
 
 /// Number of open connections to each server. With them, the writes of ledger, taint and endpoints need no
 /// new connection.
@@ -69,6 +68,9 @@ const SLOW_MEMORY: Duration = Duration::from_secs(30);
 /// Time limit of a list. It is enough for a whole list of 5,000 objects.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Time limit of each request for which an operator waits.
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(15);
+
 /// An error in the configuration of the connection to Kubernetes.
 #[derive(Debug, Error)]
 pub enum ConnectError {
@@ -91,28 +93,6 @@ pub enum ConnectError {
         /// The problem, as part of the message.
         problem: String,
     },
-}
-
-/// Answer of an API server.
-#[derive(Debug)]
-pub struct Reply {
-    /// HTTP status.
-    pub code: u16,
-    /// Body.
-    pub body: Vec<u8>,
-    /// How long the server asks to wait before the next try. `None` if it does not ask.
-    pub retry_after: Option<Duration>,
-}
-
-impl Reply {
-    pub(crate) async fn read(response: Response<Body>) -> Result<Self, kube::Error> {
-        let code = response.status().as_u16();
-        Ok(Self {
-            code,
-            retry_after: reply::retry_after(code, response.headers()),
-            body: response.into_body().collect_bytes().await?.to_vec(),
-        })
-    }
 }
 
 /// Answer of an API server to the start of a watch.
@@ -348,30 +328,6 @@ impl Server {
     }
 }
 
-/// The request with its body.
-pub(crate) fn request<B: From<Vec<u8>>>(http: &Http) -> Result<Request<B>, String> {
-    let mut request = Request::builder().method(http.method).uri(&http.path);
-    if let Some(content_type) = http.content_type {
-        request = request.header("content-type", content_type);
-    }
-    let body = match &http.body {
-        Value::Null => Vec::new(),
-        body => body.to_string().into_bytes(),
-    };
-    request.body(B::from(body)).map_err(|error| error.to_string())
-}
-
-/// Text of an error and of all its causes.
-pub(crate) fn error_with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text = format!("{text}: {error}");
-        cause = error.source();
-    }
-    text
-}
-
 /// All API servers: the configured address, and the single servers that the cluster lists.
 pub struct Servers {
     base: kube::Config,
@@ -540,6 +496,12 @@ impl Servers {
         }
         config.cluster_url = url;
         Some(config)
+    }
+}
+
+impl OperatorApi for Servers {
+    async fn exchange(&self, http: &Http) -> Result<Reply, String> {
+        self.pick(0).send_within(http, OPERATOR_TIMEOUT).await
     }
 }
 

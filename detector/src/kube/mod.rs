@@ -8,24 +8,16 @@
 //!
 //! These modules do no IO: [`view`] (the fields that are read of each object), [`reply`] (the meaning of an
 //! answer), [`api_clock`] (the time of an API server), [`publisher`] (when our ConfigMaps are written),
-//! [`conditions`] (the conditions that an agent writes), [`rights`] (the permissions that are used) and
-//! [`saved_objects`] (objects from files). Nor do `drill` (requests of operators) and `status_map` (when the state of the
-//! mesh is written). The rest is IO.
+//! and [`conditions`] (the conditions that an agent writes). Nor do `drill` (requests of operators) and `status_map` (when the
+//! state of the mesh is written). The rest is IO.
 
 pub mod agent;
 pub mod api_clock;
 pub mod client;
 pub mod conditions;
-pub mod give_back;
-pub mod operator;
-pub mod plan;
 pub mod publisher;
-pub mod reply;
-pub mod rights;
 pub mod roster_watch;
-pub mod saved_objects;
 pub mod steward;
-pub mod view;
 pub mod watch;
 pub mod watch_lines;
 pub mod writer;
@@ -35,7 +27,9 @@ mod incident_objects;
 mod rehearsal;
 mod roster_maps;
 mod status_map;
-pub(crate) mod steward_list;
+mod steward_list;
 
 #[cfg(test)]
 mod fake_api;
+
+pub use detector_client::kube::{reply, view};

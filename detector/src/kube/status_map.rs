@@ -54,18 +54,43 @@ impl StatusMap {
 mod tests {
     use std::time::Duration;
 
-    use detector_core::mesh_status::MeshStatus;
+    use detector_core::mesh_status::{MemberStatus, MeshStatus, VERSION};
+    use detector_core::remediation::Mode;
     use detector_core::time::Instant;
-    use detector_core::verdict::Verdict;
+    use detector_core::verdict::{Causes, Verdict};
 
     use super::StatusMap;
-    use crate::cluster::fixture::mesh;
 
     fn status(members: usize, verdict: Verdict) -> MeshStatus {
-        let mut status = mesh(1);
-        status.members = members;
-        status.nodes.values_mut().for_each(|node| node.verdict = verdict);
-        status
+        let member = MemberStatus {
+            verdict,
+            causes: Causes::NONE,
+            hold: None,
+            observers: 2,
+            heard_by: 2,
+            message_ms: Some(7),
+            other_profile: false,
+            long_window: None,
+            version: "0.1.0".to_owned(),
+            echo: "tcx".to_owned(),
+            links: [].into(),
+        };
+        MeshStatus {
+            v: VERSION,
+            steward: "n0".to_owned(),
+            written_ms: 1,
+            mode: Mode::Observe,
+            paused: false,
+            hold: None,
+            stewards: vec!["n0".to_owned()],
+            members,
+            nodes: [("n0".to_owned(), member)].into(),
+            omitted_nodes: 0,
+            omitted_links: 0,
+            lost_paths: Vec::new(),
+            refusing_partly: 0,
+            long_windows: 0,
+        }
     }
 
     /// Times in seconds at which a steward writes within 100 s.
@@ -89,7 +114,7 @@ mod tests {
     fn rehearsal_has_a_key_of_its_own() {
         let data = |rehearsal| {
             let request = StatusMap::default()
-                .write(&mesh(3), rehearsal, Instant(1))
+                .write(&status(3, Verdict::Alive), rehearsal, Instant(1))
                 .unwrap();
             request.body.get("data").unwrap().as_object().unwrap().clone()
         };

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use detector_core::identity::MemberId;
 use detector_core::names;
-use detector_core::roster::shard::{self, Shards};
-use detector_core::roster::{MAX_STEWARDS, Roster, StewardEntry};
+use detector_core::roster::shard;
+use detector_core::roster::{MAX_STEWARDS, StewardEntry};
 use detector_core::time::Instant;
 
 /// After this time of silence, a steward that was heard before is removed from the list.
@@ -146,14 +146,9 @@ impl StewardList {
 }
 
 /// Parses a list of stewards. An invalid text gives an empty list, as the stewards then add themselves again.
-pub(crate) fn stewards_of(text: &str) -> Vec<StewardEntry> {
-    let mut shards = Shards::default();
-    let nobody = shard::encode_members(&Roster::default(), 1);
-    let read = shards
-        .handle_stewards(text)
-        .and_then(|()| nobody.iter().try_for_each(|text| shards.handle_members(text)));
-    if let Err(error) = read {
+pub(super) fn stewards_of(text: &str) -> Vec<StewardEntry> {
+    shard::decode_stewards(text).unwrap_or_else(|error| {
         tracing::error!(%error, map = names::STEWARDS, "the list of stewards is invalid; writing a new one");
-    }
-    shards.roster().map(|roster| roster.stewards).unwrap_or_default()
+        Vec::new()
+    })
 }

@@ -299,7 +299,7 @@ mod tests {
             let [answered, silent] = servers;
             assert_eq!(sent_by_kernel(answered, Selection::All), [answered]);
             let release = rustix::system::uname().release().to_string_lossy().into_owned();
-            if crate::doctor::version(&release) >= Some((5, 15)) {
+            if detector_client::diagnosis::version(&release) >= Some((5, 15)) {
                 assert_eq!(sent_by_kernel(silent, Selection::Unanswered), [silent]);
             }
         });

@@ -158,6 +158,17 @@ pub fn encode_stewards(roster: &Roster) -> String {
     })
 }
 
+/// Parses the text of [`encode_stewards`].
+///
+/// # Errors
+/// The text is not a list of stewards of this version.
+pub fn decode_stewards(text: &str) -> Result<Vec<StewardEntry>, RosterTextError> {
+    let text: StewardsText = parse(text, MAX_SHARD)?;
+    check_version(text.version)?;
+    check_stewards(&text.stewards)?;
+    Ok(text.stewards)
+}
+
 /// The whole roster as text. Equal rosters have equal texts.
 #[must_use]
 pub fn encode_copy(roster: &Roster) -> String {
@@ -302,10 +313,7 @@ impl Shards {
     /// # Errors
     /// The text is not a list of stewards of this version. The last valid list stays in use.
     pub fn handle_stewards(&mut self, text: &str) -> Result<(), RosterTextError> {
-        let text: StewardsText = parse(text, MAX_SHARD)?;
-        check_version(text.version)?;
-        check_stewards(&text.stewards)?;
-        self.stewards = Some(text.stewards);
+        self.stewards = Some(decode_stewards(text)?);
         Ok(())
     }
 

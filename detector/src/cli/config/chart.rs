@@ -13,9 +13,10 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 
 use super::{StewardConfig, TABLE};
-use crate::cli::parse::{MAX_FORCE_NAMES, MAX_LEASES};
+use crate::cli::parse::MAX_LEASES;
 use crate::cli::raw::{Kind, OptionSpec, RawOptions, Role};
 use crate::host::rules::Problem;
+use detector_client::options::parse::MAX_FORCE_NAMES;
 
 /// Options that have no place among the other options. The pod gives the name of its Node, and a chart installs no lab.
 /// `mode` and `metrics` have values of their own, as the chart must know them.
@@ -231,7 +232,7 @@ fn schema() -> String {
         "enabled": {"description": "Only for another chart that contains this one: its usual condition.", "type": "boolean"},
     }));
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
-    schema["$comment"] = json!("A test writes this file from detector/src/cli/config.rs.");
+    schema["$comment"] = json!("A test writes this file from detector/client/src/options/table.rs.");
     serde_json::to_string_pretty(&schema).unwrap() + "\n"
 }
 
@@ -321,22 +322,28 @@ fn chart_has_the_version_of_the_program() {
     }
 }
 
-/// Each word in the schema is a value that the program accepts.
+/// The words in the schema are exactly the values that the program accepts.
 #[test]
 fn program_accepts_the_words_of_the_schema() {
     for role in [Role::Agent, Role::Steward] {
         for option in TABLE.iter().filter(|option| option.is_for(role)) {
             let schema = allowed(option.kind);
-            let words = schema.get("enum").and_then(Value::as_array).into_iter().flatten();
-            for word in words.filter_map(Value::as_str) {
+            let error = |word: &str| {
                 let flags = [("node-name", "n1"), (option.name, word)]
                     .map(|(name, value)| (name.to_owned(), value.to_owned()));
                 let raw = RawOptions::collect(TABLE, role, &flags.into(), |_| None, None).unwrap();
-                let error = match role {
+                match role {
                     Role::Agent => super::AgentConfig::validate(&raw).err(),
                     _ => StewardConfig::validate(&raw).err(),
-                };
-                assert_eq!(error, None, "{}: {word}", option.name);
+                }
+            };
+            let words = schema.get("enum").and_then(Value::as_array).into_iter().flatten();
+            for word in words.filter_map(Value::as_str) {
+                assert_eq!(error(word), None, "{}: {word}", option.name);
+            }
+            if let Kind::OneOf(words) = option.kind {
+                let allowed = format!("\"?\" is unknown; allowed: {}", words.join(", "));
+                assert_eq!(error("?").unwrap().problem, allowed);
             }
         }
     }

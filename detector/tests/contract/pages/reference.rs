@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result};
 use detector::cli::config::TABLE;
 use detector::cli::raw::Role;
-use detector::cluster::advice::{Advice, explain_hold, explain_spared};
+use detector_client::cluster::advice::{Advice, explain_hold, explain_spared};
 use detector_core::remediation::policy::StayReason;
 use detector_core::verdict::{Cause, Hold};
 use serde::Serialize;

@@ -1,0 +1,164 @@
+//! IO: the requests of `detector cluster`. They use kubectl's configuration, with its plugins for credentials.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+use clap::ArgMatches;
+use kube::core::Status;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::access::Access;
+use crate::kube::exchange::{Reply, date_ms, error_with_causes};
+use crate::kube::operator::OperatorApi;
+use detector_core::mesh_status::{KEY, MeshStatus};
+use detector_core::names;
+use detector_core::node_incident::NodeIncident;
+use detector_core::remediation::api::http::{Http, config_map, get};
+
+/// Access to a cluster.
+#[derive(Clone)]
+pub struct ClusterApi(Arc<Access>);
+
+/// Whether the API server has answered with this status code.
+#[must_use]
+pub fn has_code(error: &anyhow::Error, code: u16) -> bool {
+    let status: Option<&Status> = error.downcast_ref();
+    status.is_some_and(|status| status.code == code)
+}
+
+/// Keeps only the answer of the API server. The library would print it three times, with all its fields.
+fn shorten(error: kube::Error) -> anyhow::Error {
+    match error {
+        kube::Error::Api(status) => anyhow::Error::new(*status),
+        other => anyhow::Error::new(other),
+    }
+}
+
+impl OperatorApi for ClusterApi {
+    async fn exchange(&self, http: &Http) -> Result<Reply, String> {
+        let request = self.0.request(http).await.map_err(|error| format!("{error:#}"))?;
+        let exchange = async { Reply::read(self.0.client.send(request).await?).await };
+        exchange.await.map_err(|error| error_with_causes(&error))
+    }
+}
+
+/// A `NodeIncident` with its name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NamedIncident {
+    metadata: Name,
+    /// Its content.
+    #[serde(flatten)]
+    pub report: NodeIncident,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Name {
+    name: String,
+}
+
+impl NamedIncident {
+    /// Name of the object.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.metadata.name
+    }
+}
+
+#[derive(Deserialize)]
+struct List<T> {
+    items: Vec<T>,
+}
+
+impl ClusterApi {
+    /// Reads kubectl's configuration, with the options of [`crate::access::options`]. Sends nothing yet.
+    ///
+    /// # Errors
+    /// There is no configuration, or it is invalid.
+    pub async fn connect(options: &ArgMatches) -> anyhow::Result<Self> {
+        Ok(Self(Arc::new(Access::new(options).await?)))
+    }
+
+    /// Sends a request. None: the object does not exist.
+    ///
+    /// # Errors
+    /// There is no answer, or the API server refuses the request. The error names both.
+    pub async fn send<T: DeserializeOwned>(&self, http: &Http) -> anyhow::Result<Option<T>> {
+        let request = self.0.request(http).await?;
+        match self.0.client.request::<T>(request).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
+            Err(error) => Err(shorten(error).context(format!("{} {}", http.method, http.path))),
+        }
+    }
+
+    /// Reads an object. None: it does not exist.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Option<T>> {
+        self.send(&get(path.to_owned())).await
+    }
+
+    /// Reads a list. It is empty if there is no such resource.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        let list: Option<List<T>> = self.get(path).await?;
+        Ok(list.map(|list| list.items).unwrap_or_default())
+    }
+
+    /// The time of the API server in ms since the epoch. The clock of a laptop may be wrong.
+    ///
+    /// # Errors
+    /// There is no answer, or it has no date.
+    pub async fn time_ms(&self) -> anyhow::Result<u64> {
+        const PATH: &str = "/version";
+        let request = self.0.request(&get(PATH.to_owned())).await?;
+        let answer = self
+            .0
+            .client
+            .send(request)
+            .await
+            .with_context(|| format!("GET {PATH}"))?;
+        let time = date_ms(answer.headers()).and_then(|time| u64::try_from(time).ok());
+        time.with_context(|| format!("GET {PATH}: the answer has no header `Date`; a proxy may remove it"))
+    }
+
+    /// Reads the state of the mesh. None: no steward has written it yet.
+    ///
+    /// # Errors
+    /// As for [`Self::send`], or the text is of another version.
+    pub async fn mesh_status(&self) -> anyhow::Result<Option<MeshStatus>> {
+        let map: Option<Value> = self.get(&config_map(names::STATUS)).await?;
+        let text = map
+            .as_ref()
+            .and_then(|map| map.pointer("/data")?.get(KEY)?.as_str());
+        text.map(MeshStatus::decode)
+            .transpose()
+            .map_err(anyhow::Error::msg)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Status, has_code, shorten};
+
+    #[test]
+    fn refusal_is_printed_once() {
+        let status = Status {
+            code: 403,
+            message: "jane cannot list nodes".to_owned(),
+            reason: "Forbidden".to_owned(),
+            ..Status::default()
+        };
+        let error = shorten(kube::Error::Api(Box::new(status))).context("GET /api/v1/nodes");
+        assert!(has_code(&error, 403) && !has_code(&error, 409));
+        assert_eq!(
+            format!("{error:#}"),
+            "GET /api/v1/nodes: jane cannot list nodes: Forbidden"
+        );
+    }
+}

@@ -1,0 +1,76 @@
+//! Findings about a cluster, and their text for people.
+
+use serde::Serialize;
+
+use crate::diagnosis::{Level, format_finding};
+
+/// Result of one check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Finding {
+    /// Name of the check.
+    pub(super) check: &'static str,
+    /// How bad it is.
+    pub(super) level: Level,
+    /// What was found.
+    pub(super) found: String,
+    /// How to correct it, or advice if it is fine. Empty if there is nothing to do.
+    pub(super) cure: String,
+    /// Page and heading in the repository that explain it.
+    pub(super) docs: &'static str,
+}
+
+impl Finding {
+    pub(super) fn new(
+        check: &'static str,
+        level: Level,
+        found: impl Into<String>,
+        cure: impl Into<String>,
+        docs: &'static str,
+    ) -> Self {
+        Self {
+            check,
+            level,
+            found: found.into(),
+            cure: cure.into(),
+            docs,
+        }
+    }
+
+    pub(super) fn fine(check: &'static str, found: impl Into<String>, docs: &'static str) -> Self {
+        Self::new(check, Level::Fine, found, "", docs)
+    }
+}
+
+/// The worst level of all findings.
+pub(super) fn worst(findings: &[Finding]) -> Level {
+    let levels = findings.iter().map(|finding| finding.level);
+    levels.max().unwrap_or(Level::Fine)
+}
+
+/// Text for people: one line for each check. The lines below a problem say how to correct it, and what explains it.
+pub(super) fn render(findings: &[Finding]) -> String {
+    let width = findings.iter().map(|finding| finding.check.len()).max();
+    let width = width.unwrap_or_default();
+    let mut text = String::new();
+    for finding in findings {
+        let found = finding.found.replace('\n', " ");
+        let word = if finding.level > Level::Fine {
+            "cure"
+        } else {
+            "advice"
+        };
+        let below = [
+            format!("{word}: {}", finding.cure),
+            format!("see {}", finding.docs),
+        ];
+        let below = below.into_iter().filter(|_| !finding.cure.is_empty());
+        text.push_str(&format_finding(
+            finding.check,
+            width,
+            finding.level,
+            &found,
+            below,
+        ));
+    }
+    text
+}

@@ -1,0 +1,230 @@
+//! Rules about the option `force`, and about Nodes that are fenced.
+
+use std::collections::BTreeMap;
+
+use super::facts::{Facts, NodeFacts};
+use super::finding::Finding;
+use crate::cluster::text::list;
+use crate::diagnosis::Level;
+use detector_core::fence::{BootTaint, Fence};
+use detector_core::identity::BootId;
+use detector_core::leases::LeaseName;
+use detector_core::names;
+use detector_core::remediation::Force;
+
+const DOCS: &str = "deploy/cluster.md#fence";
+
+/// The policies that have other rules with the option. Each then has a variable whose name begins with `force`.
+pub(super) const POLICIES: [&str; 4] = [
+    "node-failure-detector-node-status",
+    "node-failure-detector-steward-nodes",
+    "node-failure-detector-steward-pod-status",
+    "node-failure-detector-steward-pods",
+];
+
+/// Start of the name of the Lease that the CSI sidecar external-attacher uses. The name of its driver follows.
+const ATTACHER_LEASE: &str = "external-attacher-leader-";
+
+/// Duration of that Lease by default, in seconds.
+const USUAL_LEASE_S: u64 = 15;
+
+/// What is only read if the stewards have the option. What the user may not read is left out.
+#[derive(Debug, Default)]
+pub(super) struct ForceFacts {
+    /// Whether each installed CSI driver attaches its volumes. None: the user may not list them.
+    pub(super) drivers: Option<BTreeMap<String, bool>>,
+    /// The rights that the stewards lack.
+    pub(super) missing_rights: Vec<String>,
+    /// Those of [`POLICIES`] that exist without the rules for the option.
+    pub(super) strict_policies: Vec<String>,
+    /// The Nodes of the stewards that would not keep a fence.
+    pub(super) older_stewards: Vec<String>,
+    /// The Leases of all elections, each with its duration in seconds.
+    pub(super) leases: Vec<(LeaseName, u64)>,
+}
+
+pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
+    match facts.installation.settings().map(|settings| settings.force) {
+        Ok(Some(options)) => {
+            let mut findings = vec![rights(&facts.force)];
+            findings.extend(older_stewards(&facts.force));
+            findings.extend(drivers(&facts.force, &options));
+            findings.extend(attachers(&facts.force, &options));
+            findings.extend(fenced_nodes(facts));
+            findings
+        }
+        Ok(None) => leftovers(facts).into_iter().collect(),
+        Err(problem) => {
+            let cure = "correct the value, or use the version of the stewards for this command";
+            vec![Finding::new(
+                "options",
+                Level::Degraded,
+                problem,
+                cure,
+                "deploy/README.md#options",
+            )]
+        }
+    }
+}
+
+fn rights(facts: &ForceFacts) -> Finding {
+    let rights = facts
+        .missing_rights
+        .iter()
+        .map(|right| format!("stewards may not {right}"));
+    let policies = facts
+        .strict_policies
+        .iter()
+        .map(|name| format!("the policy {name} forbids it"));
+    let problems: Vec<String> = rights.chain(policies).collect();
+    if problems.is_empty() {
+        return Finding::fine("force", "the option is on", DOCS);
+    }
+    Finding::new(
+        "force",
+        Level::Degraded,
+        format!("the option is on, but {}", problems.join("; ")),
+        "set the chart's value steward.options.force, or add the kustomize component deploy/force. \
+         Only the chart grants the rights for force-lease-namespaces",
+        DOCS,
+    )
+}
+
+fn older_stewards(facts: &ForceFacts) -> Option<Finding> {
+    (!facts.older_stewards.is_empty()).then(|| {
+        Finding::new(
+            "force",
+            Level::Degraded,
+            format!(
+                "no host is fenced while older stewards are listed, on {}",
+                list(&facts.older_stewards)
+            ),
+            "finish the upgrade. A steward that has ended leaves the list within 5 min",
+            DOCS,
+        )
+    })
+}
+
+fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
+    const CHECK: &str = "force-drivers";
+    if options.drivers.is_empty() {
+        return Some(Finding::fine(
+            CHECK,
+            "none is listed, so pods wait for the proof Off",
+            DOCS,
+        ));
+    }
+    let installed = facts.drivers.as_ref()?;
+    let problems = options
+        .drivers
+        .iter()
+        .filter_map(|name| match installed.get(name) {
+            Some(true) => None,
+            Some(false) => Some(format!(
+                "{name} needs no attach, so no detach takes a host's access away"
+            )),
+            None => Some(format!("{name} is not installed")),
+        });
+    let problems: Vec<String> = problems.collect();
+    Some(if problems.is_empty() {
+        Finding::fine(CHECK, "each is installed, and attaches its volumes", DOCS)
+    } else {
+        Finding::new(
+            CHECK,
+            Level::Degraded,
+            problems.join("; "),
+            "list only drivers for which `kubectl get csidrivers` shows ATTACHREQUIRED. Pods of others wait for the proof Off",
+            DOCS,
+        )
+    })
+}
+
+/// No volume of a driver moves while the Lease of its attacher belongs to a dead host.
+fn attachers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
+    let is_attacher = |lease: &LeaseName| lease.name.starts_with(ATTACHER_LEASE);
+    let long = facts
+        .leases
+        .iter()
+        .filter(|(lease, seconds)| is_attacher(lease) && *seconds > USUAL_LEASE_S);
+    let found: Vec<String> = long
+        .clone()
+        .map(|(lease, seconds)| format!("{lease} ({seconds} s)"))
+        .collect();
+    let namespaces = long.map(|(lease, _)| &lease.namespace);
+    let mut unlisted: Vec<&String> = namespaces
+        .filter(|name| !options.lease_namespaces.contains(name))
+        .collect();
+    unlisted.dedup();
+    let release = if unlisted.is_empty() {
+        "Stewards release it only after the proof Off".to_owned()
+    } else {
+        format!(
+            "With {} in force-lease-namespaces, stewards release it after the proof Off",
+            list(&unlisted)
+        )
+    };
+    (!found.is_empty()).then(|| {
+        Finding::new(
+            "CSI leaders",
+            Level::Fine,
+            format!(
+                "if the node of an attacher dies, volumes wait for its Lease: {}",
+                list(&found)
+            ),
+            format!("shorten the attacher's --leader-election-lease-duration. {release}"),
+            DOCS,
+        )
+    })
+}
+
+fn fence(node: &NodeFacts) -> Option<Fence> {
+    Fence::parse(node.metadata.annotations.get(names::FENCED)?)
+}
+
+fn names_of(facts: &Facts, is_wanted: impl Fn(&NodeFacts) -> bool) -> Option<String> {
+    let nodes = facts.nodes.iter().filter(|node| is_wanted(node));
+    let names: Vec<&String> = nodes.map(|node| &node.metadata.name).collect();
+    (!names.is_empty()).then(|| list(&names))
+}
+
+fn fenced_nodes(facts: &Facts) -> impl Iterator<Item = Finding> {
+    let needs_reboot = |node: &NodeFacts| {
+        fence(node).is_some_and(|fence| fence.boot == BootId::of(&node.status.node_info.boot_id))
+    };
+    let fenced = names_of(facts, needs_reboot).map(|names| {
+        (
+            format!("fenced, and not rebooted yet: {names}"),
+            "reboot these hosts, or power them on. Until then, they get no pods",
+        )
+    });
+    let waiting = names_of(facts, |node| {
+        node.is_true(names::FENCE_WANTED) && fence(node).is_none()
+    })
+    .map(|names| {
+        (
+            format!("pods wait for a proof on {names}"),
+            "make sure that the machine is off, then run `kubectl detector fence NODE`",
+        )
+    });
+    let problems = fenced.into_iter().chain(waiting);
+    problems.map(|(found, cure)| Finding::new("fences", Level::Degraded, found, cure, DOCS))
+}
+
+/// Without the option, stewards may not lift a fence.
+fn leftovers(facts: &Facts) -> Option<Finding> {
+    let names = names_of(facts, |node| {
+        let has_taint = node
+            .spec
+            .taints
+            .iter()
+            .any(|taint| BootTaint::of(taint).is_some());
+        has_taint || fence(node).is_some() || node.is_true(names::FENCE_WANTED)
+    })?;
+    Some(Finding::new(
+        "fences",
+        Level::Degraded,
+        format!("the option force is off, so nobody removes the fence, or the request for one, from {names}"),
+        "reboot the hosts that are fenced. Then switch the option on again, or remove the records yourself",
+        "deploy/README.md#switch-force-off",
+    ))
+}

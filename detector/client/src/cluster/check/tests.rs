@@ -1,0 +1,313 @@
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
+
+mod force;
+mod leaders;
+mod rehearsal;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::facts::{Facts, NodeFacts};
+use super::finding::{Finding, render, worst};
+use super::{diagnose, installed};
+use crate::cluster::fixture::mesh;
+use crate::cluster::installation::{Installation, Workload};
+use crate::diagnosis::Level;
+use detector_core::mesh_status::LinkStatus;
+use detector_core::names;
+use detector_core::rehearsal::report::{Fault, Write};
+use detector_core::verdict::Verdict;
+
+fn node(number: u8) -> Value {
+    json!({
+        "metadata": {"name": format!("n{number}"), "annotations": {names::PUBLIC_KEY: "ab"}},
+        "status": {
+            "addresses": [{"type": "Hostname", "address": "n"}, {"type": "InternalIP", "address": format!("10.0.0.{number}")}],
+            "conditions": [{"type": "Ready", "status": "True"}],
+            "nodeInfo": {"kernelVersion": "6.1.0-41-amd64", "operatingSystem": "linux", "architecture": "amd64"},
+        },
+    })
+}
+
+fn read(node: Value) -> NodeFacts {
+    serde_json::from_value(node).unwrap()
+}
+
+/// A cluster in which nothing is wrong.
+fn healthy() -> Facts {
+    let workload = json!({"status": {"desiredNumberScheduled": 3, "numberReady": 3}});
+    let workload: Workload = serde_json::from_value(workload).unwrap();
+    Facts {
+        version: "v1.34.2+k3s1".to_owned(),
+        forbidden: Vec::new(),
+        nodes: (0..3).map(|number| read(node(number))).collect(),
+        installation: Installation {
+            agents: Some(workload.clone()),
+            stewards: Some(workload),
+            paused: None,
+            has_incidents: true,
+        },
+        policies: Some(installed::POLICIES.map(str::to_owned).into()),
+        mesh: Some(mesh(3)),
+        clocks: Some(BTreeMap::from([
+            ("n0".to_owned(), -9_000),
+            ("n1".to_owned(), 900),
+        ])),
+        ..Facts::default()
+    }
+}
+
+/// The findings that are problems, after this change of a healthy cluster.
+fn problems(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
+    let mut facts = healthy();
+    change(&mut facts);
+    let findings = diagnose(&facts).into_iter();
+    findings.filter(|finding| finding.level > Level::Fine).collect()
+}
+
+/// Checks that a change leads to this one problem.
+fn assert_problem(check: &str, level: Level, found: &str, change: impl FnOnce(&mut Facts)) {
+    let problems = problems(change);
+    let [problem] = &problems[..] else {
+        panic!("{check}: {problems:#?}");
+    };
+    assert_eq!((problem.check, problem.level), (check, level));
+    assert!(problem.found.contains(found), "{problem:#?}");
+    assert!(!problem.cure.is_empty(), "{problem:#?}");
+}
+
+/// A fourth Node that differs in one field.
+fn add_node(facts: &mut Facts, pointer: &str, value: Value) {
+    let mut other = node(3);
+    *other.pointer_mut(pointer).unwrap() = value;
+    facts.nodes.push(read(other));
+}
+
+#[test]
+fn healthy_cluster_has_no_problem() {
+    assert_eq!(problems(|_| ()), []);
+}
+
+#[test]
+fn partial_refusals_are_noted_but_are_no_problem() {
+    let mut facts = healthy();
+    assert!(!render(&diagnose(&facts)).contains("partly"));
+    facts.mesh.as_mut().unwrap().refusing_partly = 3;
+    let findings = diagnose(&facts);
+    assert!(render(&findings).contains("3 of 3 nodes reject connections to dead pods only partly"));
+    assert_eq!(worst(&findings), Level::Fine);
+}
+
+#[test]
+fn node_may_have_the_same_address_twice() {
+    let addresses = json!([
+        {"type": "InternalIP", "address": "10.0.0.3"}, {"type": "ExternalIP", "address": "10.0.0.3"},
+    ]);
+    assert_eq!(
+        problems(|facts| add_node(facts, "/status/addresses", addresses)),
+        []
+    );
+}
+
+#[test]
+fn cluster_before_the_installation_is_only_checked_for_its_nodes() {
+    let found = problems(|facts| {
+        facts.installation = Installation::default();
+        (facts.policies, facts.mesh) = (Some(BTreeSet::new()), None);
+        for node in &mut facts.nodes {
+            node.metadata.annotations.clear();
+        }
+    });
+    assert_eq!(found, []);
+}
+
+#[test]
+fn each_problem_of_the_cluster_is_found() {
+    use Level::{CannotRun, Degraded};
+    assert_problem("Kubernetes", CannotRun, "v1.29.4", |facts| {
+        facts.version = "v1.29.4".to_owned();
+    });
+    assert_problem("your rights", Degraded, "clusterroles", |facts| {
+        facts.forbidden.push("clusterroles");
+    });
+    assert_problem("your rights", Degraded, "list leases", |facts| {
+        facts.clocks = None;
+    });
+    assert_problem("platforms", Degraded, "EKS Fargate (n3)", |facts| {
+        add_node(
+            facts,
+            "/metadata",
+            json!({"name": "n3", "labels": {"eks.amazonaws.com/compute-type": "fargate"}}),
+        );
+    });
+    assert_problem("systems", Degraded, "n3 (linux riscv64)", |facts| {
+        add_node(facts, "/status/nodeInfo/architecture", json!("riscv64"));
+    });
+    assert_problem("kernels", Degraded, "n3 (5.4.0-150)", |facts| {
+        add_node(facts, "/status/nodeInfo/kernelVersion", json!("5.4.0-150"));
+    });
+    assert_problem("addresses", Degraded, "n3", |facts| {
+        add_node(facts, "/status/addresses", json!([]));
+    });
+    assert_problem("addresses", Degraded, "10.0.0.1 belongs to n1, n3", |facts| {
+        add_node(facts, "/status/addresses/1/address", json!("10.0.0.1"));
+    });
+    assert_problem("places for stewards", Degraded, "2 Nodes", |facts| {
+        facts.installation = Installation::default();
+        facts.nodes.first_mut().unwrap().spec.unschedulable = true;
+    });
+    let few = problems(|facts| facts.nodes.truncate(2));
+    assert_eq!(worst(&few), CannotRun);
+}
+
+#[test]
+fn stewards_that_run_have_their_places() {
+    let taints = json!([{"key": "pool", "effect": "NoSchedule"}]);
+    let found = problems(|facts| {
+        for node in &mut facts.nodes {
+            node.spec.taints = serde_json::from_value(taints.clone()).unwrap();
+        }
+    });
+    assert_eq!(found, []);
+}
+
+#[test]
+fn each_problem_of_the_installation_is_found() {
+    use Level::Degraded;
+    assert_problem("installation", Degraded, "no stewards", |facts| {
+        facts.installation.stewards = None;
+    });
+    assert_problem("admission policies", Degraded, "steward-own", |facts| {
+        let policies = facts.policies.as_mut().unwrap();
+        policies.remove("node-failure-detector-steward-own");
+    });
+    assert_problem("rebalance", Degraded, "may not evict", |facts| {
+        facts.lacks_evictions = true;
+    });
+    assert_problem("keys", Degraded, "n1", |facts| {
+        facts.nodes.get_mut(1).unwrap().metadata.annotations.clear();
+    });
+    assert_problem("state of the mesh", Degraded, "no steward", |facts| {
+        facts.mesh = None;
+    });
+    assert_problem("profiles", Degraded, "n1", |facts| {
+        let mesh = facts.mesh.as_mut().unwrap();
+        mesh.nodes.get_mut("n1").unwrap().other_profile = true;
+    });
+    assert_problem("clocks", Degraded, "n1 (60 s behind)", |facts| {
+        facts.clocks.as_mut().unwrap().insert("n1".to_owned(), -60_000);
+    });
+}
+
+#[test]
+fn node_that_wants_no_agent_needs_no_key() {
+    // The DaemonSet wants three agents.
+    assert_eq!(
+        problems(|facts| add_node(facts, "/metadata/annotations", json!({}))),
+        []
+    );
+}
+
+#[test]
+fn lost_paths_are_closed_ports_unless_the_host_is_dead() {
+    let close = |facts: &mut Facts, verdict: Verdict| {
+        let mesh = facts.mesh.as_mut().unwrap();
+        let node = mesh.nodes.get_mut("n1").unwrap();
+        (node.verdict, node.heard_by) = (verdict, 1);
+        node.links.get_mut("n2").unwrap().rtt_us = None;
+    };
+    let check = "UDP ports 273 and 274";
+    assert_problem(check, Level::Degraded, "from n0 to n2, n2 to n1", |facts| {
+        close(facts, Verdict::Partial);
+        let path = ("n0".to_owned(), "n2".to_owned());
+        facts.mesh.as_mut().unwrap().lost_paths.push(path);
+    });
+    assert_problem(check, Level::Degraded, "1 of 2 observers to n2", |facts| {
+        let mesh = facts.mesh.as_mut().unwrap();
+        mesh.nodes.get_mut("n2").unwrap().heard_by = 1;
+    });
+    assert_eq!(problems(|facts| close(facts, Verdict::Dead)), []);
+}
+
+/// Earlier stewards publish such links for up to 20 s after an agent has started.
+#[test]
+fn assumed_loss_rate_is_no_closed_port() {
+    let set_link = |rtt_us, loss| {
+        move |facts: &mut Facts| {
+            let node = facts.mesh.as_mut().unwrap().nodes.get_mut("n1").unwrap();
+            node.links.insert("n2".to_owned(), LinkStatus { rtt_us, loss });
+        }
+    };
+    assert_eq!(problems(set_link(None, 500)), []);
+    assert_eq!(problems(set_link(Some(200), 500)), []);
+    assert_problem(
+        "UDP ports 273 and 274",
+        Level::Degraded,
+        "n2 to n1",
+        set_link(Some(200), 620),
+    );
+}
+
+#[test]
+fn known_policies_are_those_of_the_manifests() {
+    let manifest = include_str!("../../../../../deploy/base/admission.yaml");
+    let names = manifest
+        .lines()
+        .filter_map(|line| line.strip_prefix("metadata: {name: "));
+    let names: BTreeSet<&str> = names.map(|name| name.trim_end_matches('}')).collect();
+    assert_eq!(names, installed::POLICIES.into());
+}
+
+/// Collects the findings of a healthy cluster and of a bad one, so that all pages are checked.
+#[test]
+fn each_finding_names_a_heading_that_exists() {
+    let mut bad = healthy();
+    add_node(&mut bad, "/status/addresses", json!([]));
+    add_node(&mut bad, "/status/nodeInfo/architecture", json!("riscv64"));
+    add_node(&mut bad, "/metadata", json!({"name": "fargate-1"}));
+    (bad.mesh, bad.lacks_evictions) = (None, true);
+    force::add_fenced_node(&mut bad, "first");
+    let mut forcing = healthy();
+    force::switch_on(&mut forcing);
+    let mut twins = healthy();
+    add_node(&mut twins, "/status/addresses/1/address", json!("10.0.0.1"));
+    let empty = Facts::default();
+    let slow = rehearsal::with_problem(Write::Taint, Fault::Slow, &json!([]));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    for finding in [healthy(), bad, forcing, twins, empty, slow, leaders::stacked("")]
+        .iter()
+        .flat_map(diagnose)
+    {
+        let (page, anchor) = finding.docs.split_once('#').unwrap();
+        let text = std::fs::read_to_string(root.join(page)).unwrap();
+        let headings = text.lines().filter(|line| line.starts_with('#'));
+        let mut anchors = headings.map(|line| {
+            let words = line
+                .trim_start_matches('#')
+                .trim()
+                .to_lowercase()
+                .replace(' ', "-");
+            words.replace(|c: char| !c.is_alphanumeric() && c != '-', "")
+        });
+        assert!(anchors.any(|found| found == anchor), "{}", finding.docs);
+    }
+}
+
+#[test]
+fn problem_has_lines_with_cure_and_page() {
+    let finding = Finding::new(
+        "clocks",
+        Level::Degraded,
+        "wrong: n1\n(60 s)",
+        "run chrony",
+        "deploy/cluster.md#clocks",
+    );
+    assert_eq!(
+        render(&[finding]),
+        "clocks  DEGRADED    wrong: n1 (60 s)\n\
+         \x20                   cure: run chrony\n\
+         \x20                   see deploy/cluster.md#clocks\n"
+    );
+}

@@ -1,0 +1,224 @@
+//! `detector cluster drill`: lets a healthy host be silent for some seconds, and prints how fast the stewards declared it
+//! dead.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use clap::{Arg, ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::api::ClusterApi;
+use super::incident_list::IncidentList;
+use super::installation::Installation;
+use super::status::{is_stale, remark};
+use super::story::count;
+use super::text::explain_hold;
+use super::{confirm, pause, print, print_error, yes};
+use crate::kube::view::NodeView;
+use crate::options::plan;
+use detector_core::mesh_status::{MeshStatus, write_interval};
+use detector_core::message::MAX_DRILL;
+use detector_core::names;
+use detector_core::node_incident::NodeIncident;
+use detector_core::remediation::Mode;
+use detector_core::remediation::api::http::{MERGE, node_path, patch};
+use detector_core::verdict::Verdict;
+
+/// Interval between two requests while the command waits.
+const POLL: Duration = Duration::from_secs(1);
+
+/// Time from the request to the report, besides the silence. Hosts that can stall are declared dead late.
+const REPORT_LIMIT: Duration = Duration::from_secs(20);
+
+/// Time until the host is `Alive` again. A host that was dead several times needs longer.
+const RETURN_LIMIT: Duration = Duration::from_secs(60);
+
+/// A steward uses its own clock if it differs from the API server's by less than this, in ms.
+const CLOCK_TOLERANCE_MS: u64 = 5_000;
+
+pub(super) fn command() -> Command {
+    Command::new("drill")
+        .about("Test the detection: a healthy host is silent for some seconds. Prints when it was declared dead. No pod is forced.")
+        .arg(plan::node())
+        .arg(
+            Arg::new("seconds")
+                .long("seconds")
+                .default_value("5")
+                .value_parser(clap::value_parser!(u64).range(1..=MAX_DRILL.as_secs()))
+                .help("Length of the silence"),
+        )
+        .arg(yes())
+}
+
+pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Result<ExitCode> {
+    let node = options.get_one::<String>("node").cloned().unwrap_or_default();
+    let seconds = options.get_one::<u64>("seconds").copied().unwrap_or_default();
+    let path = node_path(&node);
+    let (object, mesh, installation, now_ms) = tokio::try_join!(
+        api.get::<NodeView>(&path),
+        api.mesh_status(),
+        Installation::read(api),
+        api.time_ms(),
+    )?;
+    let object =
+        object.with_context(|| format!("there is no Node {node:?}; `kubectl get nodes` lists the names"))?;
+    let has_key = object.metadata.annotations.contains_key(names::PUBLIC_KEY);
+    let mesh = match check(&node, has_key, &installation, mesh, now_ms) {
+        Ok(mesh) => mesh,
+        Err(reason) => bail!("no drill of {node}: {reason}"),
+    };
+    let moves_pods = mesh.mode == Mode::Enforce && installation.paused.is_none();
+    let question = format!(
+        "The stewards will move the pods of {node}, as after a real death, but a drill never forces a pod. \
+         `detector cluster plan {node}` lists them. Start the drill?"
+    );
+    if moves_pods && !confirm(options, &question)? {
+        print_error("nothing was changed");
+        return Ok(ExitCode::FAILURE);
+    }
+
+    // The user may have thought for a while.
+    let asked_ms = api.time_ms().await?;
+    let annotate = |value: Value| {
+        patch(
+            path.clone(),
+            MERGE,
+            json!({"metadata": {"annotations": {names::DRILL: value}}}),
+        )
+    };
+    let request = annotate(json!(format!("{asked_ms} {seconds}")));
+    api.send::<Value>(&request).await?;
+    print(&format!("{node} is silent for {seconds} s\n"))?;
+    let length = Duration::from_secs(seconds);
+    let report = tokio::select! {
+        report = await_report(api, &node, asked_ms, length) => report,
+        _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted; the host sends again after {seconds} s")),
+    };
+    print(&describe(&node, &report?))?;
+    await_return(api, &node, asked_ms + seconds * 1_000, mesh.members).await?;
+    // As long as the host may be silent, the annotation keeps stewards from fencing it.
+    api.send::<Value>(&annotate(Value::Null)).await?;
+    print(&format!("{node} is Alive again\n"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Returns the state of the mesh if a drill can show something. The error says why it cannot.
+fn check(
+    node: &str,
+    has_key: bool,
+    installation: &Installation,
+    mesh: Option<MeshStatus>,
+    now_ms: u64,
+) -> Result<MeshStatus, String> {
+    if !has_key {
+        return Err("it has no agent, so nobody observes it".to_owned());
+    }
+    if !installation.has_incidents {
+        return Err("the resource NodeIncident is missing, which has the result: install the chart or the manifests again".to_owned());
+    }
+    let Some(mesh) = mesh.filter(|mesh| !is_stale(mesh, now_ms)) else {
+        return Err("no steward works: see `detector cluster status`".to_owned());
+    };
+    if let Some(hold) = mesh.hold {
+        return Err(format!("all verdicts are on hold: {}", explain_hold(hold)));
+    }
+    if mesh.members < 3 {
+        return Err(format!(
+            "there are {} members, and no host is declared dead with fewer than 3",
+            mesh.members
+        ));
+    }
+    match mesh.nodes.get(node) {
+        Some(member) if member.verdict != Verdict::Alive => {
+            let remark = remark(member);
+            let separator = if remark.is_empty() { "" } else { ": " };
+            Err(format!(
+                "it is {:?}, not Alive{separator}{remark}",
+                member.verdict
+            ))
+        }
+        // In a large cluster, healthy members are left out.
+        None if mesh.omitted_nodes == 0 => Err("it has no verdict yet: try again in 10 s".to_owned()),
+        _ => Ok(mesh),
+    }
+}
+
+/// Waits until a steward has written that the host is dead.
+async fn await_report(
+    api: &ClusterApi,
+    node: &str,
+    asked_ms: u64,
+    length: Duration,
+) -> anyhow::Result<NodeIncident> {
+    let mut last = None;
+    for _ in 0..(length + REPORT_LIMIT).as_secs() {
+        pause(POLL).await;
+        let incidents = IncidentList::from_cluster(api)
+            .await?
+            .incidents
+            .into_iter()
+            .map(|incident| incident.report);
+        let mut own = incidents.filter(|report| is_of_drill(report, node, asked_ms));
+        last = own.next_back().or(last);
+        if let Some(report) = last.take_if(|report| report.verdict == Some(Verdict::Dead)) {
+            return Ok(report);
+        }
+    }
+    match last.and_then(|report| report.verdict) {
+        Some(verdict) => {
+            bail!("{node} became {verdict:?}, and not Dead: `detector cluster status` may say why")
+        }
+        None => bail!(
+            "{node} was not declared dead. An agent takes part in one drill a minute, and not while its host restarts: \
+             try again in a minute. Otherwise, see `detector cluster check`"
+        ),
+    }
+}
+
+fn is_of_drill(report: &NodeIncident, node: &str, asked_ms: u64) -> bool {
+    report.drill && report.node == node && report.started_ms >= asked_ms.saturating_sub(CLOCK_TOLERANCE_MS)
+}
+
+fn describe(node: &str, report: &NodeIncident) -> String {
+    let time = report.detected_ms.map_or_else(
+        || "after an unknown time".to_owned(),
+        |ms| format!("{ms} ms after its first lost probe"),
+    );
+    let pods = match (report.mode, report.pods_moved) {
+        (_, 0) | (None, _) => String::new(),
+        (Some(Mode::Enforce), 1) => ", and 1 pod was moved so far".to_owned(),
+        (Some(Mode::Enforce), pods) => format!(", and {pods} pods were moved so far"),
+        (Some(Mode::Observe), pods) => format!(", and {} would have been moved", count(pods, "pod")),
+    };
+    format!("{node} was declared dead {time}{pods}\n")
+}
+
+/// Waits until a state of the mesh that is newer than the silence says that the host is healthy.
+async fn await_return(
+    api: &ClusterApi,
+    node: &str,
+    silent_until_ms: u64,
+    members: usize,
+) -> anyhow::Result<()> {
+    let limit = RETURN_LIMIT + 2 * write_interval(members);
+    for _ in 0..limit.as_secs() {
+        let mesh = api.mesh_status().await?;
+        if mesh.is_some_and(|mesh| is_back(&mesh, node, silent_until_ms)) {
+            return Ok(());
+        }
+        pause(POLL).await;
+    }
+    bail!(
+        "{node} is not Alive {} s after the drill: see `detector cluster status`",
+        limit.as_secs()
+    )
+}
+
+fn is_back(mesh: &MeshStatus, node: &str, silent_until_ms: u64) -> bool {
+    let verdict = mesh.nodes.get(node).map(|member| member.verdict);
+    mesh.written_ms > silent_until_ms && matches!(verdict, None | Some(Verdict::Alive))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,241 @@
+//! `detector cluster explain`: tells one incident, for a person who knows Kubernetes and not this program.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{Arg, ArgMatches, Command};
+use serde::Serialize;
+
+use super::api::{ClusterApi, NamedIncident};
+use super::incident_list::{IncidentList, from};
+use super::paragraph::{hang, wrap};
+use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
+use super::text::printable;
+use super::{host_reports, output, print};
+use crate::options::is_json;
+use detector_core::node_incident::API_VERSION;
+
+/// Defines the subcommand.
+pub(super) fn command() -> Command {
+    Command::new("explain")
+        .about("Explain what the stewards did about a node, and why")
+        .arg(
+            Arg::new("subject")
+                .value_name("NODE|INCIDENT")
+                .required(true)
+                .help("Name of a Node, for its newest incident, or name of a NodeIncident"),
+        )
+        .arg(output())
+        .arg(from())
+}
+
+/// Runs the subcommand.
+///
+/// # Errors
+/// There is no such incident, or it cannot be read.
+pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+    let subject = matches.get_one::<String>("subject").map_or("", String::as_str);
+    // A saved incident may be from another cluster.
+    let cluster = api
+        .as_ref()
+        .ok()
+        .filter(|_| !matches.contains_id("from"))
+        .cloned();
+    let list = IncidentList::read(api, matches).await?;
+    let incident = find(&list, subject)?;
+    let text = if is_json(matches) {
+        to_json(incident)?
+    } else if let Some(api) = cluster {
+        explain(incident) + &host_reports::read(&api, &aligned(incident).report).await
+    } else {
+        explain(incident)
+    };
+    print(&text)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Finds an incident by its name, or the newest one of a node.
+fn find<'a>(list: &'a IncidentList, subject: &str) -> anyhow::Result<&'a NamedIncident> {
+    let newest_first = || list.incidents.iter().rev();
+    let found = newest_first()
+        .find(|incident| incident.name() == subject)
+        .or_else(|| newest_first().find(|incident| incident.report.node == subject));
+    found.with_context(|| {
+        let unreadable = list.unreadable.iter().find(|(name, _)| name == subject);
+        unreadable.map_or_else(
+            || {
+                format!(
+                    "no incident of {:?}: no steward has suspected this node, or the object is gone. \
+                     `kubectl get nodeincidents` lists all nodes with incidents",
+                    printable(subject)
+                )
+            },
+            |(name, problem)| format!("{name:?}: this version of the program cannot read it: {problem}"),
+        )
+    })
+}
+
+/// An incident as `kubectl get -o json` prints it. `--from` reads it too.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct PrintedIncident<'a> {
+    api_version: &'static str,
+    kind: &'static str,
+    #[serde(flatten)]
+    incident: &'a NamedIncident,
+}
+
+fn to_json(incident: &NamedIncident) -> anyhow::Result<String> {
+    let object = PrintedIncident {
+        api_version: API_VERSION,
+        kind: "NodeIncident",
+        incident,
+    };
+    Ok(serde_json::to_string_pretty(&object)? + "\n")
+}
+
+/// Tells the incident as text for a terminal.
+fn explain(incident: &NamedIncident) -> String {
+    let incident = aligned(incident);
+    let report = &incident.report;
+    let story = Story::new(report);
+    let mut text = format!("{}  {}\n\n", incident.name(), date(report.started_ms));
+    text.push_str(&wrap(&story.summary.join(" "), ""));
+    for (title, lines) in [
+        ("WORKLOADS", &story.workloads),
+        ("LEASES THAT THE NODE HELD", &story.leases),
+    ] {
+        if !lines.is_empty() {
+            text.push_str(&format!("\n{title}\n"));
+            text.extend(lines.iter().map(|line| hang("- ", line)));
+        }
+    }
+    if !story.observers.is_empty() {
+        text.push_str("\nWHAT THE OTHER HOSTS REPORTED BEFORE THE VERDICT\n");
+        text.push_str(&observers(&story.observers));
+    }
+    text.push_str(&format!("\nWHAT HAPPENED, since {}\n", story.start));
+    for moment in &story.timeline {
+        let time = duration(moment.at_ms);
+        text.push_str(&hang(&format!("{time:>12}  "), &moment.text));
+    }
+    if report.omitted_steps > 0 {
+        text.push_str(&format!(
+            "{:>12}  {} more steps are in the log of the stewards.\n",
+            "…", report.omitted_steps
+        ));
+    }
+    if !story.pods.is_empty() {
+        text.push_str("\nPODS\n");
+        story.pods.iter().for_each(|group| text.push_str(&pods(group)));
+    }
+    if !story.limits.is_empty() {
+        text.push_str("\nWHY NOT MORE WAS DONE\n");
+        let advice = |advice: &Advice| hang("- ", &format!("{} {}", advice.why, advice.cure));
+        text.extend(story.limits.iter().map(advice));
+    }
+    text
+}
+
+fn observers(lines: &[ObserverLine]) -> String {
+    let names = lines.iter().map(|line| line.observer.chars().count());
+    let width = names.max().unwrap_or_default().max("HOST".len());
+    let mut text = format!(
+        "  {:<width$}  {:>11}  {:<15}  {}\n",
+        "HOST", "LOST PROBES", "LAST HEARD IT", "THIS REPORT"
+    );
+    for line in lines {
+        let ObserverLine {
+            observer,
+            losses,
+            heard,
+            silence,
+        } = line;
+        text.push_str(&format!(
+            "  {observer:<width$}  {losses:>11}  {heard:<15}  {silence}\n"
+        ));
+    }
+    text
+}
+
+fn pods(group: &PodGroup) -> String {
+    let mut text = format!("  {}:\n", group.title);
+    if let Some(Advice { why, cure }) = &group.advice {
+        text.push_str(&wrap(&format!("{why} {cure}"), "    "));
+    }
+    for (pod, times) in &group.pods {
+        text.push_str(format!("    - {pod}  {times}").trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test may panic")]
+    use serde_json::json;
+
+    use super::*;
+    use crate::cluster::incident_list::tests::{incident, observed};
+
+    #[test]
+    fn newest_incident_of_a_node_is_found_and_a_name_finds_its_own() {
+        let mut list = IncidentList::default();
+        for (name, started_ms) in [("n.1", 1), ("n.2", 2)] {
+            let mut found = json!(incident(json!({"node": "n", "startedMs": started_ms})));
+            found["metadata"]["name"] = json!(name);
+            list.incidents.push(serde_json::from_value(found).unwrap());
+        }
+        list.unreadable
+            .push(("m.1".to_owned(), "unknown variant".to_owned()));
+        assert_eq!(find(&list, "n").unwrap().name(), "n.2");
+        assert_eq!(find(&list, "n.1").unwrap().name(), "n.1");
+        let error = |subject| find(&list, subject).unwrap_err().to_string();
+        assert!(error("m.1").contains("unknown variant"));
+        assert!(
+            error("\u{1b}x").contains("kubectl get nodeincidents") && !error("\u{1b}x").contains('\u{1b}')
+        );
+    }
+
+    #[test]
+    fn real_death_is_told_in_lines_that_fit() {
+        let list = observed();
+        let text = explain(list.incidents.last().unwrap());
+        for part in [
+            "\nWHAT THE OTHER HOSTS REPORTED BEFORE THE VERDICT\n",
+            "counts: it lost every probe",
+            "\nPODS\n",
+            "DaemonSet",
+            "mode observe",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
+        let longest = text.lines().map(|line| line.chars().count()).max();
+        assert!(longest <= Some(114), "{text}");
+    }
+
+    /// A steward of an earlier version that started 77 s after the death counted from its own first suspicion.
+    #[test]
+    fn old_object_of_a_late_steward_tells_the_whole_silence() {
+        for first_loss_us in [77_500_000, 130_000] {
+            let evidence = json!({"observers": 3, "quorum": 2, "silent": 3, "unable": 0, "losses": 64, "span_us": 1,
+                "weight": 40.0, "first_loss_us": first_loss_us, "last_echo_us": 77_520_000});
+            let timeline = json!([{"at_ms": 0, "step": "suspected"}, {"at_ms": 60, "step": "verdict", "verdict": "Dead", "evidence": evidence}]);
+            let report = json!({"node": "n", "startedMs": 1_000_000, "verdict": "Dead", "heardAgainMs": 562, "timeline": timeline});
+            let text = explain(&incident(report));
+            assert!(text.contains("n died. It was back after 78 s."), "{text}");
+            assert!(
+                text.contains("WHAT HAPPENED, since the first lost probe"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn json_can_be_read_again() {
+        let list = observed();
+        let first = list.incidents.first().unwrap();
+        let again: NamedIncident = serde_json::from_str(&to_json(first).unwrap()).unwrap();
+        assert_eq!((again.name(), &again.report), (first.name(), &first.report));
+    }
+}

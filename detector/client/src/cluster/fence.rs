@@ -1,0 +1,392 @@
+//! `detector cluster fence`: an operator's word that a machine is off. It is a taint that names the boot, and stewards
+//! take it as the proof Off.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use clap::{ArgMatches, Command};
+use k8s_openapi::jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::api::{ClusterApi, has_code};
+use super::incident_list::IncidentList;
+use super::installation::{Installation, older_stewards};
+use super::paragraph::hang;
+use super::status::is_stale;
+use super::story::{count, results};
+use super::text::{explain_hold, list};
+use super::{confirm, pause, print, print_error, yes};
+use crate::kube::plan::from_cluster;
+use crate::kube::view::NodeView;
+use crate::options::plan;
+use detector_core::fence::{BootTaint, Fence};
+use detector_core::identity::BootId;
+use detector_core::leases::NODE_LEASES;
+use detector_core::mesh_status::MeshStatus;
+use detector_core::names;
+use detector_core::node_incident::NodeIncident;
+use detector_core::remediation::api::http::{Http, MERGE, node_path, patch};
+use detector_core::remediation::api::objects::Taint;
+use detector_core::remediation::scope::Scope;
+use detector_core::remediation::{Force, Mode, policy};
+
+/// Interval between two requests while the command waits.
+const POLL: Duration = Duration::from_secs(1);
+
+/// Time from the taint to the commit, besides the option `force-after`. Another steward may have to take over.
+const COMMIT_LIMIT: Duration = Duration::from_secs(30);
+
+/// Time for which the replacements are followed. A cloud may need minutes to detach a volume.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+
+/// A kubelet that runs has renewed its Lease within this time, in ms. It does so every 10 s.
+const FRESH_LEASE_MS: u64 = 20_000;
+
+/// Number of tries for a Node that others change at the same time.
+const TRIES: usize = 10;
+
+pub(super) fn command() -> Command {
+    Command::new("fence")
+        .about("Say that the machine of a dead node is off, so that stewards force its pods. It then needs a reboot.")
+        .arg(plan::node())
+        .arg(yes())
+}
+
+pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Result<ExitCode> {
+    let node = options.get_one::<String>("node").cloned().unwrap_or_default();
+    let refuse = |reason: String| anyhow!("no fence of {node}: {reason}");
+    let (host, installation, mesh, older) = tokio::try_join!(
+        Host::read(api, &node),
+        Installation::read(api),
+        api.mesh_status(),
+        older_stewards(api),
+    )?;
+    let (scope, force) = check_stewards(&installation, mesh.as_ref(), &older, host.now_ms).map_err(refuse)?;
+    if let Some(fence) = host.fence() {
+        print(&format!(
+            "{} `kubectl detector explain {node}` shows its pods.\n",
+            fenced(&node, fence)
+        ))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let boot = host.check(&scope, &force).map_err(refuse)?;
+
+    let plan = from_cluster(&node, api, &scope, Some(&force)).await?;
+    if let Some(hint) = &plan.hint {
+        bail!(
+            "no fence of {node}: its plan is incomplete, so it is not known which pods would be forced. {hint}"
+        );
+    }
+    let pods: Vec<&str> = plan.forced().collect();
+    if pods.is_empty() {
+        print(&format!(
+            "no pod on {node} waits for a proof, so nothing was changed; `kubectl detector plan {node}` says why\n"
+        ))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    print(&format!(
+        "The stewards will force {}:\n  {}\nThey also remove old pods that have a replacement already.\n",
+        count(pods.len(), "waiting pod"),
+        pods.join("\n  ")
+    ))?;
+    let question = format!(
+        "If {node} still runs, two pods write to one volume and can destroy its data. Is the machine off?"
+    );
+    if !confirm(options, &question)? {
+        print_error("nothing was changed");
+        return Ok(ExitCode::FAILURE);
+    }
+
+    add_taint(api, &node, boot, &scope, &force).await?;
+    print(&format!(
+        "{node} has the taint {}; waiting for the stewards\n",
+        names::OUT_OF_SERVICE
+    ))?;
+    let fence = await_fence(api, &node, boot, force.after + COMMIT_LIMIT).await?;
+    print(&format!("{}\n", fenced(&node, fence)))?;
+    if !installation.has_incidents {
+        print("The resource NodeIncident is missing, so look at the pods yourself.\n")?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let report = await_recovery(api, &node, boot, &pods).await?;
+    print(&describe(&node, &report, &pods))?;
+    Ok(ExitCode::from(u8::from(!unforced(&report, &pods).is_empty())))
+}
+
+/// Returns the options of the stewards if they would act on the taint. The error says why they would not.
+fn check_stewards(
+    installation: &Installation,
+    mesh: Option<&MeshStatus>,
+    older: &[String],
+    now_ms: u64,
+) -> Result<(Scope, Force), String> {
+    let settings = installation.settings()?;
+    let force = settings
+        .force
+        .ok_or("the stewards do not have the option `force: on`: see deploy/databases.md")?;
+    let mesh = mesh
+        .filter(|mesh| !is_stale(mesh, now_ms))
+        .ok_or("no steward works: see `kubectl detector status`")?;
+    if mesh.mode != Mode::Enforce {
+        return Err("the stewards are in mode observe: see deploy/README.md#enforce".to_owned());
+    }
+    if let Some(reason) = &installation.paused {
+        return Err(format!("the pause switch is on ({reason})"));
+    }
+    if let Some(hold) = mesh.hold {
+        return Err(format!("all verdicts are on hold: {}", explain_hold(hold)));
+    }
+    if !older.is_empty() {
+        return Err(format!(
+            "the stewards on {} are too old to keep a fence: finish the upgrade",
+            list(older)
+        ));
+    }
+    Ok((settings.scope, force))
+}
+
+/// A Node, and the last sign of life of its kubelet. Times are in ms since the epoch.
+struct Host {
+    view: NodeView,
+    /// When the condition `Reachable` was last changed.
+    verdict_ms: Option<u64>,
+    /// When the kubelet last renewed its Lease.
+    renewed_ms: Option<u64>,
+    /// The time of the API server.
+    now_ms: u64,
+}
+
+impl Host {
+    async fn read(api: &ClusterApi, node: &str) -> anyhow::Result<Self> {
+        let path = node_path(node);
+        let object: Option<Value> = api.get(&path).await?;
+        let object = object
+            .with_context(|| format!("there is no Node {node:?}; `kubectl get nodes` lists the names"))?;
+        let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases/{node}");
+        let (lease, now_ms) = tokio::try_join!(api.get::<Value>(&lease), api.time_ms())?;
+        Self::new(object, &lease.unwrap_or_default(), now_ms).with_context(|| format!("GET {path}"))
+    }
+
+    fn new(node: Value, lease: &Value, now_ms: u64) -> serde_json::Result<Self> {
+        let time = |value: Option<&Value>| {
+            let time: Timestamp = value?.as_str()?.parse().ok()?;
+            u64::try_from(time.as_millisecond()).ok()
+        };
+        let conditions = node.pointer("/status/conditions").and_then(Value::as_array);
+        let mut conditions = conditions.into_iter().flatten();
+        let reachable = conditions.find(|condition| condition["type"] == names::REACHABLE);
+        Ok(Self {
+            verdict_ms: time(reachable.and_then(|condition| condition.get("lastTransitionTime"))),
+            renewed_ms: time(lease.pointer("/spec/renewTime")),
+            view: serde_json::from_value(node)?,
+            now_ms,
+        })
+    }
+
+    /// The fence of the present boot.
+    fn fence(&self) -> Option<Fence> {
+        let fence = Fence::parse(self.view.metadata.annotations.get(names::FENCED)?)?;
+        (Some(fence.boot) == self.view.boot()).then_some(fence)
+    }
+
+    /// Returns the boot that has ended. The error says why the host may live, or why the taint would lead to nothing.
+    fn check(&self, scope: &Scope, force: &Force) -> Result<BootId, String> {
+        let node = self.view.node(scope);
+        match node.reachable.as_deref() {
+            Some(names::REASON) => {}
+            Some("Leaving") => return Err("it is still shutting down: try again when it is Dead".to_owned()),
+            _ if !node.has_key => {
+                return Err("it has no agent, so stewards do not notice its death".to_owned());
+            }
+            _ => {
+                return Err(
+                    "the stewards have not declared it dead, so the host may run: see `kubectl detector status`. \
+                     After a power-off, try again in 2 s"
+                        .to_owned(),
+                );
+            }
+        }
+        if let Some(renewed_ms) = self.renewed_ms {
+            // The time of a condition is rounded down to seconds.
+            let is_after_verdict = self
+                .verdict_ms
+                .is_none_or(|ms| renewed_ms >= ms.saturating_add(1_000));
+            if is_after_verdict && self.now_ms < renewed_ms.saturating_add(FRESH_LEASE_MS) {
+                return Err(format!(
+                    "its kubelet renewed its Lease {} s ago, after the verdict, so the host runs. Power it off, and try again in {} s",
+                    self.now_ms.saturating_sub(renewed_ms) / 1_000,
+                    FRESH_LEASE_MS / 1_000
+                ));
+            }
+        }
+        if node.is_observed {
+            return Err(
+                "stewards only observe it, as their option enforce-nodes names other nodes".to_owned(),
+            );
+        }
+        if let Some(hold) = policy::hold_of_node(&node, Some(force)) {
+            let reason = policy::why_spared(&node, Some(force)).unwrap_or(policy::describe_hold(hold));
+            return Err(format!("stewards leave it alone: {reason}"));
+        }
+        // A Node can have only one taint with this key and effect.
+        let is_in_the_way =
+            |taint: &Taint| taint.key == names::OUT_OF_SERVICE && taint.effect == names::NO_SCHEDULE;
+        if node.taints.iter().any(is_in_the_way) {
+            return Err(format!(
+                "it has the taint out-of-service already, and that has led to no fence. A taint that is older than the host's last \
+                 sign of life proves nothing. Remove it with {}, wait 5 s, and run this command again. If it is newer, \
+                 `kubectl detector explain {}` says what is missing",
+                untaint_command(&node.name),
+                node.name
+            ));
+        }
+        let boot = self.view.boot();
+        boot.ok_or_else(|| "its Node has no bootID, and a proof is about one boot".to_owned())
+    }
+
+    /// The request that adds the taint. It replaces all taints, so the API server must refuse it if the Node has changed.
+    fn taint(&self, boot: BootId) -> Http {
+        let mut node = self.view.node(&Scope::default());
+        node.taints.push(BootTaint::Operator(boot).taint());
+        let body =
+            json!({"metadata": {"resourceVersion": node.resource_version}, "spec": {"taints": node.taints}});
+        patch(node_path(&node.name), MERGE, body)
+    }
+}
+
+/// The command that removes the taint from a Node, in backquotes.
+pub(super) fn untaint_command(node: &str) -> String {
+    format!(
+        "`kubectl taint node {node} {}:{}-`",
+        names::OUT_OF_SERVICE,
+        names::NO_SCHEDULE
+    )
+}
+
+/// Checks the host again before each try, because the user may have thought for a while.
+async fn add_taint(
+    api: &ClusterApi,
+    node: &str,
+    boot: BootId,
+    scope: &Scope,
+    force: &Force,
+) -> anyhow::Result<()> {
+    for _ in 0..TRIES {
+        let host = Host::read(api, node).await?;
+        match host.check(scope, force) {
+            Ok(present) if present == boot => {}
+            Ok(_) => bail!("no fence of {node}: it has rebooted in the meantime"),
+            // Another proof was faster.
+            Err(_) if host.fence().is_some() => return Ok(()),
+            Err(reason) => bail!("no fence of {node}: {reason}"),
+        }
+        match api.send::<Value>(&host.taint(boot)).await {
+            Err(error) if has_code(&error, 409) => {}
+            done => return done.map(drop),
+        }
+    }
+    bail!("no fence of {node}: others change the Node all the time; run this command again")
+}
+
+/// Waits for the commit of a steward.
+async fn await_fence(api: &ClusterApi, node: &str, boot: BootId, limit: Duration) -> anyhow::Result<Fence> {
+    for _ in 0..limit.as_secs() {
+        pause(POLL).await;
+        let host = Host::read(api, node).await?;
+        if host.view.boot() != Some(boot) {
+            bail!("{node} has rebooted, so the stewards force no more pods, and remove the taint");
+        }
+        if let Some(fence) = host.fence() {
+            return Ok(fence);
+        }
+    }
+    let missing = incident(api, node, boot).await?.force.unwrap_or_default().missing;
+    let missing: String = missing.iter().map(|reason| format!(" {reason}.")).collect();
+    bail!(
+        "no steward has fenced {node} within {} s: see `kubectl detector explain {node}`.{missing} The taint stays. \
+         If the machine runs after all, remove it at once: {}",
+        limit.as_secs(),
+        untaint_command(node)
+    )
+}
+
+/// The newest incident of this boot. It is empty if there is none.
+async fn incident(api: &ClusterApi, node: &str, boot: BootId) -> anyhow::Result<NodeIncident> {
+    let incidents = IncidentList::from_cluster(api).await?.incidents.into_iter();
+    let mut reports = incidents.map(|incident| incident.report);
+    let own = reports.rfind(|report| report.node == node && [boot, BootId(0)].contains(&report.boot));
+    Ok(own.unwrap_or_default())
+}
+
+/// Waits until these pods have Ready replacements, or the time is over. Returns the last state of the incident.
+async fn await_recovery(
+    api: &ClusterApi,
+    node: &str,
+    boot: BootId,
+    pods: &[&str],
+) -> anyhow::Result<NodeIncident> {
+    let mut report = NodeIncident::default();
+    for _ in 0..RECOVERY_LIMIT.as_secs() {
+        report = incident(api, node, boot).await?;
+        if has_recovered(&report, pods) {
+            break;
+        }
+        pause(POLL).await;
+    }
+    Ok(report)
+}
+
+/// Those of these pods whose forced delete the API server has not accepted.
+fn unforced<'a>(report: &NodeIncident, pods: &[&'a str]) -> Vec<&'a str> {
+    let forced_ms = |name: &str| report.pods.get(name)?.force.as_ref()?.written_ms;
+    pods.iter()
+        .copied()
+        .filter(|name| forced_ms(name).is_none())
+        .collect()
+}
+
+fn has_recovered(report: &NodeIncident, pods: &[&str]) -> bool {
+    let forced = || report.workloads.values().filter(|workload| workload.forced);
+    let followed = forced().fold(0, |sum: usize, workload| sum.saturating_add(workload.pods));
+    let forced_pods = report.followed_pods().filter(|(_, pod)| pod.force.is_some());
+    unforced(report, pods).is_empty()
+        && followed >= forced_pods.count()
+        && forced().all(|workload| workload.state.is_final())
+}
+
+fn fenced(node: &str, fence: Fence) -> String {
+    format!(
+        "{node} is fenced (proof {}), and gets no pods until it has rebooted.",
+        fence.proof.word()
+    )
+}
+
+/// What came of these pods.
+fn describe(node: &str, report: &NodeIncident, pods: &[&str]) -> String {
+    let mut forced = report.clone();
+    forced.workloads.retain(|_, workload| workload.forced);
+    let mut text: String = results::workloads(&forced)
+        .iter()
+        .map(|line| hang("- ", line))
+        .collect();
+    if !text.is_empty() {
+        text.insert_str(0, "Counted from the node's death:\n");
+    }
+    let unforced = unforced(report, pods);
+    if !unforced.is_empty() {
+        text.push_str(&format!(
+            "No forced delete is recorded for {}.\n",
+            list(&unforced)
+        ));
+    }
+    if !has_recovered(report, pods) {
+        text.push_str(&format!(
+            "`kubectl detector explain {node}` shows how it goes on.\n"
+        ));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,278 @@
+//! IO: reads the objects of the installation. Their names may be those of another tool, so their labels find them.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::api::ClusterApi;
+use crate::kube::view::{ConfigMapView, Meta};
+use crate::options::raw::{RawOptions, Role, variable};
+use crate::options::{TABLE, steward};
+use detector_core::names;
+use detector_core::node_incident::PATH;
+use detector_core::remediation::Settings;
+use detector_core::remediation::api::http::config_map;
+use detector_core::remediation::stores::verdicts;
+use detector_core::roster::shard;
+
+/// The part of the system that a workload runs. It is the value of the label `app.kubernetes.io/component`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Component {
+    /// The DaemonSet of the agents.
+    Agent,
+    /// The Deployment of the stewards.
+    Steward,
+    /// The DaemonSet that removes the agents' files during `uninstall`.
+    Cleanup,
+}
+
+impl Component {
+    /// The value of the label.
+    #[must_use]
+    pub(super) const fn label(self) -> &'static str {
+        match self {
+            Self::Agent => "agent",
+            Self::Steward => "steward",
+            Self::Cleanup => "cleanup",
+        }
+    }
+
+    fn selector(self) -> String {
+        format!("labelSelector=app.kubernetes.io%2Fcomponent%3D{}", self.label())
+    }
+
+    /// Path of the list of its workloads.
+    #[must_use]
+    pub(super) fn workloads_path(self) -> String {
+        let kind = match self {
+            Self::Agent | Self::Cleanup => "daemonsets",
+            Self::Steward => "deployments",
+        };
+        format!(
+            "/apis/apps/v1/namespaces/{}/{kind}?{}",
+            names::NAMESPACE,
+            self.selector()
+        )
+    }
+
+    /// Path of the list of its pods.
+    #[must_use]
+    pub(super) fn pods_path(self) -> String {
+        format!("/api/v1/namespaces/{}/pods?{}", names::NAMESPACE, self.selector())
+    }
+}
+
+/// An object of any kind.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Named {
+    /// Its metadata.
+    pub(super) metadata: Meta,
+}
+
+/// A DaemonSet or Deployment.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Workload {
+    /// Its metadata.
+    pub(super) metadata: Meta,
+    spec: WorkloadSpec,
+    status: WorkloadStatus,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct WorkloadSpec {
+    replicas: Option<usize>,
+    template: Value,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct WorkloadStatus {
+    observed_generation: i64,
+    desired_number_scheduled: usize,
+    number_ready: usize,
+    ready_replicas: usize,
+}
+
+impl Workload {
+    /// The value of an environment variable of its pods. The chart and `kubectl set env` write options in this way.
+    #[must_use]
+    pub(super) fn variable(&self, name: &str) -> Option<&str> {
+        let entries = self.spec.template.pointer("/spec/containers/0/env")?.as_array()?;
+        entries
+            .iter()
+            .rfind(|entry| entry["name"] == name)?
+            .get("value")?
+            .as_str()
+    }
+
+    /// Number of pods that should run.
+    #[must_use]
+    pub(super) fn wanted(&self) -> usize {
+        self.spec.replicas.unwrap_or(self.status.desired_number_scheduled)
+    }
+
+    /// Number of pods that are ready.
+    #[must_use]
+    pub(super) fn ready(&self) -> usize {
+        self.status.number_ready.max(self.status.ready_replicas)
+    }
+
+    /// Whether the numbers are about the present specification.
+    #[must_use]
+    pub(super) fn is_current(&self) -> bool {
+        self.status.observed_generation >= self.metadata.generation
+    }
+}
+
+/// A pod of the installation.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct OwnPod {
+    /// Its metadata.
+    pub(super) metadata: Meta,
+    spec: Value,
+    status: Value,
+}
+
+impl OwnPod {
+    /// The Node on which it runs, or for which a DaemonSet has made it.
+    #[must_use]
+    pub(super) fn node(&self) -> Option<&str> {
+        const WANTED_NODE: &str = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution\
+                                   /nodeSelectorTerms/0/matchFields/0/values/0";
+        let node = self
+            .spec
+            .get("nodeName")
+            .or_else(|| self.spec.pointer(WANTED_NODE));
+        node.and_then(Value::as_str)
+    }
+
+    /// Whether it runs and is ready.
+    #[must_use]
+    pub(super) fn is_ready(&self) -> bool {
+        self.condition("Ready")
+            .is_some_and(|ready| ready["status"] == "True")
+    }
+
+    /// Why it does not start, as Kubernetes says it.
+    #[must_use]
+    pub(super) fn problem(&self) -> Option<&str> {
+        const PLACES: [&str; 3] = [
+            "/lastState/terminated/message",
+            "/state/terminated/message",
+            "/state/waiting/message",
+        ];
+        let containers = ["initContainerStatuses", "containerStatuses"];
+        let containers = containers
+            .iter()
+            .filter_map(|list| self.status.get(list)?.as_array());
+        let messages = containers
+            .flatten()
+            .flat_map(|container| PLACES.iter().filter_map(move |place| container.pointer(place)));
+        let scheduled = self
+            .condition("PodScheduled")
+            .and_then(|scheduled| scheduled.get("message"));
+        let mut messages = messages.chain(scheduled).filter_map(Value::as_str);
+        messages.find(|message| !message.is_empty())
+    }
+
+    fn condition(&self, name: &str) -> Option<&Value> {
+        let mut conditions = self.status.get("conditions")?.as_array()?.iter();
+        conditions.find(|condition| condition["type"] == name)
+    }
+}
+
+/// What a user should know about the installation.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Installation {
+    /// The agents. None: there is no DaemonSet.
+    pub(super) agents: Option<Workload>,
+    /// The stewards. None: there is no Deployment.
+    pub(super) stewards: Option<Workload>,
+    /// The reason in the pause switch, if it is on.
+    pub(super) paused: Option<String>,
+    /// Whether the resource `NodeIncident` exists.
+    pub(super) has_incidents: bool,
+}
+
+impl Installation {
+    /// Reads the objects.
+    ///
+    /// # Errors
+    /// The API server does not answer, or refuses a request.
+    pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Self> {
+        let (agent, steward) = (
+            Component::Agent.workloads_path(),
+            Component::Steward.workloads_path(),
+        );
+        let (settings, incidents) = (config_map(names::SETTINGS), format!("{PATH}?limit=1"));
+        let (agents, stewards, settings, incidents) = tokio::try_join!(
+            api.list(&agent),
+            api.list(&steward),
+            api.get::<Value>(&settings),
+            api.get::<Value>(&incidents),
+        )?;
+        let paused = settings
+            .as_ref()
+            .and_then(|map| map.get("data")?.get(verdicts::PAUSED)?.as_str());
+        Ok(Self {
+            agents: agents.into_iter().next(),
+            stewards: stewards.into_iter().next(),
+            paused: paused
+                .filter(|text| verdicts::is_paused(Some(text)))
+                .map(str::to_owned),
+            has_incidents: incidents.is_some(),
+        })
+    }
+
+    /// The values in an option of the stewards that is a list.
+    pub(super) fn option(&self, name: &str) -> Vec<String> {
+        let text = self
+            .stewards
+            .as_ref()
+            .and_then(|stewards| stewards.variable(&variable(name)));
+        let values = text.unwrap_or_default().split(',').map(str::trim);
+        values
+            .filter(|value| !value.is_empty())
+            .map(str::to_owned)
+            .collect()
+    }
+
+    /// The stewards' scope and their options of the forced move. All others have their defaults, as a later version may
+    /// allow other values.
+    ///
+    /// # Errors
+    /// One of them is invalid.
+    pub(super) fn settings(&self) -> Result<Settings, String> {
+        let environment = |name: &str| Some(self.stewards.as_ref()?.variable(name)?.to_owned());
+        RawOptions::collect(TABLE, Role::Steward, &BTreeMap::new(), environment, None)
+            .and_then(|raw| {
+                Ok(Settings {
+                    scope: steward::scope(&raw)?,
+                    force: steward::force(&raw)?,
+                    ..Settings::default()
+                })
+            })
+            .map_err(|error| format!("an option of the stewards is invalid: {error}"))
+    }
+}
+
+/// The Nodes of the listed stewards that would remove the taint of a fenced host. While there is one, no host is fenced.
+///
+/// # Errors
+/// The API server does not answer, or refuses the request.
+pub(super) async fn older_stewards(api: &ClusterApi) -> anyhow::Result<Vec<String>> {
+    let map: Option<ConfigMapView> = api.get(&config_map(names::STEWARDS)).await?;
+    let text = map.as_ref().and_then(|map| map.data.get(shard::STEWARDS));
+    let entries = text
+        .into_iter()
+        .flat_map(|text| shard::decode_stewards(text).unwrap_or_default());
+    Ok(entries
+        .filter(|entry| !entry.id.keeps_fences())
+        .map(|entry| entry.node)
+        .collect())
+}

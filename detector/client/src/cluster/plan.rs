@@ -1,0 +1,62 @@
+//! `detector cluster plan`: `detector plan` with kubectl's configuration, and with the installed stewards' options of the
+//! forced move.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+
+use super::api::{ClusterApi, has_code};
+use super::installation::{Component, Workload};
+use super::{print, print_error};
+use crate::kube::plan::{self, PlanReport};
+use crate::options::plan::{PlanConfig, cluster_command, config};
+use crate::options::raw::variable;
+use crate::options::{environment, is_json};
+
+pub(super) fn command() -> Command {
+    cluster_command()
+}
+
+/// Makes the plan from saved lists. None: the user gave none.
+pub(super) fn from_files(options: &ArgMatches) -> anyhow::Result<Option<PlanReport>> {
+    let PlanConfig {
+        node,
+        files,
+        scope,
+        force,
+        ..
+    } = config(options, environment)?;
+    (!files.is_empty())
+        .then(|| plan::from_files(&node, &files, &scope, force.as_ref()))
+        .transpose()
+}
+
+pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Result<ExitCode> {
+    // A file with options is meant to replace those of the installation.
+    let stewards: Vec<Workload> = if options.contains_id("config") {
+        Vec::new()
+    } else {
+        match api.list(&Component::Steward.workloads_path()).await {
+            Err(error) if has_code(&error, 403) => Vec::new(),
+            listed => listed?,
+        }
+    };
+    let installed = |name: &str| {
+        let value = stewards.first()?.variable(name)?;
+        name.starts_with(&variable("force")).then(|| value.to_owned())
+    };
+    let config = config(options, |name| environment(name).or_else(|| installed(name)))?;
+    let report = plan::from_cluster(&config.node, api, &config.scope, config.force.as_ref()).await?;
+    show(&report, options)
+}
+
+pub(super) fn show(report: &PlanReport, options: &ArgMatches) -> anyhow::Result<ExitCode> {
+    let (output, errors) = report.texts(is_json(options))?;
+    if !output.is_empty() {
+        print(&format!("{}\n", output.trim_end()))?;
+    }
+    if !errors.is_empty() {
+        print_error(&errors);
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,101 @@
+//! IO: gives all pods back to their ReplicaSets that were handed over. Afterwards, nothing depends on stewards any
+//! more.
+
+use crate::kube::operator::OperatorApi;
+use crate::kube::reply::{self, TryResult};
+use crate::kube::view::{Page, PodView};
+use detector_core::names;
+use detector_core::remediation::api::http::{self, build_request};
+use detector_core::remediation::api::{Call, Outcome, PodChange};
+use detector_core::remediation::scope::Scope;
+
+/// Gives the pods back. Returns one line for each pod.
+///
+/// # Errors
+/// The pods cannot be listed, or some could not be given back.
+pub async fn run(api: &impl OperatorApi) -> anyhow::Result<Vec<String>> {
+    let list = http::get(format!(
+        "/api/v1/pods?labelSelector={}",
+        names::HANDED_OVER.replace('/', "%2F")
+    ));
+    let reply = api.exchange(&list).await;
+    let reply = reply.map_err(|reason| anyhow::anyhow!("cannot list the pods: {reason}"))?;
+    anyhow::ensure!(reply.code == 200, "cannot list the pods: status {}", reply.code);
+    let pods: Page<PodView> = serde_json::from_slice(&reply.body)?;
+    let (mut lines, mut failures) = (Vec::new(), Vec::new());
+    for pod in pods.items.iter().map(PodView::pod) {
+        let Some(change) = PodChange::undo(&pod) else {
+            continue;
+        };
+        let call = Call::ChangePod {
+            pod: pod.id.clone(),
+            resource_version: pod.resource_version,
+            change,
+        };
+        let result = match api.exchange(&build_request(&call, "")).await {
+            Ok(reply) => reply::read(&call, reply.code, &reply.body, &Scope::default()),
+            Err(reason) => TryResult::Again(reason),
+        };
+        match result {
+            TryResult::Final(Outcome::Done(_)) => lines.push(format!("{}: given back", pod.id)),
+            TryResult::Final(Outcome::Missing) => lines.push(format!("{}: does not exist any more", pod.id)),
+            TryResult::Final(outcome) => failures.push(format!("{}: {}", pod.id, outcome.describe())),
+            TryResult::Again(reason) => failures.push(format!("{}: {reason}", pod.id)),
+        }
+    }
+    anyhow::ensure!(
+        failures.is_empty(),
+        "{} pods given back; run this command again for the others:\n{}",
+        lines.len(),
+        failures.join("\n")
+    );
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kube::operator::Answers;
+    use serde_json::json;
+
+    /// A list with one pod that was handed over, and one that has returned and is kept.
+    fn pods() -> String {
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-1", "uid": "set"});
+        let handover = json!({"owner": owner, "boot": "0000000000000001", "incident": "0000000000000002"});
+        json!({"items": [
+            {"metadata": {"name": "a", "namespace": "shop", "annotations": {names::HANDED_OVER: handover.to_string()},
+                "ownerReferences": [{"kind": "Deployment", "uid": "web", "controller": true}]}},
+            {"metadata": {"name": "b", "namespace": "shop", "annotations": {names::DELETION_COST: names::KEEP_COST}}},
+            {"metadata": {"name": "label-of-somebody-else", "namespace": "shop"}},
+        ]})
+        .to_string()
+    }
+
+    #[tokio::test]
+    async fn all_pods_are_given_back() {
+        let done = (200, "{}".into());
+        let server = Answers::new(vec![(200, pods()), done]);
+        let lines = run(&server).await;
+        assert_eq!(
+            lines.unwrap_or_default(),
+            ["shop/a: given back", "shop/b: given back"]
+        );
+        assert_eq!(
+            server.requests(),
+            [
+                "GET /api/v1/pods?labelSelector=node-failure-detector.io%2Fhanded-over",
+                "PATCH /api/v1/namespaces/shop/pods/a",
+                "PATCH /api/v1/namespaces/shop/pods/b",
+            ]
+        );
+    }
+
+    #[tokio::test]
+    async fn refused_pod_is_named_in_the_error() {
+        let refused = (403, "{\"message\":\"no\"}".into());
+        let server = Answers::new(vec![(200, pods()), refused]);
+        let error = run(&server).await.map_err(|error| error.to_string());
+        let error = error.err().unwrap_or_default();
+        assert!(error.contains("shop/a: refused: 403 no"), "{error}");
+    }
+}

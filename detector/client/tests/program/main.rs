@@ -1,0 +1,76 @@
+//! The program `kubectl-detector`, with an API server, proxies and an identity provider on loopback.
+#![cfg(unix)]
+#![expect(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    reason = "these tests have threads and read the clock, and they fail by panicking"
+)]
+
+mod completion;
+mod impersonation;
+mod oidc;
+mod proxy;
+mod servers;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use servers::Server;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_kubectl-detector");
+
+/// A home directory with a kubeconfig.
+struct Laptop(TempDir);
+
+impl Laptop {
+    /// `cluster` and `user` are fields of these entries.
+    fn new(api: &Server, mut cluster: Value, user: &Value) -> Self {
+        let fields = cluster.as_object_mut().unwrap();
+        fields.entry("server").or_insert(api.url().into());
+        fields.insert("certificate-authority-data".into(), servers::authority().into());
+        let laptop = Self(tempfile::tempdir().unwrap());
+        fs::create_dir(laptop.0.path().join(".kube")).unwrap();
+        let config = json!({
+            "current-context": "c",
+            "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+            "clusters": [{"name": "c", "cluster": cluster}],
+            "users": [{"name": "u", "user": user}],
+        });
+        fs::write(laptop.kubeconfig(), format!("# a comment\n{config:#}\n")).unwrap();
+        laptop
+    }
+
+    fn kubeconfig(&self) -> PathBuf {
+        self.0.path().join(".kube/config")
+    }
+
+    /// The command `status`.
+    fn status(&self) -> Command {
+        let mut command = Command::new(PROGRAM);
+        command.env_clear().env("HOME", self.0.path());
+        command.args(["status", "--output=json"]);
+        command
+    }
+}
+
+/// Runs `status`. Returns its standard error, as `Ok` if the API server has answered.
+fn run(status: &mut Command) -> Result<String, String> {
+    let output = status.output().unwrap();
+    let errors = String::from_utf8(output.stderr).unwrap();
+    if output.stdout.starts_with(b"{\"problems\":") {
+        return Ok(errors);
+    }
+    assert!(!output.status.success(), "{errors}");
+    Err(errors)
+}
+
+#[test]
+fn version_is_printed() {
+    let output = Command::new(PROGRAM).arg("--version").output().unwrap();
+    let expected = format!("kubectl-detector {}\n", env!("CARGO_PKG_VERSION"));
+    assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+}
