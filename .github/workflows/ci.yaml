@@ -24,5 +24,7 @@ jobs:
           persist-credentials: false
       # The checkout belongs to another user than the one in this container.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # Without them, lint would compile the standard library for both systems.
+      - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-gnu
       - run: cargo xtask lint
       - run: cargo xtask test --no-labs

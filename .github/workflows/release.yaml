@@ -1,4 +1,4 @@
-# Publishes a release when a tag such as v0.2.0 is pushed. `cargo xtask release` builds all files, also on your own machine.
+# Publishes a release when a tag such as v0.2.0 is pushed. `cargo xtask release` builds the files, also on your own machine.
 # deploy/security.md shows how users verify them.
 #
 # Each action is named by its commit, as somebody could move a tag.
@@ -13,8 +13,31 @@ env:
   REGISTRY: ghcr.io
 
 jobs:
+  # The plugin for macOS needs Apple's SDK. Those for Linux and Windows are built in the next job.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    permissions:
+      contents: read
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Build the plugin, and start it
+        run: |
+          rustup update stable --no-self-update
+          rustup target add aarch64-apple-darwin x86_64-apple-darwin
+          cargo build --release --locked --package detector-client --target aarch64-apple-darwin --target x86_64-apple-darwin
+          target/aarch64-apple-darwin/release/kubectl-detector --version
+      - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: macos
+          path: target/*-apple-darwin/release/kubectl-detector
+          if-no-files-found: error
+
   # Runs the code of all dependencies. So it can neither publish nor sign.
   build:
+    needs: macos
     runs-on: ubuntu-24.04
     container: rust:1-bookworm
     timeout-minutes: 120
@@ -27,12 +50,17 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
+      - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
+        with:
+          name: macos
+          path: macos
       - name: Build the files of the release
         run: |
           # The checkout belongs to another user than the one in this container.
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          rustup target add aarch64-unknown-linux-gnu
-          cargo xtask release --tag "$GITHUB_REF_NAME" --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --output release
+          rustup target add aarch64-unknown-linux-gnu x86_64-pc-windows-gnu
+          cargo xtask release --tag "$GITHUB_REF_NAME" --repository "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --macos macos --output release
       - uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: release

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
 use xtask_ebpf::compiler::Compiler;
 use xtask_ebpf::remap_paths;
@@ -37,6 +37,16 @@ pub(crate) enum Profile {
     Release,
 }
 
+impl Profile {
+    /// Name of its directory below that of a target.
+    pub(crate) const fn directory(self) -> &'static str {
+        match self {
+            Self::Dev => "debug",
+            Self::Release => "release",
+        }
+    }
+}
+
 /// Builds the detector with its kernel programs, and prints its path.
 #[expect(clippy::print_stdout, reason = "scripts read the path")]
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<()> {
@@ -57,6 +67,17 @@ pub(crate) fn build_detector(
     profile: Profile,
     arch: Arch,
 ) -> Result<PathBuf> {
+    build_product(workspace, steps, &["detector"], profile, arch)
+}
+
+/// The same for these programs of the product. Gives the path of the first one.
+pub(crate) fn build_product(
+    workspace: &Workspace,
+    steps: &Steps,
+    names: &[&str],
+    profile: Profile,
+    arch: Arch,
+) -> Result<PathBuf> {
     setup::install_packages(steps, &[Need::KernelPrograms])?;
     ebpf::build(workspace, steps, arch)?;
     let mut cargo = if arch == Arch::HOST {
@@ -65,7 +86,7 @@ pub(crate) fn build_detector(
         cross_cargo(steps, arch)?
     };
     select_product(&mut cargo, workspace);
-    build_with(cargo, workspace, steps, &["detector"], profile, arch)
+    build_with(cargo, workspace, steps, names, profile, arch)
 }
 
 /// Builds these programs for this machine, and gives the path of the first one. The others are in the same folder.
@@ -101,9 +122,7 @@ pub(crate) fn build_with(
     let [first, again] = match profile {
         Profile::Dev => EXPECTED,
         Profile::Release => {
-            cargo
-                .arg("--release")
-                .env("CARGO_ENCODED_RUSTFLAGS", release_flags(&workspace.root));
+            optimise(&mut cargo, workspace);
             EXPECTED_RELEASE
         }
     };
@@ -115,6 +134,13 @@ pub(crate) fn build_with(
         |log| log.run(&mut cargo),
     )?;
     Ok(names.first().map(|name| folder.join(name)).unwrap_or(folder))
+}
+
+/// Selects the profile of a release.
+pub(crate) fn optimise(cargo: &mut Command, workspace: &Workspace) {
+    cargo
+        .arg("--release")
+        .env("CARGO_ENCODED_RUSTFLAGS", release_flags(&workspace.root));
 }
 
 /// The flags of `.cargo/config.toml`. Flags in the environment replace them.
@@ -136,27 +162,32 @@ fn cross_cargo(steps: &Steps, arch: Arch) -> Result<Command> {
     };
     debian::install(steps, packages)?;
     let triple = arch.triple();
-    let sysroot = capture(tool("rustc").args(["--print", "sysroot"]))?;
-    let has_library = Path::new(sysroot.trim())
-        .join("lib/rustlib")
-        .join(triple)
-        .is_dir();
-    let mut cross = if has_library {
-        cargo()
-    } else {
-        // Without the compiled standard library, cargo builds it from its sources.
-        debian::install(steps, &["rust-web-src"])?;
-        let compiler = Compiler::choose()?;
-        if !compiler.has_sources() {
-            bail!("the standard library for {triple} is missing: run `rustup target add {triple}`");
-        }
-        let mut cargo = compiler.cargo();
-        cargo.arg("-Zbuild-std");
-        cargo
-    };
+    let (mut cross, _) = cargo_for(steps, triple)?;
     let linker = format!("CARGO_TARGET_{}_LINKER", triple.to_uppercase().replace('-', "_"));
     cross.env(linker, format!("{}-linux-gnu-gcc", arch.rust()));
     Ok(cross)
+}
+
+/// A cargo that has Rust's standard library for this target. If rustup has not installed it, cargo builds it from its
+/// sources, with the compiler that is returned too.
+pub(crate) fn cargo_for(steps: &Steps, triple: &str) -> Result<(Command, Option<Compiler>)> {
+    let sysroot = capture(tool("rustc").args(["--print", "sysroot"]))?;
+    if Path::new(sysroot.trim())
+        .join("lib/rustlib")
+        .join(triple)
+        .is_dir()
+    {
+        return Ok((cargo(), None));
+    }
+    let missing = || format!("the standard library is missing; `rustup target add {triple}` installs it");
+    let with_sources = || Compiler::choose().ok().filter(Compiler::has_sources);
+    if with_sources().is_none() {
+        debian::install(steps, &["rust-web-src", "rustc-web"]).with_context(missing)?;
+    }
+    let compiler = with_sources().with_context(missing)?;
+    let mut cargo = compiler.cargo();
+    cargo.arg("-Zbuild-std");
+    Ok((cargo, Some(compiler)))
 }
 
 #[cfg(test)]

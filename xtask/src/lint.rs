@@ -1,4 +1,5 @@
-//! `cargo xtask lint`: checks format, pages, alert rules, clippy, documentation and dependencies.
+//! `cargo xtask lint`: checks format, pages, alert rules, clippy, documentation, dependencies, and the client for
+//! other systems.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,20 +13,25 @@ use crate::setup::{self, Need};
 use crate::stages::Deadline;
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{pages, queries};
+use crate::{client, pages, queries};
 
-/// Name and function of a check.
-pub(crate) type Check = (&'static str, fn(&Workspace, &Steps, Deadline) -> Result<()>);
+/// Name and function of a check. The function returns what it has skipped.
+pub(crate) type Check = (&'static str, fn(&Workspace, &Steps, Deadline) -> Result<String>);
 
-/// All checks, the quick ones first. Each takes the whole workspace. So features are always the same, and
+/// All checks, the quick ones first. Those for Linux take the whole workspace. So features are always the same, and
 /// cargo checks dependencies only once.
-pub(crate) const CHECKS: [Check; 6] = [
+pub(crate) const CHECKS: [Check; 7] = [
     ("format", format),
-    ("pages", |workspace, _, _| pages::check(&workspace.root)),
-    ("queries", queries::check),
+    ("pages", |workspace, _, _| {
+        pages::check(&workspace.root).map(|()| String::new())
+    }),
+    ("queries", |workspace, steps, deadline| {
+        queries::check(workspace, steps, deadline).map(|()| String::new())
+    }),
     ("clippy", clippy),
     ("docs", docs),
     ("deny", deny),
+    ("other systems", client::check),
 ];
 
 /// Time limit, in case a check hangs.
@@ -37,21 +43,25 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     setup::install(workspace, &steps, &[Need::Lint])?;
     for (name, check) in CHECKS {
         println!("== {name}");
-        check(workspace, &steps, Deadline::in_minutes(MINUTES))?;
+        let skipped = check(workspace, &steps, Deadline::in_minutes(MINUTES))?;
+        if !skipped.is_empty() {
+            println!("{skipped}");
+        }
     }
     Ok(())
 }
 
-fn run_in_workspace(workspace: &Workspace, command: &mut Command, deadline: Deadline) -> Result<()> {
+fn run_in_workspace(workspace: &Workspace, command: &mut Command, deadline: Deadline) -> Result<String> {
     command.current_dir(&workspace.root);
-    run_command(&mut with_time_limit(command, deadline.at_most(Duration::MAX)))
+    run_command(&mut with_time_limit(command, deadline.at_most(Duration::MAX)))?;
+    Ok(String::new())
 }
 
-fn format(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<()> {
+fn format(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String> {
     run_in_workspace(workspace, cargo().args(["fmt", "--all", "--check"]), deadline)
 }
 
-fn clippy(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<()> {
+fn clippy(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String> {
     let mut clippy = cargo();
     clippy.args([
         "clippy",
@@ -65,7 +75,7 @@ fn clippy(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<()> {
 }
 
 /// Builds the documentation, private items included: its readers are the developers.
-fn docs(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<()> {
+fn docs(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String> {
     let mut docs = cargo();
     docs.args([
         "doc",
@@ -79,7 +89,7 @@ fn docs(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<()> {
 }
 
 /// Checks dependencies. It leaves out the advisory database, which needs the network each time.
-fn deny(workspace: &Workspace, steps: &Steps, deadline: Deadline) -> Result<()> {
+fn deny(workspace: &Workspace, steps: &Steps, deadline: Deadline) -> Result<String> {
     let deny = find_or_build_deny(workspace, steps)?;
     let mut check = tool(deny);
     check.args(["--locked", "check", "bans", "licenses", "sources"]);

@@ -10,6 +10,7 @@ mod arch;
 mod artifacts;
 mod build;
 mod cache;
+mod client;
 mod comparison;
 mod control_plane;
 mod csi_driver;
@@ -68,7 +69,7 @@ enum Task {
     Image(image::Options),
     /// Builds all files of a release: programs, image, SBOM, checksums, and the manifest for krew
     Release(release::Options),
-    /// Checks format, pages, alert rules, clippy, documentation and dependencies
+    /// Checks format, pages, alert rules, clippy, documentation, dependencies, and the client for macOS and Windows
     Lint,
     /// Runs a Kubernetes cluster in namespaces of this machine until you take it down
     Lab(LabOptions),

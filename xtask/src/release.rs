@@ -1,6 +1,7 @@
 //! `cargo xtask release`: builds all files of a release into one folder. A forge only has to sign and publish them.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use clap::Args;
 
 use crate::arch::Arch;
 use crate::build::{self, Profile};
+use crate::client;
 use crate::command::{capture, tool};
 use crate::image;
-use crate::krew::{self, Archive};
+use crate::krew::{self, Archive, System};
 use crate::sbom;
 use crate::steps::{Log, Steps};
 use crate::workspace::Workspace;
@@ -35,6 +37,10 @@ pub(crate) struct Options {
     /// Address of the repository on its forge. With it, the release also gets a manifest for krew
     #[arg(long, value_name = "URL")]
     repository: Option<String>,
+    /// Target directory of a Mac, after `cargo build --release -p detector-client --target ARCH-apple-darwin` for each
+    /// architecture. Without it, the release has no plugin for macOS
+    #[arg(long, value_name = "DIRECTORY")]
+    macos: Option<PathBuf>,
 }
 
 /// Refuses a tag that does not name the version of the packages.
@@ -59,14 +65,30 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<()> {
     let steps = workspace.steps()?;
     let mut detectors = Vec::new();
     let mut archives = Vec::new();
+    let mut pack = |program: &Path, system, arch| -> Result<()> {
+        archives.push(steps.run("archive for kubectl", EXPECTED, |log| {
+            archive(workspace, program, system, arch, &folder, log)
+        })?);
+        Ok(())
+    };
     for &arch in &options.arch {
-        let detector = build::build_detector(workspace, &steps, Profile::Release, arch)?;
+        if let Some(target) = &options.macos {
+            let programs = target.join(format!("{}-apple-darwin/release", arch.rust()));
+            pack(&programs.join(client::PROGRAM), System::MacOs, arch)?;
+        }
+        let programs = ["detector", client::PROGRAM];
+        let detector = build::build_product(workspace, &steps, &programs, Profile::Release, arch)?;
         let name = format!("detector-linux-{}", arch.name());
         fs::copy(&detector, folder.join(&name)).with_context(|| format!("cannot write {name}"))?;
-        archives.push(steps.run("archive for kubectl", EXPECTED, |log| {
-            archive(workspace, &detector, arch, &folder, log)
-        })?);
+        pack(&detector.with_file_name(client::PROGRAM), System::Linux, arch)?;
         detectors.push(detector);
+        if arch == Arch::Amd64 {
+            let program = client::build_for_windows(workspace, &steps, Profile::Release)?;
+            pack(&program, System::Windows, arch)?;
+        }
+    }
+    if options.macos.is_none() {
+        steps.print("This release has no plugin for macOS, because --macos was not given.");
     }
     image::write(workspace, &steps, &detectors, &folder.join("image.tar"))?;
     let mut time = tool("git");
@@ -96,10 +118,20 @@ fn create_empty(folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Writes the archive with the detector as a plugin of kubectl, and its licences.
-fn archive(workspace: &Workspace, detector: &Path, arch: Arch, folder: &Path, log: &Log) -> Result<Archive> {
-    let name = format!("kubectl-detector-linux-{}.tar.gz", arch.name());
-    let programs = detector.parent().context("the detector has no folder")?;
+/// Writes the archive with the plugin of kubectl, and its licences.
+fn archive(
+    workspace: &Workspace,
+    program: &Path,
+    system: System,
+    arch: Arch,
+    folder: &Path,
+    log: &Log,
+) -> Result<Archive> {
+    let name = format!("{}-{}-{}.tar.gz", client::PROGRAM, system.name(), arch.name());
+    // A program from another job of a workflow is no longer executable.
+    let copy = folder.join(system.program());
+    fs::copy(program, &copy).with_context(|| format!("cannot copy {}", program.display()))?;
+    fs::set_permissions(&copy, Permissions::from_mode(0o755))?;
     let mut tar = tool("tar");
     // Without times, owners and the mode of new files, the same commit gives the same bytes.
     tar.args([
@@ -109,24 +141,27 @@ fn archive(workspace: &Workspace, detector: &Path, arch: Arch, folder: &Path, lo
         "--group=0",
         "--numeric-owner",
         "--mode=u=rwX,go=rX",
-    ])
-    .args([
         "--use-compress-program=gzip -n",
-        "--transform=s/^detector$/kubectl-detector/",
     ])
     .arg("--file")
     .arg(folder.join(&name))
     .arg("--directory")
-    .arg(programs)
-    .arg("detector")
+    .arg(folder)
+    .arg(system.program())
     .arg("--directory")
     .arg(&workspace.root)
     .args(LICENCES);
     log.run(&mut tar)?;
+    fs::remove_file(copy)?;
     let sums = log.capture(tool("sha256sum").arg(&name).current_dir(folder))?;
     let sha256 = sums.split_whitespace().next().unwrap_or_default().to_owned();
     ensure!(sha256.len() == 64, "sha256sum gave no checksum of {name}: {sums}");
-    Ok(Archive { name, arch, sha256 })
+    Ok(Archive {
+        name,
+        system,
+        arch,
+        sha256,
+    })
 }
 
 /// Writes `SHA256SUMS` for all files. `sha256sum --check` reads it.
@@ -146,7 +181,42 @@ fn write_checksums(steps: &Steps, folder: &Path) -> Result<()> {
 mod tests {
     use std::fs;
 
-    use super::{VERSION, create_empty, parse_tag};
+    use super::{
+        Arch, EXPECTED, System, VERSION, Workspace, archive, capture, create_empty, parse_tag, tool,
+    };
+
+    #[test]
+    fn archive_has_an_executable_plugin_with_the_name_for_its_system() {
+        let target = tempfile::tempdir().unwrap();
+        let workspace = Workspace {
+            root: concat!(env!("CARGO_MANIFEST_DIR"), "/..").into(),
+            target: target.path().into(),
+            cache: target.path().into(),
+        };
+        let (program, folder) = (target.path().join("program"), target.path().join("release"));
+        fs::write(&program, "").unwrap();
+        create_empty(&folder).unwrap();
+        let steps = workspace.steps().unwrap();
+        for (system, name, file) in [
+            (
+                System::MacOs,
+                "kubectl-detector-darwin-amd64.tar.gz",
+                " kubectl-detector",
+            ),
+            (
+                System::Windows,
+                "kubectl-detector-windows-amd64.tar.gz",
+                " kubectl-detector.exe",
+            ),
+        ] {
+            let pack = |log: &_| archive(&workspace, &program, system, Arch::Amd64, &folder, log);
+            assert_eq!(steps.run("archive", EXPECTED, pack).unwrap().name, name);
+            let list = capture(tool("tar").arg("-tvf").arg(folder.join(name))).unwrap();
+            let first = list.lines().next().unwrap();
+            assert!(first.starts_with("-rwxr-xr-x") && first.ends_with(file), "{list}");
+        }
+        assert_eq!(fs::read_dir(folder).unwrap().count(), 2);
+    }
 
     #[test]
     fn tag_must_name_the_version() {

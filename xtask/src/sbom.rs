@@ -1,4 +1,4 @@
-//! Lists the crates in the detector and in the kernel programs, as CycloneDX files (SBOM).
+//! Lists the crates in the detector, in the client and in the kernel programs, as CycloneDX files (SBOM).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -20,42 +20,45 @@ const EXPECTED: Duration = Duration::from_secs(3);
 /// Name of the files that cargo-cyclonedx writes beside each `Cargo.toml`, without the extension. Git ignores them.
 const WRITTEN: &str = "sbom";
 
-/// The packages that a release contains, and the names of their files.
-const PACKAGES: [(&str, &str); 2] = [
-    ("detector", "detector.cdx.json"),
-    ("detector-ebpf", "kernel-programs.cdx.json"),
+/// The packages that a release contains, their targets, and the names of their files. On arm64, the detector needs no other
+/// crates.
+const PACKAGES: [(&str, &str, &str); 3] = [
+    ("detector", Arch::Amd64.triple(), "detector.cdx.json"),
+    ("detector-client", "all", "kubectl-detector.cdx.json"),
+    ("detector-ebpf", Arch::Amd64.triple(), "kernel-programs.cdx.json"),
 ];
 
 /// Writes a file for each package in [`PACKAGES`] to this folder. `time` is that of the commit, in seconds since the
 /// epoch.
 pub(crate) fn write(workspace: &Workspace, steps: &Steps, time: &str, folder: &Path) -> Result<()> {
     let program = find_or_build(workspace, steps)?;
-    let mut list = tool(program);
-    list.args([
-        "cyclonedx",
-        "--format=json",
-        "--spec-version=1.5",
-        "--no-build-deps",
-        "-qq",
-    ])
-    .arg(format!("--override-filename={WRITTEN}"))
-    // On arm64, the detector needs no other crates.
-    .arg(format!("--target={}", Arch::Amd64.triple()))
-    // Without a random number and the current time, the same commit gives the same bytes.
-    .env("SOURCE_DATE_EPOCH", time)
-    .current_dir(&workspace.root);
-    steps.run("SBOM", EXPECTED, |log| log.run(&mut list))?;
+    for (wanted, target, name) in PACKAGES {
+        let mut list = tool(&program);
+        list.args([
+            "cyclonedx",
+            "--format=json",
+            "--spec-version=1.5",
+            "--no-build-deps",
+            "-qq",
+        ])
+        .arg(format!("--override-filename={WRITTEN}"))
+        .arg(format!("--target={target}"))
+        // Without a random number and the current time, the same commit gives the same bytes.
+        .env("SOURCE_DATE_EPOCH", time)
+        .current_dir(&workspace.root);
+        steps.run("SBOM", EXPECTED, |log| log.run(&mut list))?;
 
-    let root = workspace.root.display().to_string();
-    for (package, manifest) in packages(workspace)? {
-        let written = manifest.with_file_name(format!("{WRITTEN}.json"));
-        if let Some((_, name)) = PACKAGES.iter().find(|(wanted, _)| *wanted == package) {
-            let text =
-                fs::read_to_string(&written).with_context(|| format!("cannot read {}", written.display()))?;
-            // The folder of this checkout is part of the names of our own packages.
-            fs::write(folder.join(name), text.replace(&root, ""))?;
+        let root = workspace.root.display().to_string();
+        for (package, manifest) in packages(workspace)? {
+            let written = manifest.with_file_name(format!("{WRITTEN}.json"));
+            if package == wanted {
+                let text = fs::read_to_string(&written)
+                    .with_context(|| format!("cannot read {}", written.display()))?;
+                // The folder of this checkout is part of the names of our own packages.
+                fs::write(folder.join(name), text.replace(&root, ""))?;
+            }
+            fs::remove_file(&written).with_context(|| format!("cannot remove {}", written.display()))?;
         }
-        fs::remove_file(&written).with_context(|| format!("cannot remove {}", written.display()))?;
     }
     Ok(())
 }

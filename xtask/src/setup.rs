@@ -23,6 +23,8 @@ pub(crate) enum Need<'a> {
     Helm,
     /// Databases on network volumes in clusters.
     Databases,
+    /// Proxies between the client and a cluster.
+    Proxies,
     /// Guests with other kernels.
     Guests,
     /// `cargo xtask lint`.
@@ -33,12 +35,13 @@ pub(crate) enum Need<'a> {
 
 impl Need<'_> {
     /// The purposes of `cargo xtask setup`.
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 8] = [
         Self::KernelPrograms,
         Self::Mesh,
         Self::Cluster,
         Self::Helm,
         Self::Databases,
+        Self::Proxies,
         Self::Guests,
         Self::Lint,
     ];
@@ -72,6 +75,7 @@ impl Need<'_> {
                 "nbdkit",
                 "postgresql-client-15",
             ],
+            Self::Proxies => &["microsocks", "tinyproxy-bin"],
             Self::Guests => &[
                 "busybox-static",
                 "dmsetup",
@@ -110,7 +114,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))
             }
             Need::Peers => comparison::build_members(workspace, steps),
-            Need::Mesh | Need::Guests => Ok(()),
+            Need::Mesh | Need::Proxies | Need::Guests => Ok(()),
         });
     }
     let missing: Vec<String> = results

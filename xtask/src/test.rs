@@ -18,7 +18,7 @@ use crate::setup::{self, Need};
 use crate::stages::{Deadline, Stage, Table};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{comparison, control_plane, csi_driver, ebpf, helm, kubernetes, lint, previous};
+use crate::{client, comparison, control_plane, csi_driver, debian, ebpf, helm, kubernetes, lint, previous};
 
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
@@ -156,6 +156,8 @@ struct Tests<'a> {
     times: Times,
     /// The detector of the last release, if a test needs it.
     previous: Option<PathBuf>,
+    /// The client for Windows, if a test needs it.
+    windows_client: Option<PathBuf>,
 }
 
 impl<'a> Tests<'a> {
@@ -168,6 +170,7 @@ impl<'a> Tests<'a> {
             deadline: Deadline::in_minutes(minutes),
             times: Times::default(),
             previous: None,
+            windows_client: None,
         }
     }
 
@@ -177,7 +180,13 @@ impl<'a> Tests<'a> {
         let steps = workspace.steps()?;
         let mut needs = vec![Need::KernelPrograms];
         if !self.options.no_labs {
-            needs.extend([Need::Mesh, Need::Cluster, Need::Databases, Need::Guests]);
+            needs.extend([
+                Need::Mesh,
+                Need::Cluster,
+                Need::Databases,
+                Need::Proxies,
+                Need::Guests,
+            ]);
         }
         table.run_stage("packages", || {
             setup::install_packages(&steps, &needs).map(|()| String::new())
@@ -192,9 +201,7 @@ impl<'a> Tests<'a> {
             };
             let builder = has_clusters.then(|| scope.spawn(build_programs));
             for (name, check) in checks {
-                table.run_stage(name, || {
-                    check(workspace, &steps, self.deadline).map(|()| String::new())
-                });
+                table.run_stage(name, || check(workspace, &steps, self.deadline));
             }
             let built = build(workspace, &steps, &mut table);
             if let Some(built) = built.as_ref().filter(|_| !self.options.vm) {
@@ -221,6 +228,7 @@ impl<'a> Tests<'a> {
                     table.run_stage("oldest Kubernetes", || {
                         install_oldest_kubernetes(workspace, &steps)
                     });
+                    table.run_stage("client for Windows", || self.build_windows_client(&steps));
                 }
                 table.add(self.run_group(Group::Labs, &built));
             }
@@ -236,6 +244,19 @@ impl<'a> Tests<'a> {
         }
         println!("\n{}", self.times.render());
         Ok(table.print())
+    }
+
+    /// Builds the client for Windows, and installs Wine. Without it, its test is skipped.
+    fn build_windows_client(&mut self, steps: &Steps) -> Result<String> {
+        if !self.options.all {
+            return Ok("skipped: only with --all".to_owned());
+        }
+        if !debian::is_bookworm() || Arch::HOST != Arch::Amd64 {
+            return Ok("skipped: needs Debian 12 on x86-64".to_owned());
+        }
+        debian::install(steps, &["wine", "wine64"])?;
+        self.windows_client = Some(client::build_for_windows(self.workspace, steps, Profile::Dev)?);
+        Ok(String::new())
     }
 
     /// Arguments of each run of the program `guests`.
@@ -356,7 +377,12 @@ impl<'a> Tests<'a> {
             command
                 .args(&self.options.filter)
                 .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
-                .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)));
+                .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
+                .envs(
+                    self.windows_client
+                        .as_ref()
+                        .map(|path| ("DETECTOR_WINDOWS_CLIENT", path)),
+                );
             if group != Group::Examples {
                 runner::report_times(command);
             }

@@ -52,11 +52,7 @@ impl Workspace {
 
     /// The folder of programs for this architecture: optimised ones, or those for tests, labs and demos.
     pub(crate) fn programs(&self, arch: Arch, profile: Profile) -> PathBuf {
-        let folder = match profile {
-            Profile::Dev => "debug",
-            Profile::Release => "release",
-        };
-        self.target.join(arch.triple()).join(folder)
+        self.target.join(arch.triple()).join(profile.directory())
     }
 
     /// Steps that write their logs to `target/logs`.
