@@ -16,7 +16,7 @@ use detector_lab::wait::until;
 use crate::{LIMIT, agents_and_stewards, detector, eventually, up};
 
 /// Time limit of one command. `uninstall` waits for pods on all hosts.
-const COMMAND_LIMIT: Duration = Duration::from_secs(180);
+pub(crate) const COMMAND_LIMIT: Duration = Duration::from_secs(180);
 
 /// Paths on a host at which an agent has files.
 const FILES: [&str; 3] = [
@@ -44,7 +44,7 @@ fn ask(lab: &Lab, arguments: &[&str]) -> Result<String> {
 }
 
 /// The files of an agent on this host.
-fn files(host: &HostState) -> Vec<PathBuf> {
+pub(crate) fn files(host: &HostState) -> Vec<PathBuf> {
     let root = PathBuf::from(format!("/proc/{}/root", host.init));
     FILES
         .iter()
@@ -73,7 +73,7 @@ fn pinned_programs(host: &HostState) -> Result<Vec<u32>> {
 }
 
 /// All that Kubernetes still has of the detector. Events end by themselves.
-fn objects(lab: &Lab) -> Result<String> {
+pub(crate) fn objects(lab: &Lab) -> Result<String> {
     let kinds = "namespaces,secrets,nodes,clusterroles,clusterrolebindings,validatingadmissionpolicies,\
                  validatingadmissionpolicybindings,flowschemas,customresourcedefinitions,pods";
     let text = lab.kubectl(&["get", kinds, "-A", "-o", "yaml"])?;
@@ -99,7 +99,7 @@ fn record_helm_release(lab: &Lab) -> Result<()> {
 }
 
 /// Starts a lab, and waits until the stewards have published that all nodes are healthy.
-fn start(mode: &str) -> Result<Lab> {
+pub(crate) fn start(mode: &str) -> Result<Lab> {
     let lab = up(&Options {
         detector: Some(agents_and_stewards(mode)),
         ..Options::new(&format!("{mode}-{}", std::process::id()))

@@ -13,6 +13,7 @@ mod failover;
 mod fence;
 mod gaps;
 mod lab;
+mod laptop;
 mod no_api_server;
 mod oldest;
 mod plan;
