@@ -9,6 +9,7 @@
 //! three places: in the kernel program, in the simulation, and behind the agent's socket if no program could
 //! be attached.
 #![no_std]
+#![cfg_attr(target_arch = "bpf", feature(asm_experimental_arch))]
 #![forbid(unsafe_op_in_unsafe_fn)]
 #![expect(
     clippy::cast_possible_truncation,
@@ -19,6 +20,7 @@ pub mod bucket;
 pub mod check;
 pub mod count;
 pub mod echo_route;
+pub mod gate;
 pub mod packet;
 pub mod signal;
 pub mod siphash;

@@ -9,6 +9,8 @@
 //! 32  sequence                                                 80  highest sequence seen   (echo)
 //! 40  observer's time                                          88  tag: SipHash-2-4 of bytes 0..88
 //! ```
+//!
+//! [`crate::gate`] gives a meaning to the bytes from 56 to 79 that are zero here.
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
@@ -57,6 +59,8 @@ pub mod health {
     /// A network plugin can bypass nftables, so the host rejects connections to dead pods only partly. This is no problem of
     /// the host.
     pub const REFUSES_PARTLY: u32 = 0x400;
+    /// The agent asks its guards to release the [gate](crate::gate). This is no problem of the host.
+    pub const QUIT: u32 = 0x800;
 
     /// Mask of the bits above. The upper half of the word holds a number, see [`stall_ms`].
     pub const BITS: u32 = 0xffff;
@@ -130,7 +134,7 @@ pub struct Packet {
     pub subject_time: Be64,
     /// In an echo: the subject's boot id.
     pub boot: Be64,
-    age: Be64,
+    pub(crate) age: Be64,
     /// In an echo: the highest sequence that the subject has seen from this observer, including this probe.
     pub highest: Be64,
     /// SipHash-2-4 of all fields above, with the tag key of this pair.

@@ -40,6 +40,23 @@ impl Word {
         // inner value exists.
         unsafe { core::ptr::write_volatile(self.0.get(), value) }
     }
+
+    /// Replaces the value if it is still `old`, in one atomic step. Linux before 5.12 rejects each program that
+    /// contains this instruction.
+    #[inline(always)]
+    pub fn compare_and_swap(&self, old: u64, new: u64) {
+        // SAFETY: the pointer is valid, as in `get`. The instruction changes only this word and r0. It is written in
+        // assembly because `core` has no compare-and-swap for BPF.
+        unsafe {
+            core::arch::asm!(
+                "r0 = cmpxchg_64({word} + 0, r0, {new})",
+                word = in(reg) self.0.get(),
+                new = in(reg) new,
+                inout("r0") old => _,
+                options(nostack),
+            );
+        }
+    }
 }
 
 #[cfg(not(target_arch = "bpf"))]
@@ -55,6 +72,14 @@ impl Word {
     #[inline]
     pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
+    }
+
+    /// Replaces the value if it is still `old`, in one atomic step.
+    #[inline]
+    pub fn compare_and_swap(&self, old: u64, new: u64) {
+        _ = self
+            .0
+            .compare_exchange(old, new, Ordering::SeqCst, Ordering::Relaxed);
     }
 }
 
