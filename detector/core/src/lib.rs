@@ -40,6 +40,9 @@ pub mod judge;
 pub mod steward;
 pub mod verdict;
 
+// The proof that a host's kernel has stopped its traffic.
+pub mod gate;
+
 // From a verdict to calls of the API.
 pub mod leases;
 pub mod rehearsal;
