@@ -12,6 +12,7 @@
 //! and the agent's socket may know a later roster.
 
 use crate::bucket;
+use crate::gate::{Gate, Permit};
 use crate::packet::{Be64, Packet, VERSION, kind};
 use crate::state::{Arrival, LocalNode, PeerKey, PeerState};
 
@@ -37,6 +38,15 @@ pub trait Tables {
     fn key(&self, peer: u64) -> Option<PeerKey>;
     /// The packets that this host has received from `peer`.
     fn state(&self, peer: u64) -> Option<&PeerState>;
+    /// The gate of this host, if it has one. [`respond`] must then get the time of the gate's clock.
+    #[inline(always)]
+    fn gate(&self) -> Option<&Gate> {
+        None
+    }
+    /// Keeps the newest probe and the newest echo of each peer, for the keeper of the gate and for the guard. A reader can
+    /// tell by the tag whether its copy is whole.
+    #[inline(always)]
+    fn keep(&self, _peer: u64, _packet: &Packet) {}
 }
 
 /// Why a packet for this port had no effect. The discriminant is the index of its counter.
@@ -142,9 +152,9 @@ pub fn respond<T: Tables>(packet: &mut Packet, now: u64, tables: &T) -> Result<A
         return Err(Refusal::Tag);
     }
     if packet.kind() == kind::PROBE {
-        answer_probe(packet, now, node, state, &key)
+        answer_probe(packet, now, node, state, &key, tables)
     } else {
-        record_echo(packet, now, node, state)
+        record_echo(packet, now, node, state, tables)
     }
 }
 
@@ -155,6 +165,7 @@ fn answer_probe(
     node: &LocalNode,
     state: &PeerState,
     key: &PeerKey,
+    tables: &impl Tables,
 ) -> Result<Answer, Refusal> {
     let sequence = packet.sequence.get();
     let highest = state.heard_sequence.get();
@@ -167,6 +178,10 @@ fn answer_probe(
     if !replay {
         state.heard_sequence.set(sequence);
         state.heard_at.set(now);
+        tables.keep(packet.observer.get(), packet);
+    }
+    if let Some(gate) = tables.gate() {
+        gate.obey(&Permit::of(packet), now);
     }
     let age_ms = now.saturating_sub(node.agent_stamp.get()) / 1_000_000;
     #[expect(
@@ -177,6 +192,9 @@ fn answer_probe(
     packet.subject_time = Be64::new(now);
     packet.boot = Be64::new(node.boot.get());
     packet.highest = Be64::new(highest.max(sequence));
+    if let Some(gate) = tables.gate() {
+        gate.stamp(packet);
+    }
     packet.seal(key.key());
     Ok(Answer::Echo)
 }
@@ -186,7 +204,13 @@ fn answer_probe(
     clippy::indexing_slicing,
     reason = "a slot index is always below the array length, and verifiers can see this"
 )]
-fn record_echo(packet: &Packet, now: u64, node: &LocalNode, state: &PeerState) -> Result<Answer, Refusal> {
+fn record_echo(
+    packet: &Packet,
+    now: u64,
+    node: &LocalNode,
+    state: &PeerState,
+    tables: &impl Tables,
+) -> Result<Answer, Refusal> {
     let sequence = packet.sequence.get();
     let sent_at = packet.observer_time.get();
     if sequence >> 32 != node.incarnation.get() {
@@ -218,6 +242,7 @@ fn record_echo(packet: &Packet, now: u64, node: &LocalNode, state: &PeerState) -
         .echoed_health
         .set((u64::from(packet.agent_age_ms()) << 32) | u64::from(packet.health()));
     state.echoed_at.set(now);
+    tables.keep(packet.subject.get(), packet);
     Ok(Answer::Noted)
 }
 

@@ -2,6 +2,7 @@
 #![expect(clippy::indexing_slicing, reason = "a failed test panics")]
 
 use super::{Answer, ECHO_MAX_AGE_NS, Refusal, Tables, respond};
+use crate::gate::{Echo, Gate, GuardId, OFF, Order, Permit, Setting};
 use crate::packet::{Be64, Packet, health, kind};
 use crate::state::{Arrival, LocalNode, PeerKey, PeerState};
 use crate::word::Word;
@@ -21,6 +22,7 @@ struct Node {
     local_node: LocalNode,
     peer: u64,
     state: PeerState,
+    gate: Option<Gate>,
 }
 
 impl Node {
@@ -36,6 +38,7 @@ impl Node {
             local_node,
             peer,
             state: PeerState::default(),
+            gate: None,
         }
     }
 
@@ -64,6 +67,9 @@ impl Tables for Node {
     }
     fn state(&self, peer: u64) -> Option<&PeerState> {
         (peer == self.peer).then_some(&self.state)
+    }
+    fn gate(&self) -> Option<&Gate> {
+        self.gate.as_ref()
     }
 }
 
@@ -268,4 +274,38 @@ fn each_refusal_is_counted_at_its_own_index() {
     for (index, cause) in Refusal::ALL.into_iter().enumerate() {
         assert_eq!(cause as usize, index);
     }
+}
+
+#[test]
+fn only_an_authentic_probe_reaches_the_gate() {
+    let (host, boot, epoch) = (SUBJECT, BOOT, 5);
+    let guard = GuardId {
+        member: OBSERVER,
+        run: 7,
+    };
+    let (mut node, guards) = (subject(), [guard; 3]);
+    node.gate.insert(Gate::default()).set(
+        &Setting {
+            host,
+            boot,
+            epoch,
+            guards,
+        },
+        NOW,
+    );
+    let mut release = probe(FIRST);
+    Permit {
+        guard,
+        host,
+        boot,
+        epoch,
+        time: NOW,
+        order: Order::Release,
+    }
+    .write(&mut release);
+    let echoed_epoch = |mut packet| respond(&mut packet, NOW, &node).map(|_| Echo::of(&packet).epoch);
+    assert_eq!(echoed_epoch(release), Err(Refusal::Tag));
+    assert_eq!(echoed_epoch(probe(FIRST)), Ok(epoch));
+    release.seal(KEY.key());
+    assert_eq!(echoed_epoch(release), Ok(OFF));
 }

@@ -20,6 +20,7 @@ use serde::Serialize;
 
 use crate::clock_offset::PeerTime;
 use crate::control::{Control, Delivery, PeerStatus, Received, Transmit};
+use crate::gate::{NodeState, Step, Votes};
 use crate::identity::{BootId, MemberId};
 use crate::judge::{Command, Judge, JudgeCounters, LostPath, SubjectStatus};
 use crate::keys::{HostKey, PairSecret};
@@ -146,6 +147,8 @@ pub struct Steward {
     news_receiver: MemberId,
     /// What each agent says for operators.
     agent_infos: BTreeMap<MemberId, Arc<AgentInfo>>,
+    /// The votes about each member whose guards were asked.
+    votes: BTreeMap<MemberId, Votes>,
     /// In a drill of this host, this steward is silent until then.
     silent_until: Instant,
     /// When this steward may be silent again. The agent does not take part in a drill before.
@@ -170,6 +173,7 @@ impl Steward {
             news: NewsWriter::new(own, now),
             news_receiver: MemberId(incarnation),
             agent_infos: BTreeMap::new(),
+            votes: BTreeMap::new(),
             silent_until: Instant::NEVER,
             drill_allowed_at: now,
             commands: VecDeque::with_capacity(32),
@@ -196,6 +200,7 @@ impl Steward {
         self.roster_hash = roster.hash;
         let peers: BTreeSet<MemberId> = self.control.peers().collect();
         self.agent_infos.retain(|agent, _| peers.contains(agent));
+        self.votes.retain(|host, _| peers.contains(host));
         self.news.set_roster(roster.version, &peers);
         self.judge.set_rings(&roster.rings, roster.hash, now);
         self.execute_commands(now);
@@ -219,6 +224,11 @@ impl Steward {
         if !self.other_stewards.contains(&received.from) {
             if let Message::AgentInfo(info) = &received.message {
                 self.agent_infos.insert(received.from, Arc::new(info.clone()));
+            }
+            if let Message::Vote(vote) = &received.message
+                && let Some(votes) = self.votes.get_mut(&vote.host)
+            {
+                votes.handle_vote(received.from, vote);
             }
             let sealed = PeerTime(received.sender_time.0);
             self.judge.handle_message(
@@ -266,6 +276,25 @@ impl Steward {
         }
         self.judge.handle_request(request, now);
         self.execute_commands(now);
+    }
+
+    /// Takes the next [step](Votes::step) toward the proof that the gate of a dead boot is shut, and sends its ballots once.
+    /// A hold of the judge counts like `is_held`.
+    pub fn step_gate(&mut self, node: &NodeState, boot: BootId, is_held: bool, now: Instant) -> Step {
+        let is_held = is_held || self.judge.hold(now).is_some();
+        let step = self
+            .votes
+            .entry(node.member)
+            .or_default()
+            .step(node, boot, is_held);
+        if let Step::Ask(ballots) = &step {
+            for ballot in ballots {
+                let guard = MemberId(ballot.guard.member);
+                self.control
+                    .send(guard, &Message::Ballot(*ballot), Delivery::Once, now);
+            }
+        }
+        step
     }
 
     /// Sends the refusal lists that are due.

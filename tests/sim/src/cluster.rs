@@ -11,6 +11,7 @@
 
 mod checks;
 mod fault;
+mod gate;
 mod kubernetes;
 mod processes;
 mod program;
@@ -42,11 +43,13 @@ use crate::rng::Rng;
 use crate::world::{ProcessEvent, World};
 
 pub use fault::{Fault, StewardFault};
+pub use gate::GateEvent;
 pub use program::{Program, ProgramEvent};
 pub use results::{Results, VerdictRecord};
 pub use setup::Setup;
 pub use steward::StewardHost;
 
+use gate::{GateAction, GatedHost};
 use refusals::HostRefusals;
 use tcp_ping::TcpPingAnswer;
 use writer::{Attempt, CallStep, OpenCalls};
@@ -62,6 +65,7 @@ enum ScheduledAction {
     Fault(Fault),
     StartAgent(u32),
     Controllers,
+    Gate(GateAction),
     WatchEvent {
         steward: usize,
         restarts: u32,
@@ -101,6 +105,8 @@ pub struct Cluster {
     keys: Vec<PublicKey>,
     /// The packet filter of each host.
     refusals: Vec<HostRefusals>,
+    /// The hosts of [`Setup::gated`].
+    gated: BTreeMap<u32, GatedHost>,
     /// Whether the last step may have changed an object or the refusals of a host.
     has_changed: bool,
     results: Results,
@@ -191,6 +197,11 @@ impl Cluster {
                 .collect(),
             stewards,
             refusals: vec![HostRefusals::default(); count as usize],
+            gated: setup
+                .gated
+                .clone()
+                .map(|host| (host, GatedHost::new(host)))
+                .collect(),
             has_changed: false,
             results: Results::default(),
             setup,
@@ -203,6 +214,7 @@ impl Cluster {
             cluster.schedule.push(at, ScheduledAction::StartAgent(host));
         }
         cluster.schedule_controllers();
+        cluster.start_gate_ticks();
         cluster
     }
 
@@ -329,6 +341,7 @@ impl Cluster {
             ScheduledAction::Fault(fault) => self.cause_fault(fault),
             ScheduledAction::StartAgent(host) => self.start_agent(host),
             ScheduledAction::Controllers => self.run_controllers(now),
+            ScheduledAction::Gate(action) => self.run_gate_action(action),
             ScheduledAction::WatchEvent { steward, restarts } => self.deliver_watch_event(steward, restarts),
             ScheduledAction::JudgeEvent {
                 steward,
@@ -404,6 +417,7 @@ impl Cluster {
                 let Some(subject) = self.host_of(*subject) else {
                     return;
                 };
+                self.note_gate_verdict(steward, subject, (*verdict == Verdict::Dead).then_some(*boot));
                 let truth = (*verdict == Verdict::Dead).then(|| self.find_truth(steward, subject, *boot, at));
                 self.results.verdicts.push(VerdictRecord {
                     at,

@@ -1,12 +1,13 @@
 //! The kernel of a simulated host. The maps of the echo program are in memory, but the checks of packets are
 //! the real ones.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detector_common::check::{Answer, Refusal, Tables, respond};
-use detector_common::packet::Packet;
+use detector_common::gate::Gate;
+use detector_common::packet::{Packet, kind};
 use detector_common::state::{LocalNode, PeerKey, PeerState};
 use detector_core::canary::ReceivePathState;
 use detector_core::identity::MemberId;
@@ -51,6 +52,35 @@ impl ReceivePath {
     }
 }
 
+/// The maps of the gate.
+#[derive(Default)]
+pub struct GateMaps {
+    /// The gate. It would drop only the traffic of pods, which the simulation does not have.
+    pub gate: Gate,
+    /// The newest packet of each kind from each peer.
+    packets: RefCell<BTreeMap<(u8, u64), Packet>>,
+    was_shut: Cell<bool>,
+}
+
+impl GateMaps {
+    /// Whether the gate was ever shut, up to `now`. Call it before anything that can open the gate.
+    pub fn note_shut(&self, now: u64) -> bool {
+        self.was_shut.set(self.was_shut.get() || self.gate.is_shut(now));
+        self.was_shut.get()
+    }
+
+    /// The newest probe of each observer.
+    #[must_use]
+    pub fn probes(&self) -> Vec<Packet> {
+        let packets = self.packets.borrow();
+        packets
+            .values()
+            .filter(|packet| packet.kind() == kind::PROBE)
+            .copied()
+            .collect()
+    }
+}
+
 /// The pinned maps. They stay when the agent ends, but not when the host reboots.
 #[derive(Default)]
 pub struct Kernel {
@@ -58,6 +88,8 @@ pub struct Kernel {
     pub local_node: LocalNode,
     /// The members with a key, sorted by id.
     peers: Vec<Peer>,
+    /// None: the host has no gate, and guards none.
+    pub gate: Option<GateMaps>,
     /// Whether the kernel can stall. If so, the host has canaries.
     pub can_stall: bool,
     /// The stalls of the receive path.
@@ -95,6 +127,9 @@ impl Kernel {
     /// # Errors
     /// The errors of [`respond`]. They are counted here, as the real kernel program counts them.
     pub fn receive(&mut self, packet: &mut Packet, now: u64) -> Result<Answer, Refusal> {
+        if let Some(maps) = &self.gate {
+            maps.note_shut(now);
+        }
         let answer = respond(packet, now, &*self);
         if let Err(refusal) = answer {
             self.refused[refusal as usize] += 1;
@@ -121,11 +156,30 @@ impl Tables for Kernel {
         self.find(peer)
             .map(|entry| &**entry.state.get_or_init(Box::default))
     }
+
+    fn gate(&self) -> Option<&Gate> {
+        self.gate.as_ref().map(|maps| &maps.gate)
+    }
+
+    fn keep(&self, peer: u64, packet: &Packet) {
+        if let Some(maps) = &self.gate {
+            maps.packets.borrow_mut().insert((packet.kind(), peer), *packet);
+        }
+    }
 }
 
 impl PeerStates for Kernel {
     fn state(&self, peer: MemberId) -> Option<PeerState> {
         self.find(peer.0)
             .map(|entry| entry.state.get_or_init(Box::default).as_ref().clone())
+    }
+
+    fn last_echo(&self, peer: MemberId) -> Option<Packet> {
+        self.gate
+            .as_ref()?
+            .packets
+            .borrow()
+            .get(&(kind::ECHO, peer.0))
+            .copied()
     }
 }

@@ -166,6 +166,11 @@ impl<P: Process> World<P> {
         local_node.incarnation.set(u64::from(incarnation));
     }
 
+    /// Creates the maps of the gate, unless an earlier agent has left them.
+    pub fn load_gate(&mut self, host: u32) {
+        self.hosts[host as usize].kernel.gate.get_or_insert_default();
+    }
+
     /// Starts a process. It replaces a running process with the same id.
     pub fn start(&mut self, process: ProcessId, machine: P) {
         self.processes[process_index(process)] = Some(Running::new(machine));

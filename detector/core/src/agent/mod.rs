@@ -24,6 +24,7 @@ mod roster;
 mod status;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 
 use detector_common::packet::Packet;
 use detector_common::state::PeerKey;
@@ -115,6 +116,13 @@ impl Agent {
         }
     }
 
+    /// Lets this agent guard the [gates](crate::gate) of its subjects. `run` is random and new at each call.
+    #[must_use]
+    pub fn with_guard(mut self, run: NonZeroU64) -> Self {
+        self.observer.start_guard(run);
+        self
+    }
+
     /// Handles a new roster. A large roster takes long, so build the [`AgentRoster`] on another thread and
     /// call [`Self::handle_agent_roster`].
     pub fn handle_roster(&mut self, roster: &Roster, pairs: &BTreeMap<MemberId, PairSecret>, now: Instant) {
@@ -185,6 +193,7 @@ impl Agent {
             Message::Confirm(request) if steward.is_some() => {
                 self.observer.handle_confirm_request(request, from, now);
             }
+            Message::Ballot(ballot) if steward.is_some() => self.observer.handle_ballot(ballot, from, now),
             Message::Ping(number) if steward.is_some() => {
                 self.control
                     .send(from, &Message::Pong(*number), Delivery::Once, now);
@@ -276,6 +285,9 @@ impl Agent {
         }
         self.update_health(|heartbeats| heartbeats.goodbye = Some(reason));
         self.send_goodbye(&self.stewards.clone(), now);
+        if !matches!(reason, GoodbyeReason::Outage { .. }) && self.observer.end_guard(now) {
+            self.execute_commands(now);
+        }
     }
 
     /// Sends the present goodbye, if there is one, to these stewards.

@@ -1,6 +1,6 @@
 //! The gate: a proof that a silent host's own kernel has stopped its traffic.
 //!
-//! These are only the state machines. No agent or steward runs them, and no eBPF program drops packets.
+//! Only the simulation runs these state machines. No real host can arm, and no eBPF program drops packets.
 //!
 //! ```text
 //!                 echo: epoch, time                ballot
@@ -30,7 +30,7 @@
 //! - A guard's clock runs at most a quarter faster than the host's, apart from the [declared pause](Terms::pause).
 //! - A packet that has passed the gate leaves the host within 0.8 s.
 //! - One agent runs on a host at a time, and nobody else changes or removes a gate that is on.
-//! - Nobody takes the fence off the Node during that boot, or restores an earlier record.
+//! - Nobody takes the fence off the Node during that boot, and only the host writes its record.
 
 mod guard;
 mod keeper;

@@ -55,14 +55,15 @@ impl Judge {
             Message::HeardSubjects(heard) => self.handle_heard_subjects(from, &stamp, heard),
             Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, now),
             Message::Goodbye(goodbye) => self.handle_goodbye(from, stamp, *goodbye),
-            // The steward itself keeps what operators want to know.
-            Message::Pong(_) | Message::AgentInfo(_) => {}
+            // The steward itself keeps votes, and what operators want to know.
+            Message::Pong(_) | Message::AgentInfo(_) | Message::Vote(_) => {}
             // These messages are for agents only.
             Message::Confirm(_)
             | Message::Ping(_)
             | Message::Stuck(_)
             | Message::RefusalList(_)
             | Message::Drill(_)
+            | Message::Ballot(_)
             | Message::News(_)
             | Message::NewsDigest(_)
             | Message::StewardNews(_)

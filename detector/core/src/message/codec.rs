@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use detector_common::gate::GuardId;
 use thiserror::Error;
 
 use super::refusal_list::{MAX_ADDRESSES, MAX_PARTS, RefusalScope, RefusedAddress};
@@ -12,6 +13,7 @@ use super::{
     MAX_DRILL, MAX_HEARD_SUBJECTS, MAX_INFO_TEXT, MAX_LINKS, MAX_LOSSES, Message, RefusalList, Report,
     TcpPingAnswer,
 };
+use crate::gate::Ballot;
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::time::nanos;
 
@@ -40,6 +42,8 @@ const NEWS_DIGEST: u8 = 16;
 const STEWARD_NEWS: u8 = 17;
 const ROSTER_REQUEST: u8 = 18;
 const ROSTER_PART: u8 = 19;
+const BALLOT: u8 = 20;
+const VOTE: u8 = 21;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -112,6 +116,8 @@ impl Message {
             }
             Self::RosterRequest(request) => (ROSTER_REQUEST, MemberId(0), request.offset.into()),
             Self::RosterPart(part) => (ROSTER_PART, MemberId(0), part.offset.into()),
+            Self::Ballot(ballot) => (BALLOT, ballot.host, 0),
+            Self::Vote(vote) => (VOTE, vote.host, 0),
         };
         MessageTopic { kind, subject, nonce }
     }
@@ -195,6 +201,8 @@ impl Message {
             Self::StewardNews(news) => steward_news::encode_steward_news(news, out),
             Self::RosterRequest(request) => steward_news::encode_roster_request(request, out),
             Self::RosterPart(part) => steward_news::encode_roster_part(part, out),
+            Self::Ballot(ballot) => encode_ballot(BALLOT, ballot, out),
+            Self::Vote(vote) => encode_ballot(VOTE, vote, out),
         }
     }
 
@@ -263,11 +271,36 @@ impl Message {
             STEWARD_NEWS => Self::StewardNews(steward_news::decode_steward_news(&mut reader)?),
             ROSTER_REQUEST => Self::RosterRequest(steward_news::decode_roster_request(&mut reader)?),
             ROSTER_PART => Self::RosterPart(steward_news::decode_roster_part(&mut reader)?),
+            BALLOT => Self::Ballot(decode_ballot(&mut reader)?),
+            VOTE => Self::Vote(decode_ballot(&mut reader)?),
             _ => return Err(DecodeError::Type),
         };
         reader.end()?;
         Ok(message)
     }
+}
+
+fn encode_ballot(kind: u8, ballot: &Ballot, out: &mut Vec<u8>) {
+    out.push(kind);
+    put(out, ballot.guard.member);
+    put(out, ballot.guard.run);
+    put(out, ballot.host.0);
+    put(out, ballot.boot.0);
+    out.extend(ballot.epoch.to_be_bytes());
+    put_age(out, Some(ballot.pause));
+}
+
+fn decode_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
+    Ok(Ballot {
+        guard: GuardId {
+            member: reader.not_zero()?,
+            run: reader.not_zero()?,
+        },
+        host: reader.member()?,
+        boot: BootId(reader.u64()?),
+        epoch: reader.u32()?,
+        pause: reader.age()?,
+    })
 }
 
 fn encode_report(report: &Report, out: &mut Vec<u8>) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::gate::Ballot;
 use crate::identity::{BootId, IncidentId, MemberId};
 
 mod codec;
@@ -83,6 +84,10 @@ pub enum Message {
     RosterRequest(RosterRequest),
     /// Agent → agent: the answer.
     RosterPart(RosterPart),
+    /// Steward → guard: a request to vote that a host's [gate](crate::gate) is shut.
+    Ballot(Ballot),
+    /// Guard → steward: its vote.
+    Vote(Ballot),
 }
 
 /// A sign that the sender runs, with its state.

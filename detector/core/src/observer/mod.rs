@@ -10,6 +10,7 @@
 //! observer could report a healthy host as silent. The rule for verdicts is in [`crate::judge`].
 
 mod boot;
+mod guard;
 mod link;
 mod probes;
 mod schedule;
@@ -27,6 +28,7 @@ use detector_common::packet::Packet;
 use detector_common::state::PeerState;
 
 use crate::canary::ReceivePathState;
+use crate::gate::Guard;
 use crate::identity::{BootId, MemberId};
 use crate::message::{Ability, ConfirmRequest, HeardSubject, Hint, Message, Report};
 use crate::profile::Profile;
@@ -43,6 +45,10 @@ pub use subject::SubjectConfig;
 pub trait PeerStates {
     /// The current record of this peer. None if it is not a member.
     fn state(&self, peer: MemberId) -> Option<PeerState>;
+    /// A copy of the newest echo of this peer, if the kernel keeps it. It may mix the words of two echoes.
+    fn last_echo(&self, _peer: MemberId) -> Option<Packet> {
+        None
+    }
 }
 
 /// An output of the observer, for the agent to execute.
@@ -89,6 +95,8 @@ pub struct Observer {
     /// All other hosts that regularly send authentic packets to this host: the subjects, and the observers of
     /// this host.
     peers: Vec<MemberId>,
+    /// None: this observer guards no gates.
+    guard: Option<Guard>,
     receive_proof: ReceiveProof,
     /// When a subject was last called as a witness, see [`Self::call_witness`].
     witness_called_at: Instant,
@@ -114,6 +122,7 @@ impl Observer {
             config: profile.config_hash(),
             subjects: Vec::new(),
             peers: Vec::new(),
+            guard: None,
             receive_proof: ReceiveProof::new(),
             witness_called_at: Instant(0),
             self_check: SelfCheck::new(),
@@ -142,6 +151,10 @@ impl Observer {
                 None => fresh,
             })
             .collect();
+        if let Some(guard) = &mut self.guard {
+            let releases = old.iter().flat_map(|left| guard::release(guard, left, now));
+            self.commands.extend(releases);
+        }
         self.subjects.sort_unstable_by_key(|subject| subject.id);
         self.subjects.dedup_by_key(|subject| subject.id);
         let subjects = self.subjects.iter().map(|subject| subject.id);
@@ -315,6 +328,9 @@ impl Observer {
             if let Some(state) = state.flatten() {
                 subject.has_news |= subject.read(&state, self.incarnation, now);
                 self.receive_proof.note(subject.id, last_heard_at(&state));
+                if let Some(guard) = &mut self.guard {
+                    guard::take_echo(guard, subject, arrivals, now);
+                }
                 let highest = state.echoed_highest.get();
                 incarnation = incarnation.max(subject.probes.raise_incarnation(highest, self.incarnation));
             }
@@ -406,7 +422,7 @@ impl Observer {
                 .push_back(Command::SendToStewards(Message::Report(report)));
         }
         subject.close_suspicion(now);
-        if let Some((to, packet)) = subject.take_probe(self.incarnation, now) {
+        if let Some((to, packet)) = subject.take_probe(self.incarnation, self.guard.as_ref(), now) {
             let subject = subject.id;
             self.commands.push_back(Command::Probe { subject, to, packet });
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use detector_common::packet::{Be64, Packet, kind};
 use detector_common::state::{PeerKey, PeerState};
 
+use crate::gate::Guard;
 use crate::identity::{IncidentId, MemberId};
 use crate::message::{Ability, Hint, Report};
 use crate::profile::{HINT_LOSSES, Profile, TIMEOUT_FLOOR};
@@ -50,7 +51,7 @@ pub(super) fn last_heard_at(state: &PeerState) -> Instant {
 pub(super) struct Subject {
     own: MemberId,
     pub(super) id: MemberId,
-    key: PeerKey,
+    pub(super) key: PeerKey,
     /// All observers of the subject, sorted, including this host.
     pub(super) observers: Vec<MemberId>,
     profile: Profile,
@@ -307,20 +308,17 @@ impl Subject {
     }
 
     /// Returns the next probe and its address, if it is due. The probe has its tag and counts as sent.
-    pub(super) fn take_probe(&mut self, incarnation: u32, now: Instant) -> Option<(SocketAddr, Packet)> {
+    pub(super) fn take_probe(
+        &mut self,
+        incarnation: u32,
+        guard: Option<&Guard>,
+        now: Instant,
+    ) -> Option<(SocketAddr, Packet)> {
         if self.next_probe() > now {
             return None;
         }
         let counter = self.probes.next_counter();
-        let key_id = u16::try_from(self.key.id & 0xffff).unwrap_or_default();
-        let mut packet = Packet::new(kind::PROBE, key_id);
-        packet.observer = Be64::new(self.own.0);
-        packet.subject = Be64::new(self.id.0);
-        packet.heard_boot = Be64::new(self.boot.id.0);
-        packet.sequence = Be64::new(sequence(incarnation, counter));
-        packet.observer_time = Be64::new(now.0);
-        packet.acknowledged = Be64::new(self.acknowledged);
-        packet.seal(self.key.key());
+        let packet = self.probe(sequence(incarnation, counter), guard, now);
         let is_silent =
             !self.boot.is_known() || self.has_rested() || self.losses.len() >= HINT_LOSSES as usize;
         // Only a loss at the current address counts, so the deciding probe goes there.
@@ -337,6 +335,30 @@ impl Subject {
         let is_in_slot = self.schedule.note_sent(now);
         self.probes.push(now, timeout, is_in_slot, address_index);
         Some((self.addresses.get(address_index), packet))
+    }
+
+    /// A probe that only carries a permit. It repeats an answered sequence, so its echo or its loss proves nothing.
+    pub(super) fn extra_probe(&self, guard: &Guard, now: Instant) -> (SocketAddr, Packet) {
+        (
+            self.addresses.current(),
+            self.probe(self.acknowledged, Some(guard), now),
+        )
+    }
+
+    fn probe(&self, sequence: u64, guard: Option<&Guard>, now: Instant) -> Packet {
+        let key_id = u16::try_from(self.key.id & 0xffff).unwrap_or_default();
+        let mut packet = Packet::new(kind::PROBE, key_id);
+        packet.observer = Be64::new(self.own.0);
+        packet.subject = Be64::new(self.id.0);
+        packet.heard_boot = Be64::new(self.boot.id.0);
+        packet.sequence = Be64::new(sequence);
+        packet.observer_time = Be64::new(now.0);
+        packet.acknowledged = Be64::new(self.acknowledged);
+        if let Some(permit) = guard.and_then(|guard| guard.permit(self.id, self.boot.id)) {
+            permit.write(&mut packet);
+        }
+        packet.seal(self.key.key());
+        packet
     }
 
     /// When the next probe is due. The distance is at least [`Profile::densest`], even if others ask for

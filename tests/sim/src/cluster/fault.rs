@@ -128,6 +128,7 @@ impl Cluster {
                 }
             }
             Fault::Goodbye(host, reason) => {
+                self.tell_keeper_goodbye(host, reason);
                 self.world.with_process(ProcessId::agent(host), |program, now| {
                     if let Program::Agent(agent) = program {
                         agent.handle_goodbye(reason, now);

@@ -1,5 +1,6 @@
 //! Starts and ends the agents and the stewards.
 
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
@@ -28,6 +29,10 @@ impl Cluster {
         let (id, boot, now) = (state.id, state.boot, self.world.clock(host));
         let incarnation = self.rng.word();
         let mut machine = Agent::new(id, boot, incarnation, MESH_PORT, self.setup.profile, now);
+        if self.setup.gated.contains(&host) {
+            machine = machine.with_guard(NonZeroU64::MIN | self.rng.word());
+            self.start_keeper(host);
+        }
         if self.setup.can_stall {
             machine.handle_health(health::MAY_STALL, now);
         }

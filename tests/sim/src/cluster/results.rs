@@ -4,7 +4,7 @@ use detector_core::identity::BootId;
 use detector_core::incident::IncidentRecord;
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 
-use super::MS;
+use super::{GateEvent, MS};
 use crate::oracle::Truth;
 
 /// A changed verdict of one steward.
@@ -43,6 +43,8 @@ pub struct Results {
     pub incident_records: Vec<(u64, usize, IncidentRecord)>,
     /// The alarms of the remediation.
     pub alarms: Vec<String>,
+    /// What happened to the gates: time, host and event.
+    pub gates: Vec<(u64, u32, GateEvent)>,
 }
 
 impl Results {

@@ -1,5 +1,8 @@
 //! Parameters of a simulated cluster.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use detector_core::profile::Profile;
 use detector_core::remediation::Force;
 
@@ -29,6 +32,10 @@ pub struct Setup {
     pub other_workloads: Vec<Workload>,
     /// The stewards' options for the forced move.
     pub force: Option<Force>,
+    /// The hosts that have a gate and guard others. The other agents send and ignore what released ones do.
+    pub gated: Range<u32>,
+    /// The longest pause that the labels of these hosts declare.
+    pub declared_pause: Duration,
     /// Whether the kernel of each host can stall: received packets then wait while CPUs are busy. Each host
     /// reports this.
     pub can_stall: bool,
@@ -57,6 +64,8 @@ impl Setup {
             controller: Controller::Deployment,
             other_workloads: Vec::new(),
             force: None,
+            gated: 0..0,
+            declared_pause: Duration::ZERO,
             can_stall: false,
             drift_ppm: 50,
             is_strict: true,

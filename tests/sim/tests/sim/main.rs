@@ -8,6 +8,7 @@ mod crash;
 mod degraded;
 mod force;
 mod gaps;
+mod gate;
 mod gossip;
 mod handover;
 mod keys;

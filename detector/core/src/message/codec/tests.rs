@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use detector_common::gate::GuardId;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::{DecodeError, MessageTopic, NEVER};
+use crate::gate::Ballot;
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::keys::SIGNATURE;
 use crate::message::news::{LostSubject, MAX_LOST_SUBJECTS, MAX_SUMS, count_fitting};
@@ -56,6 +58,17 @@ fn report() -> impl Strategy<Value = Message> {
             })
         },
     )
+}
+
+fn ballot() -> impl Strategy<Value = Ballot> {
+    let guard = (1..=u64::MAX, 1..=u64::MAX).prop_map(|(member, run)| GuardId { member, run });
+    (guard, member(), any::<(u64, u32)>(), age()).prop_map(|(guard, host, (boot, epoch), pause)| Ballot {
+        guard,
+        host,
+        boot: BootId(boot),
+        epoch,
+        pause,
+    })
 }
 
 fn heard_subject() -> impl Strategy<Value = HeardSubject> {
@@ -199,6 +212,8 @@ fn message() -> impl Strategy<Value = Message> {
         news_digest(),
         steward_news(),
         roster_part(),
+        ballot().prop_map(Message::Ballot),
+        ballot().prop_map(Message::Vote),
         (digest(), any::<u32>())
             .prop_map(|(digest, offset)| Message::RosterRequest(RosterRequest { digest, offset })),
         (1..=u64::MAX, 0..=30_000_u64).prop_map(|(id, ms)| {
