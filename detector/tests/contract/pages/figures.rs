@@ -21,7 +21,6 @@ pub(super) const PARTS: &[Part] = &[
     ("databases", databases),
     ("scale", scale),
     ("api-server", api_server),
-    ("shortest-window", shortest_window),
     ("peers", peers),
     ("tradeoff", tradeoff),
     ("overhead", overhead),
@@ -442,25 +441,21 @@ fn api_server() -> Result<String> {
     Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }
 
-/// The fastest detectors with a vote.
-fn shortest_window() -> Result<String> {
-    peers_of(Source(
-        "peers-20ms",
-        "peers --peer node-failure-detector,foca,memberlist --setting tuned",
-    ))
-}
-
+/// The cells of the second run replace those of the first.
 fn peers() -> Result<String> {
-    peers_of(Source("peers", "peers"))
-}
-
-fn peers_of(source: Source) -> Result<String> {
-    let run = Run::load(source)?;
-    let cells = run.list("cells")?;
+    let fastest = "peers --peer node-failure-detector,foca,memberlist --setting tuned";
+    let (all, fastest) = (
+        Run::load(Source("peers", "peers"))?,
+        Run::load(Source("peers-20ms", fastest))?,
+    );
     let name = |cell: &Value| {
         let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
         format!("{peer}, {setting}")
     };
+    let mut cells = all.list("cells")?.to_vec();
+    let newer = fastest.list("cells")?;
+    cells.retain(|cell| newer.iter().all(|newer| name(newer) != name(cell)));
+    cells.extend_from_slice(newer);
     let idle_cells = cells
         .iter()
         .filter(|cell| cell["n"] == 9 && cell["load"] == "idle");
@@ -493,7 +488,7 @@ fn peers_of(source: Source) -> Result<String> {
         "50 nodes, p50",
         "Wrong",
     ];
-    Ok(table(&header, rows) + &run.method())
+    Ok(table(&header, rows) + &all.method() + &fastest.method())
 }
 
 /// The mix of all faults, with one row for each detector and one column for each setting.
@@ -655,7 +650,7 @@ fn softirq() -> Result<String> {
                     .as_str()
                     .is_some_and(|own| own.starts_with(kernel))
                     && (&results["loaded"], &results["cure"]) == (&loaded.into(), &mode.into())
-                    && results["rows"][0]["rate"] == first_rate
+                    && results.pointer("/rows/0/rate") == Some(&first_rate.into())
             })?;
             let loads = results["rows"].as_array()?.iter();
             let gaps = loads.filter_map(|load| load["gaps"].as_array()?.last()?[0].as_f64());
