@@ -100,6 +100,16 @@ impl Access {
                     .context("no access to a cluster: give --kubeconfig FILE, or set KUBECONFIG")?;
                 (config, None)
             }
+            // The parser's message quotes the lines around the error, which may hold a token.
+            Err(KubeconfigError::Parse(error)) => {
+                let place = error
+                    .location()
+                    .map(|at| format!(" at line {}, column {}", at.line(), at.column()));
+                anyhow::bail!(
+                    "{name}: invalid YAML, or a field of the wrong type{}",
+                    place.unwrap_or_default()
+                );
+            }
             Err(error) => return Err(error).context(name),
         };
         impersonate(&mut config.auth_info, options)?;

@@ -74,3 +74,12 @@ fn version_is_printed() {
     let expected = format!("kubectl-detector {}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
 }
+
+#[test]
+fn syntax_error_is_named_by_its_place_and_shows_no_token() {
+    let laptop = Laptop::new(&Server::api(), json!({}), &json!({}));
+    let config = "users:\n- name: u\n  user:\n    token: secret\n   username: jane\n";
+    fs::write(laptop.kubeconfig(), config).unwrap();
+    let error = run(&mut laptop.status()).unwrap_err();
+    assert!(error.contains("line 5") && !error.contains("secret"), "{error}");
+}
