@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::env;
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{ErrorKind, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use kube::config::Kubeconfig;
@@ -66,9 +67,8 @@ impl StoredTokens {
         let (path, _) = self
             .find()
             .with_context(|| format!("no kubeconfig has the user {:?}", self.user))?;
-        // kubectl takes the same lock.
         let lock = path.with_added_extension("lock");
-        File::create_new(&lock).with_context(|| lock.display().to_string())?;
+        take_lock(&lock).with_context(|| lock.display().to_string())?;
         let written = rewrite(path, old, new).with_context(|| path.display().to_string());
         fs::remove_file(&lock).with_context(|| lock.display().to_string())?;
         written?;
@@ -76,10 +76,32 @@ impl StoredTokens {
     }
 }
 
+/// kubectl takes the same lock, for a moment. This waits for a second, as a new refresh token would otherwise be lost.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "an IO file: the command has nothing else to do"
+)]
+fn take_lock(lock: &Path) -> std::io::Result<File> {
+    for _ in 0..20 {
+        match File::create_new(lock) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                std::thread::sleep(Duration::from_millis(50));
+            }
+            result => return result,
+        }
+    }
+    File::create_new(lock)
+}
+
 /// Writes in place, so that the file keeps its owner, its mode and the links to it.
 fn rewrite(path: &Path, old: &Tokens, new: &Tokens) -> anyhow::Result<()> {
     let text = with_tokens(&decode_any(&fs::read(path)?), old, new)?;
     let mut file = File::options().write(true).open(path)?;
+    // The file grows by empty lines first. A full disk then leaves the old text whole.
+    let length = usize::try_from(file.seek(SeekFrom::End(0))?)?;
+    file.write_all(&vec![b'\n'; text.len().saturating_sub(length)])?;
+    file.sync_data()?;
+    file.rewind()?;
     file.write_all(text.as_bytes())?;
     Ok(file.set_len(text.len() as u64)?)
 }
