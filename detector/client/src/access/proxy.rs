@@ -69,7 +69,9 @@ impl Proxy {
         parse().with_context(|| format!("{setting} {INVALID}"))
     }
 
-    /// The proxy for this server by `HTTPS_PROXY` or `HTTP_PROXY`, and `NO_PROXY`. `environment` looks up a variable.
+    /// The proxy for this server by `HTTPS_PROXY` and `NO_PROXY`. `environment` looks up a variable.
+    ///
+    /// A server without TLS, such as `kubectl proxy`, gets none: most proxies refuse a tunnel to its port.
     pub(super) fn from_environment(
         server: &Uri,
         environment: impl Fn(&str) -> Option<String>,
@@ -79,11 +81,9 @@ impl Proxy {
             names.into_iter().find_map(|name| Some((name, value(name)?)))
         };
         let (_, exceptions) = first(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-        let proxy = first(match server.scheme_str() {
-            Some("http") => ["HTTP_PROXY", "http_proxy"],
-            _ => ["HTTPS_PROXY", "https_proxy"],
-        });
-        let proxy = proxy.filter(|_| !is_loopback(server) && !is_excepted(server, &exceptions));
+        let is_direct =
+            server.scheme_str() == Some("http") || is_loopback(server) || is_excepted(server, &exceptions);
+        let proxy = first(["HTTPS_PROXY", "https_proxy"]).filter(|_| !is_direct);
         proxy.map(|(name, url)| Self::parse(&url, name)).transpose()
     }
 }
@@ -137,21 +137,17 @@ mod tests {
     }
 
     #[test]
-    fn scheme_of_the_server_selects_the_variable() {
+    fn only_a_distant_server_with_tls_gets_a_proxy() {
         let all = [
             ("HTTPS_PROXY", "a:1"),
             ("https_proxy", "b:2"),
-            ("HTTP_PROXY", ""),
             ("http_proxy", "c:3"),
         ];
         assert_eq!(
             chosen("https://api.test", &all).unwrap(),
             "proxy a:1 (of HTTPS_PROXY)"
         );
-        assert_eq!(
-            chosen("http://api.test", &all).unwrap(),
-            "proxy c:3 (of http_proxy)"
-        );
+        assert_eq!(chosen("http://api.test", &all), None);
         assert_eq!(
             chosen("https://api.test", &[("HTTP_PROXY", "c:3"), ("ALL_PROXY", "d:4")]),
             None
