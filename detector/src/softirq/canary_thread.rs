@@ -16,8 +16,11 @@ use super::fix::online_processors;
 use crate::clock;
 use crate::thread::{self, Scheduling};
 
-/// Interval at which the list of online processors and the time in run queues are read.
+/// Interval at which the list of online processors is read.
 const PROCESSORS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval at which the time in run queues is read. Ordinary waits must not add up to a stall within it.
+const RUN_QUEUE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Length of a canary. It holds the processor and the time of sending.
 const SIZE: usize = 16;
@@ -45,13 +48,12 @@ fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, share
     let mut canaries = Canaries::new(online_processors(), stall_limit, clock::now());
     let mut counted_at = clock::now();
     let mut run_queue = RunQueue::default();
-    run_queue.take();
+    run_queue.take(counted_at);
     while let Some(shared) = shared.upgrade() {
         let begun = clock::now();
         if begun.since(counted_at) >= PROCESSORS_INTERVAL {
             counted_at = begun;
             canaries.set_processors(online_processors());
-            run_queue.take();
         }
         let is_testing_all = shared.is_testing_all();
         // An ordinary thread also waits for busy loops, which says nothing about softirqs.
@@ -83,7 +85,9 @@ fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, share
         // A block of the processor on which this thread sleeps shows only when it is over.
         let now = clock::now();
         if times_waits && now.since(next) >= stall_limit {
-            canaries.note_late_wake_up(now.since(next), run_queue.take(), now);
+            canaries.note_late_wake_up(now.since(next), run_queue.take(now), now);
+        } else if times_waits && now.since(run_queue.read_at) >= RUN_QUEUE_INTERVAL {
+            run_queue.take(now);
         }
     }
 }
@@ -92,11 +96,13 @@ fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, share
 #[derive(Default)]
 struct RunQueue {
     total: Duration,
+    read_at: Instant,
 }
 
 impl RunQueue {
     /// Returns the time since the last call. It is zero on a kernel without `CONFIG_SCHED_INFO`.
-    fn take(&mut self) -> Duration {
+    fn take(&mut self, now: Instant) -> Duration {
+        self.read_at = now;
         let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
         let nanos = text.split(' ').nth(1).and_then(|field| field.parse().ok());
         let total = nanos.map_or(self.total, Duration::from_nanos);
