@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use detector_core::long_window::WindowReason;
 use detector_core::profile::STALL_WINDOW;
 use detector_core::verdict::Verdict;
+use detector_lab::mesh::STEWARDS;
 use detector_lab::progress::Progress;
 use detector_lab::wait::until;
 
@@ -84,8 +85,8 @@ impl Rig {
         self.await_window(None)
     }
 
-    /// Blocks the CPU that receives the packets. Each block must widen the window, so that a second one of its length
-    /// causes no verdict. Returns the number of verdicts during the first block that is longer than the window.
+    /// Blocks the CPU that receives the packets. After a block, the window must be so wide that a second one of its
+    /// length causes no verdict. Returns the number of verdicts during the first block that is longer than the window.
     fn check_blocked_cpu(&mut self, window_ms: u64, progress: &mut Progress) -> Result<usize> {
         self.subject()?
             .run("for irq in /proc/irq/*/virtio*; do echo 2 >$irq/../smp_affinity; done")?;
@@ -97,6 +98,7 @@ impl Rig {
             "`Dead` of all stewards: {short} in a block of {short_ms} ms, {first} in one of {long_ms} ms, {second} in the next"
         ));
         ensure!(short + second == 0, "a block within the window caused a verdict");
+        ensure!(first <= STEWARDS.into(), "one block caused {first} verdicts");
         Ok(first)
     }
 
