@@ -188,7 +188,7 @@ pub(crate) const HEADER: [&str; 14] = [
 ];
 
 /// Returns a percentile. A missing time is longer than all others.
-pub(crate) fn time_percentile(times: &[Option<f64>], percent: usize) -> Option<f64> {
+fn time_percentile(times: &[Option<f64>], percent: usize) -> Option<f64> {
     let mut sorted: Vec<f64> = times.iter().map(|time| time.unwrap_or(f64::INFINITY)).collect();
     sorted.sort_unstable_by(f64::total_cmp);
     percentile(&sorted, percent).filter(|time| time.is_finite())

@@ -9,7 +9,7 @@ use crate::absolute_path;
 /// Measures detection time against mistaken verdicts: four detectors, five settings each, one trace of faults.
 #[derive(Debug, Args)]
 pub struct TradeoffOptions {
-    /// Length of the trace: each round has four deaths and 24 faults, and takes 21 s for each setting
+    /// Length of the trace: each round has six deaths and 24 faults, and takes 21 s for each setting
     #[arg(long, default_value_t = 9, value_parser = clap::value_parser!(u16).range(1..=200))]
     pub rounds: u16,
     /// Settings of each detector, from 1 (the fastest) to 5

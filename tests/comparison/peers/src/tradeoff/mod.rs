@@ -1,13 +1,15 @@
 //! `cargo xtask bench tradeoff`: detection time against mistaken verdicts. Any detector is fast if it may be wrong.
 //!
 //! ```text
-//! trace ─▶ replay, in one mesh of each contender ─▶ tally ─▶ results: JSON ─▶ svg
+//! trace ─▶ replay, in one mesh of each contender ─▶ tally ─▶ estimate ─▶ results: JSON ─▶ rival, svg
 //! ```
 //! The four meshes of a setting run side by side, so that noise of the machine hits all of them.
 
 mod contender;
+mod estimate;
 mod replay;
 mod results;
+mod rival;
 mod stalls;
 mod svg;
 mod tally;

@@ -120,9 +120,9 @@ fn y_of(rate: f64, rates: [f64; 2]) -> f64 {
     HEAD + (1.0 - share(rate, rates)) * PLOT_HEIGHT
 }
 
-/// Mistakes for each node and hour.
+/// Mistakes for each node and hour of the whole trace, so that all points of a panel stand for the same faults.
 fn rate(point: &Point) -> f64 {
-    point.mistakes as f64 / point.node_hours
+    point.mistakes_per_node_hour.unwrap_or_default()
 }
 
 /// Draws the axes and the curves of one kind of fault.
@@ -233,6 +233,7 @@ mod tests {
         let mut point = Point::default();
         (point.peer, point.setting) = ("foca".to_owned(), setting.to_owned());
         (point.detect_p50_ms, point.mistakes, point.node_hours) = (Some(ms), mistakes, 0.05);
+        point.mistakes_per_node_hour = Some(mistakes as f64 / 0.05);
         point
     }
 

@@ -1,7 +1,7 @@
 //! The trace of faults, which follows from a seed. This module does no IO.
 //!
-//! It has a calm beginning, and then one part for each kind of fault. A part consists of rounds: one death, and some
-//! faults. Faults are far denser than in any real cluster, so that a run of minutes shows differences.
+//! It has a calm beginning, and then one part for each kind of fault. A part consists of rounds: one or two deaths, and
+//! some faults. Faults are far denser than in any real cluster, so that a run of minutes shows differences.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,8 +14,9 @@ use super::NODES;
 
 /// Length of the calm beginning. It shows the consumption, and the mistakes that the machine itself causes.
 pub(super) const CALM: Duration = Duration::from_secs(8);
-/// Length of a death. A detector that needs longer has missed it.
-const DEATH: Duration = Duration::from_secs(1);
+/// Lengths of the deaths, in ms: about twice the time of the slowest settings. A detector that needs longer has missed the
+/// death. They vary, because rounds of one length would start each death at the same phase of a detector's probes.
+const DEATH_MS: RangeInclusive<f64> = 480.0..=580.0;
 /// Time after each event. Late verdicts still belong to the event.
 const GAP: Duration = Duration::from_millis(400);
 /// The rounds with loss take these rates in turn, in percent of the packets in each direction.
@@ -67,6 +68,14 @@ impl Fault {
         }
     }
 
+    /// Number of deaths in a round. Pauses need no second one, because many are long enough to show the detection time.
+    const fn deaths(self) -> usize {
+        match self {
+            Self::Starved | Self::Pause => 1,
+            Self::Burst | Self::Loss => 2,
+        }
+    }
+
     /// The lengths of its events, in ms.
     const fn lengths_ms(self) -> RangeInclusive<f64> {
         match self {
@@ -94,6 +103,25 @@ pub(super) enum Event {
     LinkBurst(u8),
 }
 
+impl Event {
+    /// Its name in the results.
+    pub(super) const fn word(self) -> &'static str {
+        match self {
+            Self::Nothing => "nothing",
+            Self::Death => "death",
+            Self::Starvation => "starvation",
+            Self::Pause => "pause",
+            Self::Burst => "burst",
+            Self::LinkBurst(_) => "link burst",
+        }
+    }
+
+    /// Whether no packet of the victim reaches anybody. Until such an event ends, no observer can tell it from a death.
+    pub(super) const fn is_silence(self) -> bool {
+        matches!(self, Self::Death | Self::Pause | Self::Burst)
+    }
+}
+
 /// An event, and the gap after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Slot {
@@ -112,6 +140,11 @@ impl Slot {
         node == self.victim || [Event::Nothing, Event::LinkBurst(node)].contains(&self.event)
     }
 
+    /// Whether the other slot differs only in its length and its nodes.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        (self.event.word(), self.loss_percent) == (other.event.word(), other.loss_percent)
+    }
+
     /// Its length with the gap.
     pub(super) fn total(&self) -> Duration {
         self.length + GAP
@@ -121,6 +154,8 @@ impl Slot {
 /// Generates a trace. The victims take turns, so each has the longest time to recover.
 pub(super) fn generate(seed: u64, rounds: u16) -> Vec<Slot> {
     let mut random = SmallRng::seed_from_u64(seed);
+    // The number of deaths does not change the faults of a seed.
+    let mut random_deaths = SmallRng::seed_from_u64(!seed);
     let mut slots = vec![Slot {
         part: None,
         event: Event::Nothing,
@@ -130,17 +165,22 @@ pub(super) fn generate(seed: u64, rounds: u16) -> Vec<Slot> {
     }];
     let mut victim = 0;
     for fault in Fault::ALL {
+        let deaths = lengths(DEATH_MS, usize::from(rounds) * fault.deaths(), &mut random_deaths);
         let lengths = lengths(
             fault.lengths_ms(),
             usize::from(rounds) * fault.events(),
             &mut random,
         );
-        for (round, loss_percent) in lengths
-            .chunks(fault.events())
-            .zip(LOSS_PERCENT.into_iter().cycle())
-        {
-            let faults = round.iter().map(|(rank, length)| (Some(*rank), *length));
-            for (rank, length) in std::iter::once((None, DEATH)).chain(faults) {
+        let rounds = lengths.chunks(fault.events()).zip(deaths.chunks(fault.deaths()));
+        for ((faults, deaths), loss_percent) in rounds.zip(LOSS_PERCENT.into_iter().cycle()) {
+            let groups = deaths
+                .iter()
+                .zip(faults.chunks(fault.events().div_ceil(fault.deaths())));
+            let events = groups.flat_map(|((_, death), faults)| {
+                let faults = faults.iter().map(|(rank, length)| (Some(*rank), *length));
+                std::iter::once((None, *death)).chain(faults)
+            });
+            for (rank, length) in events {
                 victim = victim % NODES + 1;
                 let event = match (rank, fault) {
                     (None, _) => Event::Death,
@@ -183,7 +223,10 @@ fn lengths(ms: RangeInclusive<f64>, count: usize, random: &mut SmallRng) -> Vec<
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, Fault, generate};
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use super::{Event, Fault, Slot, generate};
 
     #[test]
     fn seed_decides_the_trace() {
@@ -211,7 +254,26 @@ mod tests {
             let deaths = deaths.filter(|slot| slot.part == Some(fault));
             deaths.map(|slot| slot.loss_percent).collect()
         };
-        assert_eq!(Fault::ALL.map(rates), [[0; 3], [0; 3], [0; 3], [1, 5, 20]]);
+        let expected: [&[u8]; 4] = [&[0; 3], &[0; 3], &[0; 6], &[1, 1, 5, 5, 20, 20]];
+        assert_eq!(Fault::ALL.map(rates), expected);
+    }
+
+    #[test]
+    fn deaths_during_loss_start_in_each_quarter_of_a_probe_interval() {
+        let (mut start, mut quarters) = (Duration::ZERO, BTreeSet::new());
+        for slot in generate(1, 9) {
+            if (slot.part, slot.event) == (Some(Fault::Loss), Event::Death) {
+                quarters.insert(start.as_millis() % 20 / 5);
+            }
+            start += slot.total();
+        }
+        assert_eq!(quarters.len(), 4);
+    }
+
+    #[test]
+    fn default_trace_of_five_settings_takes_less_than_17_minutes() {
+        let length: Duration = generate(1, 9).iter().map(Slot::total).sum();
+        assert!(length < Duration::from_secs(198), "{length:?}");
     }
 
     #[test]
