@@ -7,7 +7,7 @@
 # - An agent needs a bound (projected) token. A token without the claim authentication.kubernetes.io/node-name is refused.
 # - CEL omits empty fields of `request`, for example `subResource`. So the expressions ask with `has` first.
 
-# 1. An agent patches two annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
+# 1. An agent patches three annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-agent}
@@ -17,7 +17,7 @@ spec:
   matchConditions: [{name: agent, expression: "request.userInfo.username == 'system:serviceaccount:node-failure-detector:agent'"}]
   variables:
   - {name: node, expression: "'authentication.kubernetes.io/node-name' in request.userInfo.extra ? request.userInfo.extra['authentication.kubernetes.io/node-name'][0] : ''"}
-  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive']"}
+  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive', 'node-failure-detector.io/gate']"}
   - {name: isNode, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && !has(request.subResource)"}
   - {name: isStatus, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && has(request.subResource) && request.subResource == 'status'"}
   - {name: isEvent, expression: "request.operation == 'CREATE' && request.resource.group == 'events.k8s.io' && request.resource.resource == 'events'"}

@@ -42,7 +42,7 @@ spec:
   - {expression: "!variables.isUpdate || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "a steward does not write labels"}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}
-  - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage)$')", message: "the annotation fenced is BOOT/off or BOOT/storage"}
+  - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage|gate)$')", message: "the annotation fenced is BOOT/off, BOOT/storage or BOOT/gate"}
   - {expression: "!variables.isCommit || variables.new.exists(t, t.key == variables.outOfService && t.effect == 'NoSchedule')", message: "the annotation fenced only with the taint out-of-service"}
   - {expression: "variables.added.all(t, variables.isFenced && t.value == 'steward.' + variables.na[variables.forceKey].split('/')[0])", message: "the taint out-of-service only as steward.BOOT, with the boot of the annotation fenced"}
   - {expression: "variables.isFenced || !variables.wasFenced || !variables.fences.exists(t, t in variables.new && t.value.startsWith('steward.'))", message: "the annotation fenced stays as long as the steward's taint out-of-service"}

@@ -38,10 +38,15 @@ pub trait Tables {
     fn key(&self, peer: u64) -> Option<PeerKey>;
     /// The packets that this host has received from `peer`.
     fn state(&self, peer: u64) -> Option<&PeerState>;
-    /// The gate of this host, if it has one. [`respond`] must then get the time of the gate's clock.
+    /// The gate of this host, if it has one.
     #[inline(always)]
     fn gate(&self) -> Option<&Gate> {
         None
+    }
+    /// The time of the gate's clock at the monotonic time `now`. Each echo carries it.
+    #[inline(always)]
+    fn gate_time(&self, now: u64) -> u64 {
+        now
     }
     /// Keeps the newest probe and the newest echo of each peer, for the keeper of the gate and for the guard. A reader can
     /// tell by the tag whether its copy is whole.
@@ -180,8 +185,9 @@ fn answer_probe(
         state.heard_at.set(now);
         tables.keep(packet.observer.get(), packet);
     }
-    if let Some(gate) = tables.gate() {
-        gate.obey(&Permit::of(packet), now);
+    let (gate, gate_time) = (tables.gate(), tables.gate_time(now));
+    if let Some(gate) = gate {
+        gate.obey(&Permit::of(packet), gate_time);
     }
     let age_ms = now.saturating_sub(node.agent_stamp.get()) / 1_000_000;
     #[expect(
@@ -189,10 +195,10 @@ fn answer_probe(
         reason = "health has 32 bits in a 64-bit word, and the age is limited first"
     )]
     packet.set_echo(node.health.get() as u32, age_ms.min(u64::from(u32::MAX)) as u32);
-    packet.subject_time = Be64::new(now);
+    packet.subject_time = Be64::new(gate_time);
     packet.boot = Be64::new(node.boot.get());
     packet.highest = Be64::new(highest.max(sequence));
-    if let Some(gate) = tables.gate() {
+    if let Some(gate) = gate {
         gate.stamp(packet);
     }
     packet.seal(key.key());

@@ -13,7 +13,7 @@
 //!
 //! All times are nanoseconds of the host's CLOCK_BOOTTIME, because a lease must also run out during a suspend.
 
-use crate::packet::{Be64, Packet, health};
+use crate::packet::{Be64, Packet, health, kind};
 use crate::word::Word;
 
 /// How long one grant keeps the gate open, counted from the echo that it names.
@@ -21,6 +21,10 @@ pub const LEASE_NS: u64 = 2_000_000_000;
 
 /// Maximum number of guards of one host.
 pub const MAX_GUARDS: usize = 3;
+
+/// The layout of the gate's maps. Agents that know only [`crate::state::LAYOUT`] remove all pins of another layout, and so
+/// leave no gate behind that nobody looks after.
+pub const GATE_LAYOUT: u32 = 2;
 
 /// The epoch of a gate that is off.
 pub const OFF: u32 = 0;
@@ -34,7 +38,7 @@ pub struct GuardId {
     pub run: u64,
 }
 
-/// What a probe tells the gate.
+/// A guard's order to the gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u32)]
 pub enum Order {
@@ -96,7 +100,7 @@ impl Permit {
     }
 }
 
-/// What a guard needs of an echo. All fields must come from the same packet: with the epoch of one boot and the id
+/// The fields of an echo that a guard needs. All fields must come from the same packet: with the epoch of one boot and the id
 /// of the next, a guard would vote for an epoch that the kernel has yet to begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Echo {
@@ -130,7 +134,7 @@ impl Echo {
     }
 }
 
-/// What the agent sets in the kernel after it has written to its Node.
+/// The values that the agent stores in the kernel after it has written to its Node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Setting {
     /// Member id of the host, which stands for the UID of that Node.
@@ -141,6 +145,8 @@ pub struct Setting {
     pub epoch: u32,
     /// The guards. Unused places are zero.
     pub guards: [GuardId; MAX_GUARDS],
+    /// Whether packets are dropped after the lease. Otherwise, they are only counted.
+    pub drops: bool,
 }
 
 /// The gate of this host. All zeros mean off.
@@ -152,6 +158,7 @@ pub struct Setting {
 pub struct Gate {
     epoch: Word,
     deadline: Word,
+    drops: Word,
     /// The epoch that the agent wants to end. A new epoch differs from it, so it never inherits the request.
     quit: Word,
     host: Word,
@@ -162,13 +169,27 @@ pub struct Gate {
 
 impl Gate {
     /// Number of words in a record.
-    pub const WORDS: usize = 5 + 2 * MAX_GUARDS;
+    pub const WORDS: usize = 6 + 2 * MAX_GUARDS;
 
     /// Whether packets are dropped at `now`. This is what prevents a second writer.
     #[inline(always)]
     #[must_use]
     pub fn is_shut(&self, now: u64) -> bool {
+        self.has_expired(now) && self.drops()
+    }
+
+    /// Whether the gate is on, and its lease is over.
+    #[inline(always)]
+    #[must_use]
+    pub fn has_expired(&self, now: u64) -> bool {
         self.epoch() != OFF && now >= self.deadline.get()
+    }
+
+    /// Whether this epoch drops packets after the lease, or only counts them.
+    #[inline(always)]
+    #[must_use]
+    pub fn drops(&self) -> bool {
+        self.drops.get() != 0
     }
 
     /// Obeys the permit of an authentic probe. Replays and any order of arrival are safe.
@@ -240,6 +261,12 @@ impl Gate {
         epoch != OFF && self.quit.get() == u64::from(epoch)
     }
 
+    /// The boot in which the gate was armed.
+    #[must_use]
+    pub fn boot(&self) -> u64 {
+        self.boot.get()
+    }
+
     /// Asks the guards to release this epoch.
     pub fn quit(&self, epoch: u32) {
         self.quit.set(epoch.into());
@@ -266,20 +293,131 @@ impl Gate {
             (&self.host, setting.host),
             (&self.boot, setting.boot),
             (&self.deadline, now.saturating_add(LEASE_NS)),
+            (&self.drops, setting.drops.into()),
             (&self.epoch, setting.epoch.into()),
         ])
+    }
+
+    /// Switches off, unless another epoch has begun. This is safe only after a write to the Node that no commit can follow.
+    pub fn end(&self, epoch: u32) {
+        self.epoch.compare_and_swap(epoch.into(), OFF.into());
     }
 
     /// The record as stored in the map.
     #[must_use]
     pub fn to_words(&self) -> [u64; Self::WORDS] {
-        let head = [&self.epoch, &self.deadline, &self.quit, &self.host, &self.boot];
+        let head = [
+            &self.epoch,
+            &self.deadline,
+            &self.drops,
+            &self.quit,
+            &self.host,
+            &self.boot,
+        ];
         let mut fields = head.into_iter().chain(&self.members).chain(&self.runs);
         core::array::from_fn(|_| fields.next().map_or(0, Word::get))
     }
 }
 
+/// The times for which a gate was without a lease, as the packets that met it show them. CPUs update it without a lock, so the
+/// numbers are approximate. Only zero is exact.
+#[derive(Clone, Debug, Default)]
+#[repr(C)]
+pub struct Lapses {
+    /// Time of the newest packet.
+    until: Word,
+    /// Number of lapses.
+    pub times: Word,
+    /// Their total length.
+    pub total_ns: Word,
+    /// Length of the longest one.
+    pub longest_ns: Word,
+    /// Packets that may not pass a shut gate.
+    pub packets: Word,
+}
+
+impl Lapses {
+    #[inline(always)]
+    fn note(&self, deadline: u64, now: u64, is_stopped: bool) {
+        let add = |word: &Word, more: u64| word.set(word.get().wrapping_add(more));
+        let until = self.until.get();
+        self.until.set(until.max(now));
+        add(&self.times, (until < deadline).into());
+        add(&self.total_ns, now.saturating_sub(until.max(deadline)));
+        add(&self.packets, is_stopped.into());
+        let length = now.saturating_sub(deadline);
+        self.longest_ns.set(self.longest_ns.get().max(length));
+    }
+}
+
+/// The only value of the map `GATE`, which the agent maps into its memory.
+#[derive(Clone, Debug, Default)]
+#[repr(C)]
+pub struct GateMap {
+    /// The gate.
+    pub gate: Gate,
+    /// Id of the agent's cgroup, whose packets pass a shut gate. 0: there is none.
+    pub agent_cgroup: Word,
+    /// The lapses of this boot in which nothing was dropped.
+    pub observed: Lapses,
+    /// Those in which the gate was shut.
+    pub enforced: Lapses,
+}
+
+impl GateMap {
+    /// Handles a packet that is about to leave, and returns whether to drop it. `now` is called only if the gate is on, and
+    /// `may_pass` only if its lease is over.
+    #[inline(always)]
+    pub fn stops(&self, now: impl FnOnce() -> u64, may_pass: impl FnOnce() -> bool) -> bool {
+        if self.gate.epoch() == OFF {
+            return false;
+        }
+        let (now, deadline) = (now(), self.gate.deadline.get());
+        if now < deadline {
+            return false;
+        }
+        let (drops, is_stopped) = (self.gate.drops(), !may_pass());
+        let lapses = if drops { &self.enforced } else { &self.observed };
+        lapses.note(deadline, now, is_stopped);
+        drops && is_stopped
+    }
+}
+
+/// The newest probe and the newest echo of one peer: a value of the map `LAST`.
+#[derive(Clone, Debug, Default)]
+#[repr(C)]
+pub struct LastPackets([[Word; PACKET_WORDS]; 2]);
+
+const PACKET_WORDS: usize = size_of::<Packet>() / 8;
+
+impl LastPackets {
+    /// Number of words in a record.
+    pub const WORDS: usize = 2 * PACKET_WORDS;
+
+    /// Stores an authentic packet.
+    #[inline(always)]
+    pub fn keep(&self, packet: &Packet) {
+        let [probe, echo] = &self.0;
+        let place = if packet.kind() == kind::PROBE { probe } else { echo };
+        let words: &[u64; PACKET_WORDS] = zerocopy::transmute_ref!(packet);
+        for (word, value) in place.iter().zip(words) {
+            word.set(*value);
+        }
+    }
+
+    /// The probe and the echo. Each may mix the words of two packets, which its tag shows.
+    #[must_use]
+    pub fn packets(&self) -> [Packet; 2] {
+        let read = |words: &[Word; PACKET_WORDS]| zerocopy::transmute!(words.each_ref().map(Word::get));
+        self.0.each_ref().map(read)
+    }
+}
+
+/// Maximum number of the host's addresses in the map `OWN`.
+pub const MAX_OWN_ADDRESSES: u32 = 1_024;
+
 const _: () = assert!(size_of::<Gate>() == Gate::WORDS * 8);
+const _: () = assert!(size_of::<LastPackets>() == LastPackets::WORDS * 8);
 
 #[cfg(test)]
 mod tests;

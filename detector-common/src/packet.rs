@@ -130,7 +130,7 @@ pub struct Packet {
     pub observer_time: Be64,
     /// The newest sequence whose echo the observer has received.
     pub acknowledged: Be64,
-    /// In an echo: the subject's monotonic time when it answered, in nanoseconds.
+    /// In an echo: the subject's time since its boot when it answered, in nanoseconds.
     pub subject_time: Be64,
     /// In an echo: the subject's boot id.
     pub boot: Be64,

@@ -1,4 +1,4 @@
-//! Kernel programs that answer probes and store the arrival times of echoes.
+//! Kernel programs that answer probes, store the arrival times of echoes, and drop packets at a shut gate.
 //!
 //! ```text
 //!  interface ─▶ xdp::echo_xdp (optional) ─▶ tc::echo ─▶ responder (over `Frame`) ─▶ detector_common::check ─▶ maps
@@ -6,10 +6,12 @@
 //!                                              ├▶ probe: sent back as the echo
 //!                                              ├▶ echo: arrival time stored, packet dropped
 //!                                              └▶ other packet: unchanged, to the next program
+//!
+//!  packet that leaves ─▶ egress::gate ─▶ lease over? ─▶ passage (over `Outgoing`) ─▶ dropped, or to the next program
 //! ```
 //!
-//! The responder and the headers are plain functions over bytes, and their tests run on the host. Only `tc`,
-//! `xdp` and `maps` call the kernel. These modules are compiled for BPF. On the host, clippy checks them, but
+//! Responder, headers and passage are plain functions over bytes, and their tests run on the host. Only `tc`,
+//! `xdp`, `egress` and `maps` call the kernel. These modules are compiled for BPF. On the host, clippy checks them, but
 //! they are never linked, as aya-ebpf brings its own `memcpy`.
 #![cfg_attr(target_arch = "bpf", no_std, no_main)]
 #![expect(
@@ -23,8 +25,12 @@ mod frame;
 #[cfg(any(target_arch = "bpf", clippy, doc, test))]
 mod headers;
 #[cfg(any(target_arch = "bpf", clippy, doc, test))]
+mod passage;
+#[cfg(any(target_arch = "bpf", clippy, doc, test))]
 mod responder;
 
+#[cfg(any(target_arch = "bpf", clippy, doc))]
+mod egress;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
 mod maps;
 #[cfg(any(target_arch = "bpf", clippy, doc))]

@@ -1,12 +1,15 @@
 //! The constants that the loader sets, and the maps, which are pinned by name. The checks read these maps as [`Tables`].
 
 use aya_ebpf::Global;
-use aya_ebpf::bindings::BPF_F_NO_PREALLOC;
+use aya_ebpf::bindings::{BPF_F_MMAPABLE, BPF_F_NO_PREALLOC};
+use aya_ebpf::helpers::bpf_ktime_get_boot_ns;
 use aya_ebpf::macros::map;
 use aya_ebpf::maps::{Array, HashMap, PerCpuArray};
 use detector_common::check::Tables;
 use detector_common::count::{Count, SEEN_SLOTS, seen_slot};
 use detector_common::echo_route::{EchoRoute, MAX_ECHO_ROUTES, ProbeSource};
+use detector_common::gate::{Gate, GateMap, LastPackets, MAX_OWN_ADDRESSES};
+use detector_common::packet::Packet;
 use detector_common::state::{LocalNode, MAX_MEMBERS, PeerKey, PeerState};
 
 use crate::responder::EchoRoutes;
@@ -51,6 +54,25 @@ static COUNTERS: PerCpuArray<u64> = PerCpuArray::pinned(Count::LEN, 0);
 #[map]
 static SEEN: PerCpuArray<u64> = PerCpuArray::pinned(SEEN_SLOTS, 0);
 
+/// The gate.
+#[map]
+pub(crate) static GATE: Array<GateMap> = Array::pinned(1, BPF_F_MMAPABLE);
+
+/// The newest packets of each member. Userspace inserts and removes elements, as for the states.
+#[map]
+static LAST: HashMap<u64, LastPackets> = HashMap::pinned(MAX_MEMBERS, BPF_F_NO_PREALLOC);
+
+/// The addresses of this host, as [`detector_common::echo_route::address_words`]. The map is empty without a gate.
+#[map]
+pub(crate) static OWN: HashMap<[u64; 2], u8> = HashMap::pinned(MAX_OWN_ADDRESSES, BPF_F_NO_PREALLOC);
+
+/// The time of the gate's clock.
+#[inline(always)]
+pub(crate) fn gate_time() -> u64 {
+    // SAFETY: the helper takes no arguments.
+    unsafe { bpf_ktime_get_boot_ns() }
+}
+
 /// Counts one packet of this interface, whatever its result is.
 #[inline(always)]
 pub(crate) fn count_seen(interface: u32) {
@@ -69,10 +91,11 @@ pub(crate) fn count(what: Count) {
     }
 }
 
-/// The kernel's maps as [`Tables`] for the checks.
-pub(crate) struct Maps;
+/// The kernel's maps as [`Tables`] for the checks. Only a program with `HAS_GATE` obeys guards, which needs an instruction of
+/// Linux 5.12.
+pub(crate) struct Maps<const HAS_GATE: bool>;
 
-impl Tables for Maps {
+impl<const HAS_GATE: bool> Tables for Maps<HAS_GATE> {
     #[inline(always)]
     fn local_node(&self) -> Option<&LocalNode> {
         ME.get(0)
@@ -92,9 +115,31 @@ impl Tables for Maps {
         // So the kernel does not reuse a removed element while a program may still write to it.
         unsafe { STATES.get(peer) }
     }
+
+    #[inline(always)]
+    fn gate(&self) -> Option<&Gate> {
+        if HAS_GATE {
+            GATE.get(0).map(|map| &map.gate)
+        } else {
+            None
+        }
+    }
+
+    #[inline(always)]
+    fn gate_time(&self, _: u64) -> u64 {
+        gate_time()
+    }
+
+    #[inline(always)]
+    fn keep(&self, peer: u64, packet: &Packet) {
+        // SAFETY: as for the state.
+        if let Some(last) = unsafe { LAST.get(peer) } {
+            last.keep(packet);
+        }
+    }
 }
 
-impl EchoRoutes for Maps {
+impl<const HAS_GATE: bool> EchoRoutes for Maps<HAS_GATE> {
     #[inline(always)]
     fn route(&self, source: ProbeSource) -> EchoRoute {
         // SAFETY: RCU keeps an element readable until this program has ended. If the kernel reuses a removed

@@ -32,10 +32,22 @@ const PACKET_HOST: u32 = 0;
 /// Answers probes and stores the arrival times of echoes. All other packets go on to the next program unchanged.
 #[classifier]
 pub(crate) fn echo(ctx: TcContext) -> i32 {
+    run(ctx, &Maps::<false>)
+}
+
+/// The same for kernels with tcx. It also obeys the guards of the gate.
+#[classifier]
+pub(crate) fn echo_gated(ctx: TcContext) -> i32 {
+    run(ctx, &Maps::<true>)
+}
+
+#[inline(always)]
+fn run<const HAS_GATE: bool>(ctx: TcContext, maps: &Maps<HAS_GATE>) -> i32 {
     let mut frame = SocketBuffer(ctx);
     // SAFETY: the context is valid while the program runs.
     count_seen(unsafe { (*frame.0.skb.skb).ifindex });
-    match try_echo(&mut frame) {
+    // SAFETY: the helper takes no arguments.
+    match handle(&mut frame, PORT.load(), maps, || unsafe { bpf_ktime_get_ns() }) {
         Ok(Accepted::Echo(route)) => {
             count(Count::Echoed);
             frame.send(route)
@@ -62,12 +74,6 @@ pub(crate) fn echo(ctx: TcContext) -> i32 {
             TC_ACT_SHOT
         }
     }
-}
-
-#[inline(always)]
-fn try_echo(frame: &mut SocketBuffer) -> Result<Accepted, Rejected> {
-    // SAFETY: the helper takes no arguments.
-    handle(frame, PORT.load(), &Maps, || unsafe { bpf_ktime_get_ns() })
 }
 
 /// Whether the program may drop a packet that it refuses for this reason. It drops only authentic packets.

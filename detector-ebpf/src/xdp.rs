@@ -9,12 +9,13 @@ use aya_ebpf::macros::xdp;
 use aya_ebpf::programs::XdpContext;
 use detector_common::count::Count;
 use detector_common::echo_route::EchoRoute;
+use detector_common::gate::OFF;
 use detector_common::packet::{Packet, SIZE};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
 use crate::frame::{Frame, FrameWriteError};
 use crate::headers::{CHECKSUM_BEFORE_PAYLOAD, ETHER_IPV4, PROTOCOL_UDP, UDP_SIZE};
-use crate::maps::{Maps, PORT, count, count_seen};
+use crate::maps::{GATE, Maps, PORT, count, count_seen};
 use crate::responder::{Accepted, Rejected, handle};
 use crate::tc::is_ours_to_drop;
 
@@ -30,7 +31,9 @@ const GROUP: u8 = 1;
 pub(crate) fn echo_xdp(ctx: XdpContext) -> u32 {
     let mut frame = Bytes(ctx);
     // SAFETY: the helper takes no arguments.
-    let handled = handle(&mut frame, PORT.load(), &Maps, || unsafe { bpf_ktime_get_ns() });
+    let handled = handle(&mut frame, PORT.load(), &Maps::<false>, || unsafe {
+        bpf_ktime_get_ns()
+    });
     let (action, what) = match handled {
         Ok(Accepted::Echo(_)) => (XDP_TX, Count::Echoed),
         Ok(Accepted::Noted) => (XDP_DROP, Count::Noted),
@@ -161,10 +164,10 @@ impl Frame for Bytes {
         unsafe { (*self.0.ctx).ingress_ifindex }
     }
 
-    /// Only the TC hook behind this one can look up neighbours.
+    /// Only the TC hook behind this one can look up neighbours, and obey the guards of a gate.
     #[inline(always)]
     fn can_send(&self, route: EchoRoute) -> bool {
-        route == EchoRoute::BACK
+        route == EchoRoute::BACK && GATE.get(0).is_none_or(|map| map.gate.epoch() == OFF)
     }
 
     /// At a card, the packet is still encrypted here, so it is no probe yet. The generic hook also sees it decrypted, and

@@ -11,9 +11,20 @@ use detector_core::time::{Instant, Wall};
 
 /// Time of CLOCK_MONOTONIC. The kernel programs read the same clock with `bpf_ktime_get_ns`.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "the IO file for clocks")]
 pub fn now() -> Instant {
-    let time = clock_gettime(ClockId::Monotonic);
+    read(ClockId::Monotonic)
+}
+
+/// The time of CLOCK_BOOTTIME, the clock of the gate, at this monotonic time. Only a suspend makes them differ.
+#[must_use]
+pub fn since_boot(at: Instant) -> Instant {
+    // In this order, the result is never ahead of the kernel's clock.
+    at + read(ClockId::Boottime).since(now())
+}
+
+#[expect(clippy::disallowed_methods, reason = "the IO file for clocks")]
+fn read(clock: ClockId) -> Instant {
+    let time = clock_gettime(clock);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u64::try_from(time.tv_nsec).unwrap_or(0);
     Instant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))

@@ -11,6 +11,7 @@
 //! | [`datapath`] | kernel programs that answer probes, their maps and pins |
 //! | [`disk`] | the state directory: key, copy of the roster, incidents; the file of a static roster |
 //! | [`doctor`] | the whole host, for `detector doctor` |
+//! | [`gate`] | the host behind a gate: its devices, its cgroup, its reboot |
 //! | [`host`] | services, processes and mounts of the host, and the log of its kernel |
 //! | [`kube`] | the API servers |
 //! | [`memory`] | the memory of the process: locked pages, pages that only the start needed |
@@ -28,6 +29,7 @@ pub mod clock;
 pub mod datapath;
 pub mod disk;
 pub mod doctor;
+pub mod gate;
 pub mod host;
 pub mod kube;
 pub mod memory;

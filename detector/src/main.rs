@@ -9,8 +9,9 @@ use std::process::ExitCode;
 use anyhow::Context;
 use detector::cli::{Action, DiagnoseConfig, PlanConfig, action, command, environment};
 use detector::host::saved_log::{Diagnosis, SavedMounts};
+use detector::kube::agent::AgentApi;
 use detector::kube::client::Servers;
-use detector::{datapath, disk, doctor, refusals, status};
+use detector::{datapath, disk, doctor, gate, refusals, status};
 use detector_client::kube::{give_back, plan};
 use detector_client::{cluster, saved_file};
 use detector_core::roster;
@@ -101,6 +102,22 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
                 daemon::small_runtime()?.block_on(daemon::end_signal())?;
             }
             Ok(())
+        }
+        Action::OpenGate {
+            bpffs,
+            node_name,
+            kubeconfig,
+            force,
+        } => {
+            let api = async {
+                Ok(AgentApi::new(
+                    Servers::connect(kubeconfig.as_deref()).await?,
+                    node_name?,
+                ))
+            };
+            let opened =
+                daemon::small_runtime()?.block_on(gate::open(&datapath::find_bpffs(&bpffs), api, force))?;
+            daemon::print_line(&opened.to_string())
         }
         Action::GiveBack { kubeconfig } => {
             let lines = daemon::small_runtime()?.block_on(async {

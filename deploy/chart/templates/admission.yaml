@@ -7,7 +7,7 @@
 # - An agent needs a bound (projected) token. A token without the claim authentication.kubernetes.io/node-name is refused.
 # - CEL omits empty fields of `request`, for example `subResource`. So the expressions ask with `has` first.
 
-# 1. An agent patches two annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
+# 1. An agent patches three annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-agent{{ $labels }}}
@@ -17,7 +17,7 @@ spec:
   matchConditions: [{name: agent, expression: "request.userInfo.username == 'system:serviceaccount:node-failure-detector:agent'"}]
   variables:
   - {name: node, expression: "'authentication.kubernetes.io/node-name' in request.userInfo.extra ? request.userInfo.extra['authentication.kubernetes.io/node-name'][0] : ''"}
-  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive']"}
+  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive', 'node-failure-detector.io/gate']"}
   - {name: isNode, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && !has(request.subResource)"}
   - {name: isStatus, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && has(request.subResource) && request.subResource == 'status'"}
   - {name: isEvent, expression: "request.operation == 'CREATE' && request.resource.group == 'events.k8s.io' && request.resource.resource == 'events'"}
@@ -85,7 +85,7 @@ spec:
   {{- if $force }}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}
-  - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage)$')", message: "the annotation fenced is BOOT/off or BOOT/storage"}
+  - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage|gate)$')", message: "the annotation fenced is BOOT/off, BOOT/storage or BOOT/gate"}
   - {expression: "!variables.isCommit || variables.new.exists(t, t.key == variables.outOfService && t.effect == 'NoSchedule')", message: "the annotation fenced only with the taint out-of-service"}
   - {expression: "variables.added.all(t, variables.isFenced && t.value == 'steward.' + variables.na[variables.forceKey].split('/')[0])", message: "the taint out-of-service only as steward.BOOT, with the boot of the annotation fenced"}
   - {expression: "variables.isFenced || !variables.wasFenced || !variables.fences.exists(t, t in variables.new && t.value.startsWith('steward.'))", message: "the annotation fenced stays as long as the steward's taint out-of-service"}

@@ -286,6 +286,7 @@ fn only_an_authentic_probe_reaches_the_gate() {
     let (mut node, guards) = (subject(), [guard; 3]);
     node.gate.insert(Gate::default()).set(
         &Setting {
+            drops: true,
             host,
             boot,
             epoch,

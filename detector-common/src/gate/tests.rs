@@ -8,6 +8,7 @@ const ARMED_AT: u64 = 1_000;
 const EXPIRED: u64 = ARMED_AT + LEASE_NS;
 
 const SETTING: Setting = Setting {
+    drops: true,
     host: 1,
     boot: 0xb007,
     epoch: 5,

@@ -17,18 +17,24 @@ pub enum Proof {
     Off,
     /// The driver of each volume takes the host's access away before it attaches the volume elsewhere.
     Storage,
+    /// The host's own kernel has stopped its traffic, see [`crate::gate`].
+    Gate,
     /// A proof of a later version. Its host stays fenced, and this version forces no pod on it.
     #[serde(other)]
     Unknown,
 }
 
 impl Proof {
+    /// All that this version knows.
+    pub const KNOWN: [Self; 3] = [Self::Off, Self::Storage, Self::Gate];
+
     /// The word in annotations and in JSON.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
             Self::Off => "off",
             Self::Storage => "storage",
+            Self::Gate => "gate",
             Self::Unknown => "unknown",
         }
     }
@@ -48,7 +54,7 @@ impl Fence {
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (boot, word) = text.split_once('/')?;
-        let mut known = [Proof::Off, Proof::Storage].into_iter();
+        let mut known = Proof::KNOWN.into_iter();
         Some(Self {
             boot: boot.parse().ok()?,
             proof: known.find(|proof| proof.word() == word).unwrap_or(Proof::Unknown),
@@ -148,11 +154,15 @@ mod tests {
     #[test]
     fn records_keep_their_text() {
         let boot = BootId(0xb007);
-        for (text, proof) in [("off", Proof::Off), ("storage", Proof::Storage)] {
+        for (text, proof) in [
+            ("off", Proof::Off),
+            ("storage", Proof::Storage),
+            ("gate", Proof::Gate),
+        ] {
             let (text, fence) = (format!("000000000000b007/{text}"), Fence { boot, proof });
             assert_eq!((Fence::parse(&text), fence.to_string()), (Some(fence), text));
         }
-        let later = Fence::parse("000000000000b007/gate");
+        let later = Fence::parse("000000000000b007/watchdog");
         assert_eq!(later.map(|fence| fence.proof), Some(Proof::Unknown));
         assert_eq!(Fence::parse("yes/off"), None);
         for (taint, value) in [

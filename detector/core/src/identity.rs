@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 /// The first eight bytes (big-endian) of the SHA-256 of a domain and a text.
-fn hash64(domain: &str, text: &str) -> u64 {
+pub(crate) fn hash64(domain: &str, text: &str) -> u64 {
     let digest = Sha256::new()
         .chain_update(domain)
         .chain_update([0])

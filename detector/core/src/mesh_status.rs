@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::gate::GateStatus;
 use crate::identity::MemberId;
 use crate::long_window::LongWindow;
 use crate::names;
@@ -108,6 +109,9 @@ pub struct MemberStatus {
     /// Its window with the reason, if it is longer than the profile's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_window: Option<LongWindow>,
+    /// Its gate, if its Node has opted in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gate: Option<GateStatus>,
     /// Version of its agent. Empty: the agent has not said it.
     #[serde(default)]
     pub version: String,
@@ -130,6 +134,11 @@ pub struct LinkStatus {
 }
 
 impl MemberStatus {
+    /// Its share of [`MAX_ROWS`].
+    fn rows(&self) -> usize {
+        1 + self.links.len() + usize::from(self.gate.is_some())
+    }
+
     /// Whether an operator should look at this member.
     #[must_use]
     pub fn has_problem(&self) -> bool {
@@ -208,6 +217,7 @@ impl MeshStatus {
                 message_ms: subject.message_ms,
                 other_profile: subject.other_profile,
                 long_window: subject.long_window,
+                gate: status.gates.get(&subject.subject).copied(),
                 version: info.map(|info| info.version.clone()).unwrap_or_default(),
                 echo: info.map(|info| info.echo_mode.clone()).unwrap_or_default(),
                 links: BTreeMap::new(),
@@ -260,11 +270,11 @@ impl MeshStatus {
         document
     }
 
-    /// Leaves out good links, then healthy members, those with a longer window last, until the document is small enough.
+    /// Leaves out good links, then healthy members, those with a longer window or a notable gate last,
+    /// until the document is small enough.
     fn shorten(&mut self) {
-        let count = |nodes: &BTreeMap<String, MemberStatus>| {
-            nodes.values().map(|node| 1 + node.links.len()).sum::<usize>()
-        };
+        let count =
+            |nodes: &BTreeMap<String, MemberStatus>| nodes.values().map(MemberStatus::rows).sum::<usize>();
         let before = count(&self.nodes);
         if before <= MAX_ROWS {
             return;
@@ -281,7 +291,11 @@ impl MeshStatus {
         let mut rows = count(&self.nodes);
         let members = self.nodes.len();
         let rounds: [fn(&MemberStatus) -> bool; 3] = [
-            |node| node.has_problem() || node.long_window.is_some(),
+            |node| {
+                node.has_problem()
+                    || node.long_window.is_some()
+                    || node.gate.is_some_and(GateStatus::is_notable)
+            },
             MemberStatus::has_problem,
             |_| false,
         ];
@@ -289,7 +303,7 @@ impl MeshStatus {
             self.nodes.retain(|_, node| {
                 let is_kept = rows <= MAX_ROWS || is_spared(node);
                 if !is_kept {
-                    rows -= 1 + node.links.len();
+                    rows -= node.rows();
                 }
                 is_kept
             });

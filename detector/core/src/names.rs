@@ -54,6 +54,9 @@ pub const MOVE_EARLY: &str = "node-failure-detector.io/move-early";
 /// Annotation of a Node: the record of a forced move, as `BOOT/PROOF`. The host gets no pods until its next boot.
 pub const FENCED: &str = "node-failure-detector.io/fenced";
 
+/// Label of a Node that opts in to the [gate](crate::gate), and annotation with its agent's record of it.
+pub const GATE: &str = "node-failure-detector.io/gate";
+
 /// Condition type of a Node: pods wait for a proof that the host is off, or the host is fenced and needs a reboot.
 pub const FENCE_WANTED: &str = "node-failure-detector.io/FenceWanted";
 

@@ -7,6 +7,7 @@
 //!                  └─ heartbeats to the other stewards
 //! ```
 
+mod gates;
 mod news;
 mod refusal_lists;
 pub mod silences;
@@ -20,7 +21,7 @@ use serde::Serialize;
 
 use crate::clock_offset::PeerTime;
 use crate::control::{Control, Delivery, PeerStatus, Received, Transmit};
-use crate::gate::{NodeState, Step, Votes};
+use crate::gate::GateStatus;
 use crate::identity::{BootId, MemberId};
 use crate::judge::{Command, Judge, JudgeCounters, LostPath, SubjectStatus};
 use crate::keys::{HostKey, PairSecret};
@@ -32,6 +33,7 @@ use crate::roster::{Roster, RosterRevision, RosterVersion};
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent, JudgeRequest};
 
+use gates::Gates;
 use news::{NewsWriter, RECEIVERS};
 use refusal_lists::RefusalListSender;
 use silences::SeenSilences;
@@ -115,6 +117,9 @@ pub struct StewardStatus {
     /// What each agent says for operators. [`crate::mesh_status`] shows it.
     #[serde(skip)]
     pub agent_infos: BTreeMap<MemberId, Arc<AgentInfo>>,
+    /// The gate of each Node that has opted in. [`crate::mesh_status`] shows it too.
+    #[serde(skip)]
+    pub gates: BTreeMap<MemberId, GateStatus>,
 }
 
 /// An output of the steward, for the daemon to execute.
@@ -147,8 +152,7 @@ pub struct Steward {
     news_receiver: MemberId,
     /// What each agent says for operators.
     agent_infos: BTreeMap<MemberId, Arc<AgentInfo>>,
-    /// The votes about each member whose guards were asked.
-    votes: BTreeMap<MemberId, Votes>,
+    gates: Gates,
     /// In a drill of this host, this steward is silent until then.
     silent_until: Instant,
     /// When this steward may be silent again. The agent does not take part in a drill before.
@@ -173,7 +177,7 @@ impl Steward {
             news: NewsWriter::new(own, now),
             news_receiver: MemberId(incarnation),
             agent_infos: BTreeMap::new(),
-            votes: BTreeMap::new(),
+            gates: Gates::default(),
             silent_until: Instant::NEVER,
             drill_allowed_at: now,
             commands: VecDeque::with_capacity(32),
@@ -200,7 +204,7 @@ impl Steward {
         self.roster_hash = roster.hash;
         let peers: BTreeSet<MemberId> = self.control.peers().collect();
         self.agent_infos.retain(|agent, _| peers.contains(agent));
-        self.votes.retain(|host, _| peers.contains(host));
+        self.gates.keep(&peers);
         self.news.set_roster(roster.version, &peers);
         self.judge.set_rings(&roster.rings, roster.hash, now);
         self.execute_commands(now);
@@ -225,11 +229,7 @@ impl Steward {
             if let Message::AgentInfo(info) = &received.message {
                 self.agent_infos.insert(received.from, Arc::new(info.clone()));
             }
-            if let Message::Vote(vote) = &received.message
-                && let Some(votes) = self.votes.get_mut(&vote.host)
-            {
-                votes.handle_vote(received.from, vote);
-            }
+            self.gates.handle_message(received.from, &received.message, now);
             let sealed = PeerTime(received.sender_time.0);
             self.judge.handle_message(
                 received.from,
@@ -264,6 +264,12 @@ impl Steward {
             self.send_refusal_lists(now);
             return;
         }
+        if let JudgeRequest::SendGateNotices(notices) = request {
+            return self.send_gate_notices(notices, now);
+        }
+        if let JudgeRequest::ProveGate { node, boot } = request {
+            return self.prove_gate(node, *boot, now);
+        }
         if let JudgeRequest::Drill {
             drill,
             is_own_host: true,
@@ -276,25 +282,6 @@ impl Steward {
         }
         self.judge.handle_request(request, now);
         self.execute_commands(now);
-    }
-
-    /// Takes the next [step](Votes::step) toward the proof that the gate of a dead boot is shut, and sends its ballots once.
-    /// A hold of the judge counts like `is_held`.
-    pub fn step_gate(&mut self, node: &NodeState, boot: BootId, is_held: bool, now: Instant) -> Step {
-        let is_held = is_held || self.judge.hold(now).is_some();
-        let step = self
-            .votes
-            .entry(node.member)
-            .or_default()
-            .step(node, boot, is_held);
-        if let Step::Ask(ballots) = &step {
-            for ballot in ballots {
-                let guard = MemberId(ballot.guard.member);
-                self.control
-                    .send(guard, &Message::Ballot(*ballot), Delivery::Once, now);
-            }
-        }
-        step
     }
 
     /// Sends the refusal lists that are due.
@@ -438,6 +425,7 @@ impl Steward {
             judge: self.judge.counters(),
             control: self.control.counts().by_name(),
             agent_infos: self.agent_infos.clone(),
+            gates: self.gates.status(now),
         }
     }
 

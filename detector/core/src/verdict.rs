@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::gate::{GateNotice, NodeState};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::message::refusal_list::RefusedAddress;
 use crate::message::{Ability, Drill, GoodbyeReason};
@@ -403,6 +404,13 @@ pub enum JudgeEvent {
         /// When the last necessary answer arrived.
         at: Instant,
     },
+    /// The answer to [`JudgeRequest::ProveGate`], once all guards have voted.
+    GateProven {
+        /// The member.
+        subject: MemberId,
+        /// The version of its Node that the commit must name.
+        resource_version: String,
+    },
     /// A quorum of observers has heard the subject for at least [`crate::profile::RETURN_ROUNDS`] rounds.
     HealthyRounds {
         /// The member.
@@ -450,6 +458,15 @@ pub enum JudgeRequest {
         incident: IncidentId,
         /// All addresses at which connections are refused. None: the host is heard again.
         addresses: Vec<RefusedAddress>,
+    },
+    /// Send these notices to the agents of Nodes with a gate. The steward does so itself.
+    SendGateNotices(Vec<(MemberId, GateNotice)>),
+    /// Ask the guards in this Node's record for the votes that are missing. Nothing else stands before the commit.
+    ProveGate {
+        /// The Node.
+        node: NodeState,
+        /// The boot that is judged `Dead`.
+        boot: BootId,
     },
     /// An operator tests the detection. Tell the agent to be silent, and do not count answers at its kubelet's port.
     Drill {

@@ -66,6 +66,17 @@ pub enum Action {
         /// Whether the process stays after the cleanup.
         stays: bool,
     },
+    /// Switch the gate off.
+    OpenGate {
+        /// Mount point of the BPF file system.
+        bpffs: PathBuf,
+        /// Name of this host's Node, or why it is not known.
+        node_name: Result<String, ConfigError>,
+        /// Access to Kubernetes. None: the service account of the pod.
+        kubeconfig: Option<PathBuf>,
+        /// Whether to do so even if the boot may be fenced.
+        force: bool,
+    },
     /// Give all pods back to their ReplicaSets that stewards have handed over.
     GiveBack {
         /// Access to Kubernetes. None: the service account of the pod.
@@ -96,6 +107,9 @@ const KEYGEN: &[&str] = &["state-dir", "node-name"];
 
 /// The same for `detector cleanup`.
 const CLEANUP: &[&str] = &["bpffs", "status-socket", "state-dir"];
+
+/// The same for `detector gate open`.
+const OPEN_GATE: &[&str] = &["bpffs", "node-name", "kubeconfig"];
 
 /// The same for `detector give-back`.
 const GIVE_BACK: &[&str] = &["kubeconfig"];
@@ -169,6 +183,22 @@ pub fn command() -> Command {
                         .help("Stay after the cleanup, until SIGTERM. A DaemonSet needs this, as it repeats what ends."),
                 )
                 .mut_arg("state-dir", |arg| arg.requires("remove-state")),
+        )
+        .subcommand(
+            Command::new("gate")
+                .about("Control the gate, which stops the traffic of a host that is cut off")
+                .subcommand_required(true)
+                .subcommand(
+                    Command::new("open")
+                        .about("Switch this host's gate off. It reads and writes the Node, and refuses a boot that may be fenced.")
+                        .args(flags(|option| OPEN_GATE.contains(&option.name)))
+                        .arg(
+                            Arg::new("force")
+                                .long("force")
+                                .action(ArgAction::SetTrue)
+                                .help("Open it even if this boot is fenced, or the Node cannot be read. A volume can get two writers."),
+                        ),
+                ),
         )
         .subcommand(
             Command::new("give-back")
@@ -246,6 +276,16 @@ pub fn action(
                     .then(|| raw.get("state-dir", parse::path))
                     .transpose()?,
                 stays: cleanup.get_flag("stay"),
+            })
+        }
+        Some(("gate", gate)) => {
+            let open = gate.subcommand_matches("open").unwrap_or(gate);
+            let raw = from_flags(Role::Agent, open, &environment, None)?;
+            Ok(Action::OpenGate {
+                bpffs: raw.get("bpffs", parse::path)?,
+                node_name: raw.get("node-name", parse::member_name),
+                kubeconfig: steward::kubeconfig(&raw)?,
+                force: open.get_flag("force"),
             })
         }
         Some(("give-back", give_back)) => {

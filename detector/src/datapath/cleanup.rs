@@ -4,9 +4,11 @@
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use detector_core::time::Instant;
 
+use super::gate_map::MappedGate;
 use super::hook_checks::HookRetries;
 use super::pins::Pins;
 use super::tc::remove_filter;
@@ -41,8 +43,10 @@ impl fmt::Display for Removed {
 /// as others may use it by now.
 ///
 /// # Errors
-/// One of our hooks or pins cannot be removed. All that comes before it is removed then.
+/// The gate is on: nothing is removed then. Or one of our hooks or pins cannot be removed: all that comes before it is
+/// removed then.
 pub fn cleanup(bpffs: &Path) -> Result<Removed, Error> {
+    await_gate(bpffs)?;
     let mut removed = detach(bpffs)?;
     let pins = Pins::below(bpffs);
     let root = pins.root();
@@ -54,7 +58,24 @@ pub fn cleanup(bpffs: &Path) -> Result<Removed, Error> {
     Ok(removed)
 }
 
-/// Detaches the programs from all interfaces. The pinned programs and maps stay.
+/// Waits until the gate is off. The guards of an agent that was killed release it within two seconds.
+#[expect(clippy::disallowed_methods, reason = "IO code that waits for the kernel")]
+fn await_gate(bpffs: &Path) -> Result<(), Error> {
+    const PAUSE: Duration = Duration::from_millis(100);
+    const TRIES: u32 = 30;
+    let Some(gate) = MappedGate::open(bpffs)? else {
+        return Ok(());
+    };
+    for _ in 0..TRIES {
+        if !gate.is_on() {
+            return Ok(());
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Err(Error::GateIsOn)
+}
+
+/// Detaches the echo's programs from all interfaces. The pinned programs and maps stay.
 ///
 /// # Errors
 /// One of our hooks cannot be removed, or the pins cannot be read. This returns the first error, but removes

@@ -14,12 +14,13 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
 use super::cleanup::StaleHooks;
+use super::gate::{GateHooks, HookFault};
 use super::hook::{Hook, HookContext};
 use super::hook_checks::BypassDetector;
 use super::programs::EchoPrograms;
 use super::tc::is_filtered;
 use super::xdp::XdpObstacle;
-use super::{EchoChoice, EchoMode};
+use super::{EchoChoice, EchoMode, Error};
 use crate::clock;
 use crate::netlink::route::RouteQuery;
 use crate::netlink::{BACKLOG, FILTERS, LINKS, Netlink, interfaces_in, subscribe};
@@ -41,6 +42,7 @@ pub struct Hooks {
     choice: EchoChoice,
     /// The kernel programs. If there are none, the hooks that earlier agents left.
     programs: Result<Box<EchoPrograms>, StaleHooks>,
+    gate: GateHooks,
     members: Vec<IpAddr>,
     /// Index of the first member in the next sample.
     next_member: usize,
@@ -67,12 +69,14 @@ impl Hooks {
     pub(super) fn new(
         choice: EchoChoice,
         programs: Result<EchoPrograms, StaleHooks>,
+        gate: GateHooks,
         members: &[IpAddr],
         may_change: bool,
     ) -> Self {
         let mut hooks = Self {
             choice,
             programs: programs.map(Box::new),
+            gate,
             members: members.to_vec(),
             next_member: 0,
             may_change,
@@ -302,6 +306,47 @@ impl Hooks {
     #[must_use]
     pub fn obstacle(&self) -> Option<&str> {
         self.programs.as_ref().err()?.obstacle()
+    }
+
+    /// Whether an earlier agent has left the gate on, or its hooks.
+    #[must_use]
+    pub fn is_gate_left(&self) -> bool {
+        self.gate.is_left()
+    }
+
+    /// Attaches the gate's hooks where they are missing, and checks that each is the first program at its interface.
+    ///
+    /// # Errors
+    /// Packets could pass a shut gate, or echoes could not.
+    pub fn check_gate(&mut self) -> Result<(), HookFault> {
+        let (mode, with_echo) = (self.mode(), self.by_interface.keys().copied().collect());
+        self.gate
+            .check(self.programs.as_deref_mut().ok(), (mode, &with_echo))
+    }
+
+    /// Removes the gate's hooks.
+    ///
+    /// # Errors
+    /// The gate is on, or a pin cannot be removed.
+    pub fn detach_gate(&self) -> Result<(), Error> {
+        self.gate.detach()
+    }
+
+    /// Drops the packets that have passed the gate, and still wait in a qdisc.
+    ///
+    /// # Errors
+    /// An interface cannot be changed.
+    pub fn flush_gate(&self) -> io::Result<()> {
+        self.gate.change_links(Netlink::flush_queues)
+    }
+
+    /// Switches off each interface that has a hook of the gate.
+    ///
+    /// # Errors
+    /// An interface cannot be changed.
+    pub fn disconnect_gate(&self) -> io::Result<()> {
+        self.gate
+            .change_links(|netlink, link| netlink.set_down(link.index))
     }
 
     /// Number of times that hooks were lost so far.

@@ -1,15 +1,18 @@
 //! The pinned maps, as the agent reads and writes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use aya::maps::{Array, HashMap, Map, MapData, MapError, PerCpuArray};
 use aya::programs::ProgramInfo;
 use detector_common::count::{Count, SEEN_SLOTS, seen_slot};
+use detector_common::gate::LastPackets;
+use detector_common::packet::Packet;
 use detector_common::state::{LocalNode, PeerKey, PeerState};
 
 use super::Error;
 use super::pins::Pins;
+use super::programs::ECHO;
 
 /// The map of the [`LocalNode`].
 const ME: &str = "ME";
@@ -19,8 +22,14 @@ const STATES: &str = "STATES";
 pub(super) const WAYS: &str = "WAYS";
 const COUNTERS: &str = "COUNTERS";
 const SEEN: &str = "SEEN";
+/// [`super::gate`] uses these two.
+pub(super) const GATE: &str = "GATE";
+pub(super) const OWN: &str = "OWN";
+const LAST: &str = "LAST";
 /// Names of all maps, and of their pins.
-const NAMES: [&str; 6] = [ME, KEYS, STATES, WAYS, COUNTERS, SEEN];
+const NAMES: [&str; 9] = [ME, KEYS, STATES, WAYS, COUNTERS, SEEN, GATE, LAST, OWN];
+/// Those that are pinned in the gate's directory.
+pub(super) const GATE_MAPS: [&str; 3] = [GATE, LAST, OWN];
 
 /// `BPF_NOEXIST`.
 const ONLY_IF_ABSENT: u64 = 1;
@@ -30,9 +39,10 @@ pub(super) struct KernelMaps {
     local_node: Array<MapData, [u64; LocalNode::WORDS]>,
     keys: HashMap<MapData, u64, [u64; PeerKey::WORDS]>,
     states: HashMap<MapData, u64, [u64; PeerState::WORDS]>,
+    last: HashMap<MapData, u64, [u64; LastPackets::WORDS]>,
     counters: PerCpuArray<MapData, u64>,
     seen: SeenPackets,
-    /// IDs of these maps and of `WAYS`.
+    /// IDs of these maps and of `WAYS` and `GATE`.
     ids: MapIds,
     /// All members that have a state in the maps, with their keys. So the real-time thread need not walk
     /// through the maps when the roster changes.
@@ -41,19 +51,24 @@ pub(super) struct KernelMaps {
 
 /// The kernel's IDs of the maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct MapIds([u32; 6]);
+pub(super) struct MapIds([u32; 8]);
 
 impl MapIds {
-    /// Whether a program uses exactly these maps. An older program may use maps whose pins were removed.
+    /// Whether a program uses these maps. An older program may use maps whose pins were removed. The program for old kernels
+    /// does not use the last one, `GATE`.
     pub(super) fn are_of(self, program: &ProgramInfo) -> Result<bool, Error> {
-        let used = program.map_ids()?;
-        Ok(used.is_some_and(|used| self.0.iter().all(|id| used.contains(id))))
+        let Some(used) = program.map_ids()? else {
+            return Ok(false);
+        };
+        let [always @ .., gate] = self.0;
+        let has_gate = used.contains(&gate) || program.name_as_str() == Some(ECHO);
+        Ok(has_gate && always.iter().all(|id| used.contains(id)))
     }
 }
 
 impl KernelMaps {
     pub(super) fn open(pins: &Pins) -> Result<Self, Error> {
-        let mut ids = [0; 6];
+        let mut ids = [0; 8];
         let mut open = |slot: usize, name: &str| -> Result<MapData, MapError> {
             let data = MapData::from_pin(pins.map(name))?;
             if let Some(id) = ids.get_mut(slot) {
@@ -69,11 +84,22 @@ impl KernelMaps {
         let seen = SeenPackets(PerCpuArray::try_from(Map::PerCpuArray(open(4, SEEN)?))?);
         open(5, WAYS)?;
         let key_of = |peer: u64| (peer, keys.get(&peer, 0).ok().map(PeerKey::from_words));
-        let known = states.keys().filter_map(Result::ok).map(key_of).collect();
+        let known: BTreeMap<_, _> = states.keys().filter_map(Result::ok).map(key_of).collect();
+        // An agent without a gate has kept only the other maps.
+        let mut last = HashMap::try_from(Map::HashMap(open(6, LAST)?))?;
+        let with_packets: BTreeSet<u64> = last.keys().filter_map(Result::ok).collect();
+        for peer in known.keys().filter(|peer| !with_packets.contains(peer)) {
+            last.insert(peer, [0; LastPackets::WORDS], 0)?;
+        }
+        for peer in with_packets.iter().filter(|peer| !known.contains_key(peer)) {
+            last.remove(peer)?;
+        }
+        open(7, GATE)?;
         Ok(Self {
             local_node,
             keys,
             states,
+            last,
             counters,
             seen,
             ids: MapIds(ids),
@@ -108,6 +134,11 @@ impl KernelMaps {
         Some(PeerState::from_words(&words))
     }
 
+    /// The newest probe and the newest echo of this member.
+    pub(super) fn last_packets(&self, peer: u64) -> Option<[Packet; 2]> {
+        Some(zerocopy::transmute!(self.last.get(&peer, 0).ok()?))
+    }
+
     /// Sets the members and their keys. New members come first. Otherwise, the kernel could reuse the element
     /// of a removed member while a program still writes to it. A state is added before its key and removed
     /// after it. So no member is answered without a state. The next call tries again what failed.
@@ -137,6 +168,7 @@ impl KernelMaps {
 
     fn add(&mut self, peer: u64, key: PeerKey) -> Result<(), MapError> {
         if !self.known.contains_key(&peer) {
+            self.last.insert(peer, [0; LastPackets::WORDS], 0)?;
             self.states.insert(peer, [0; PeerState::WORDS], ONLY_IF_ABSENT)?;
             self.known.insert(peer, None);
         }
@@ -152,7 +184,7 @@ impl KernelMaps {
         }
         self.states.remove(&peer)?;
         self.known.remove(&peer);
-        Ok(())
+        self.last.remove(&peer)
     }
 
     /// Sum of one counter over all CPUs.

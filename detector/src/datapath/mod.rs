@@ -8,6 +8,7 @@
 //!
 //! - The real-time thread owns [`Datapath`]. Its methods make system calls on maps and never wait.
 //! - [`Hooks`] attaches the program to interfaces and repairs it. It runs on its own thread.
+//! - The [gate](detector_core::gate) is a second program, at egress. [`Hooks`] attaches it on request.
 //! - Program, links and maps are pinned and outlive the agent. The next agent takes them over, or detaches
 //!   what it cannot use. Only `detector cleanup` removes them.
 //! - The agent's socket answers what the kernel leaves, with the same order of checks. Examples are a lost
@@ -53,6 +54,8 @@
 mod bpffs;
 mod cleanup;
 mod echo_routes;
+mod gate;
+mod gate_map;
 mod hook;
 mod hook_checks;
 mod hooks;
@@ -69,9 +72,11 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use detector_common::check::Refusal;
 use detector_common::count::Count;
+use detector_common::packet::Packet;
 use detector_common::state::{LocalNode, PeerKey, PeerState};
 use detector_core::keys::record::KeyRecordError;
 use detector_core::profile::STAMP_INTERVAL;
@@ -80,6 +85,8 @@ use detector_core::time::{Instant, nanos};
 pub use self::bpffs::{DEFAULT_BPFFS, ensure_bpffs_on_host, find_bpffs, find_or_mount_bpffs};
 pub use self::cleanup::{Removed, cleanup, detach};
 pub use self::echo_routes::update_echo_routes;
+pub use self::gate::HookFault;
+pub use self::gate_map::MappedGate;
 pub use self::hook_checks::{CheckSchedule, MIN_CHECK_INTERVAL};
 pub use self::hooks::{HookEvents, Hooks};
 pub use self::host_key::{pin_host_key, pinned_host_key};
@@ -92,8 +99,10 @@ pub(crate) use self::programs::load;
 pub use self::socket::DatagramResult;
 
 use self::cleanup::StaleHooks;
+use self::gate::GateHooks;
 use self::hook_checks::MergedFrames;
 use self::maps::KernelMaps;
+use self::pins::Pins;
 use self::programs::EchoPrograms;
 use self::socket::SocketResponder;
 
@@ -138,6 +147,9 @@ pub enum Error {
     /// The pinned record of the host's key is not valid.
     #[error("the pinned host key is not valid")]
     Record(#[from] KeyRecordError),
+    /// Without its hooks, the guards of the gate could vote for a host that still writes.
+    #[error("the gate is on; start the agent again, or run `detector gate open`")]
+    GateIsOn,
     /// The program does not know the link-layer header of this interface.
     #[error("{name} is no Ethernet, WireGuard or tun interface (hardware type {hardware})")]
     UnsupportedInterface {
@@ -290,6 +302,14 @@ impl Datapath {
         };
         let mut socket = SocketResponder::new(local_node);
         socket.set_peers(&pinned_keys(&config.bpffs));
+        let gate = GateHooks {
+            pins: Pins::below(&config.bpffs),
+            map: MappedGate::open(&config.bpffs)
+                .inspect_err(|error| tracing::warn!(error = error.reason(), "cannot use the gate"))
+                .unwrap_or_default()
+                .map(Arc::new),
+        };
+        socket.gate.clone_from(&gate.map);
         let left = maps.as_ref().and_then(left_for_length);
         let datapath = Self {
             maps,
@@ -298,7 +318,13 @@ impl Datapath {
             bypassed_packets: 0,
             merged: MergedFrames::new(left.unwrap_or(0)),
         };
-        let hooks = Hooks::new(config.echo, programs, &config.members, datapath.knows_members());
+        let hooks = Hooks::new(
+            config.echo,
+            programs,
+            gate,
+            &config.members,
+            datapath.knows_members(),
+        );
         (datapath, hooks)
     }
 
@@ -381,6 +407,24 @@ impl Datapath {
             by_kernel.absorb(by_socket);
         }
         Some(by_kernel)
+    }
+
+    /// The newest probe and the newest echo of a member, by kernel and socket.
+    #[must_use]
+    pub fn last_packets(&self, peer: u64) -> Option<[Packet; 2]> {
+        let by_kernel = self.maps.as_ref().and_then(|maps| maps.last_packets(peer));
+        let newer =
+            |one: Packet, other: Packet| std::cmp::max_by_key(one, other, |packet| packet.sequence.get());
+        let both = by_kernel.into_iter().chain(self.socket.last_packets(peer));
+        both.reduce(|[probe, echo], [other_probe, other_echo]| {
+            [newer(probe, other_probe), newer(echo, other_echo)]
+        })
+    }
+
+    /// The kernel's gate, if it has one.
+    #[must_use]
+    pub fn gate(&self) -> Option<&Arc<MappedGate>> {
+        self.socket.gate.as_ref()
     }
 
     /// Handles a datagram that reached the agent's socket at `now` (monotonic nanoseconds).

@@ -5,24 +5,30 @@
 //!      link-<interface index>        tcx link
 //!      xdp-<interface index>-<port>  XDP link
 //!      host-key                      copy of the host's key
-//!      layout-<version>/             for records with this layout:
+//!      layout-1/                     for the echo:
 //!          ME KEYS STATES WAYS COUNTERS SEEN     maps
 //!          echo-<port>                           program
+//!      layout-2/                     for the gate:
+//!          GATE LAST OWN                         maps
+//!          gate-<interface index>                tcx link
 //! ```
 
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use detector_common::gate::GATE_LAYOUT;
 use detector_common::state::LAYOUT;
 
 use super::Error;
 use super::bpffs::{is_bpffs, mount_bpffs};
+use super::maps::GATE_MAPS;
 
 const DIRECTORY: &str = "node-failure-detector";
 /// Beginnings of the names of tcx and XDP links.
 const LINK: &str = "link-";
 const XDP_LINK: &str = "xdp-";
+const GATE_LINK: &str = "gate-";
 
 /// The paths of our pins.
 #[derive(Clone, Debug)]
@@ -58,7 +64,8 @@ impl Pins {
         }
         let mut builder = std::fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
-        builder.create(self.layout()).map_err(no_bpffs)
+        builder.create(self.layout()).map_err(no_bpffs)?;
+        builder.create(self.gate_layout()).map_err(no_bpffs)
     }
 
     /// The directory that holds all pins.
@@ -71,9 +78,27 @@ impl Pins {
         self.root.join(format!("layout-{LAYOUT}"))
     }
 
+    fn gate_layout(&self) -> PathBuf {
+        self.root.join(format!("layout-{GATE_LAYOUT}"))
+    }
+
     /// The pin of a map.
     pub(super) fn map(&self, name: &str) -> PathBuf {
-        self.layout().join(name)
+        if GATE_MAPS.contains(&name) {
+            self.gate_layout().join(name)
+        } else {
+            self.layout().join(name)
+        }
+    }
+
+    /// The pin of the gate's link at an interface.
+    pub(super) fn gate_link(&self, interface: u32) -> PathBuf {
+        self.gate_layout().join(format!("{GATE_LINK}{interface}"))
+    }
+
+    /// Pins of all links of the gate, with the indices of their interfaces.
+    pub(super) fn gate_links(&self) -> Vec<(u32, PathBuf)> {
+        by_interface(&self.gate_layout(), GATE_LINK)
     }
 
     /// The pin of the program for this port.
@@ -108,12 +133,12 @@ impl Pins {
 
     /// Pins of all tcx links, with the indices of their interfaces.
     pub(super) fn links(&self) -> Vec<(u32, PathBuf)> {
-        self.by_interface(LINK)
+        by_interface(&self.root, LINK)
     }
 
     /// Pins of all XDP links, with the indices of their interfaces.
     pub(super) fn xdp_links(&self) -> Vec<(u32, PathBuf)> {
-        self.by_interface(XDP_LINK)
+        by_interface(&self.root, XDP_LINK)
     }
 
     /// Pins of the XDP links of one interface, whatever their port is.
@@ -123,18 +148,10 @@ impl Pins {
         links.into_iter().map(|(_, pin)| pin).collect()
     }
 
-    fn by_interface(&self, prefix: &str) -> Vec<(u32, PathBuf)> {
-        let named = |(name, path): (String, PathBuf)| {
-            let interface = name.strip_prefix(prefix)?.split('-').next()?;
-            Some((interface.parse().ok()?, path))
-        };
-        entries(&self.root).into_iter().filter_map(named).collect()
-    }
-
     /// Removes the pins of other builds and ports. Their programs do not run any more, as all links lead to
     /// this program.
     pub(super) fn remove_superseded(&self, port: u16) {
-        let keep = [self.layout(), self.program(port)];
+        let keep = [self.layout(), self.gate_layout(), self.program(port)];
         for (name, path) in entries(&self.root).into_iter().chain(entries(&self.layout())) {
             let ours = name.starts_with("layout-") || name.starts_with("echo-") || name == "new";
             if ours && !keep.contains(&path) {
@@ -142,6 +159,14 @@ impl Pins {
             }
         }
     }
+}
+
+fn by_interface(directory: &Path, prefix: &str) -> Vec<(u32, PathBuf)> {
+    let named = |(name, path): (String, PathBuf)| {
+        let interface = name.strip_prefix(prefix)?.split('-').next()?;
+        Some((interface.parse().ok()?, path))
+    };
+    entries(directory).into_iter().filter_map(named).collect()
 }
 
 /// Names and paths in a directory. The list is empty if the directory cannot be read.

@@ -8,8 +8,9 @@ use aya::{Ebpf, EbpfLoader};
 use detector_common::state::LocalNode;
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-use super::maps::{KernelMaps, MapIds, PinnedMaps, SeenPackets};
+use super::maps::{GATE_MAPS, KernelMaps, MapIds, PinnedMaps, SeenPackets};
 use super::pins::Pins;
+use super::tc::has_tcx;
 use super::xdp::{XdpPins, XdpProgram, XdpResult};
 use super::{EchoChoice, Error};
 use crate::netlink::link::Link;
@@ -23,7 +24,10 @@ pub const fn has_kernel_programs() -> bool {
     !OBJECT.is_empty()
 }
 
-const PROGRAM: &str = "echo";
+/// The programs for TC: the echo for kernels without tcx, the echo that also obeys guards, and the gate.
+pub(super) const ECHO: &str = "echo";
+const ECHO_GATED: &str = "echo_gated";
+const GATE: &str = "gate";
 const PORT: &str = "PORT";
 const HAS_IPSEC: &str = "HAS_IPSEC";
 const HAS_ETHERNET: &str = "HAS_ETHERNET";
@@ -40,6 +44,10 @@ pub(super) struct EchoPrograms {
     for_tunnels: Option<(Ebpf, u32)>,
     /// The XDP program, which runs before the program at TC ingress.
     xdp: XdpProgram,
+    /// Name of the program at TC ingress.
+    echo_name: &'static str,
+    /// The object with the gate's program. The first check of a gate loads it, and only its links pin it.
+    for_gate: Option<Ebpf>,
     map_ids: MapIds,
     /// Counts of the packets that the programs saw.
     pub(super) seen: SeenPackets,
@@ -59,7 +67,8 @@ impl EchoPrograms {
     ) -> Result<(Self, KernelMaps, LocalNode), Error> {
         let pins = Pins::create(bpffs)?;
         let mut object = load_echo_object(&pins, port, true)?;
-        let new = tc_program(&mut object)?;
+        let echo_name = if has_tcx() { ECHO_GATED } else { ECHO };
+        let new = tc_program(&mut object, echo_name)?;
         new.load()?;
         let new_tag = new.info()?.tag();
         let maps = KernelMaps::open(&pins)?;
@@ -83,6 +92,8 @@ impl EchoPrograms {
             tc_id: tc.info()?.id(),
             tc,
             for_tunnels: None,
+            echo_name,
+            for_gate: None,
             xdp: XdpProgram::load(object, choice),
             map_ids: maps.ids(),
             seen: SeenPackets::open(&pins)?,
@@ -106,16 +117,31 @@ impl EchoPrograms {
         }
         let loaded = match self.for_tunnels.take() {
             Some(loaded) => loaded,
-            None => self.load_for_tunnels()?,
+            None => self.load_another(self.echo_name)?,
         };
-        tc_program(&mut self.for_tunnels.insert(loaded).0)
+        tc_program(&mut self.for_tunnels.insert(loaded).0, self.echo_name)
     }
 
-    fn load_for_tunnels(&mut self) -> Result<(Ebpf, u32), Error> {
+    /// Whether the program at TC ingress obeys guards.
+    pub(super) fn has_gate(&self) -> bool {
+        self.echo_name == ECHO_GATED
+    }
+
+    /// The program for tcx egress.
+    pub(super) fn gate(&mut self) -> Result<&mut SchedClassifier, Error> {
+        let loaded = match self.for_gate.take() {
+            Some(loaded) => loaded,
+            None => self.load_another(GATE)?.0,
+        };
+        tc_program(self.for_gate.insert(loaded), GATE)
+    }
+
+    /// Loads the object again, for interfaces without Ethernet headers, and one of its programs. Also returns that one's ID.
+    fn load_another(&mut self, name: &'static str) -> Result<(Ebpf, u32), Error> {
         // For a missing pin, the loader would create an empty map.
         self.restore_pins()?;
         let mut object = load_echo_object(&self.pins, self.port, false)?;
-        let program = tc_program(&mut object)?;
+        let program = tc_program(&mut object, name)?;
         program.load()?;
         let id = program.info()?.id();
         Ok((object, id))
@@ -180,17 +206,14 @@ fn load_echo_object(pins: &Pins, port: u16, has_ethernet: bool) -> Result<Ebpf, 
         (HAS_IPSEC, &[u8::from(Path::new(IPSEC_SETTING).exists())]),
         (HAS_ETHERNET, &[u8::from(has_ethernet)]),
     ];
-    load(OBJECT, Some(&pins.layout()), &globals)
+    load_pinned(OBJECT, Some(pins), &globals)
 }
 
-fn tc_program(object: &mut Ebpf) -> Result<&mut SchedClassifier, Error> {
-    let program = object
-        .program_mut(PROGRAM)
-        .ok_or(Error::Missing("program `echo`"))?;
-    let Program::SchedClassifier(program) = program else {
-        return Err(Error::Missing("TC program `echo`"));
-    };
-    Ok(program)
+fn tc_program<'a>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut SchedClassifier, Error> {
+    match object.program_mut(name) {
+        Some(Program::SchedClassifier(program)) => Ok(program),
+        _ => Err(Error::Missing(name)),
+    }
 }
 
 /// One loader for all objects. For each new loader, aya reads all type information of the kernel. This takes
@@ -202,19 +225,22 @@ static LOADER: LazyLock<Mutex<EbpfLoader<'static>>> = LazyLock::new(|| {
 });
 
 /// Loads an object that `cargo xtask build` has made. `globals` are the values of its global variables.
-/// `pins` is the folder for the maps that are pinned by name.
-pub(crate) fn load(
-    object: &[u8],
-    pins: Option<&Path>,
-    globals: &[(&'static str, &[u8])],
-) -> Result<Ebpf, Error> {
+pub(crate) fn load(object: &[u8], globals: &[(&'static str, &[u8])]) -> Result<Ebpf, Error> {
+    load_pinned(object, None, globals)
+}
+
+/// The same for an object whose maps are pinned by name.
+fn load_pinned(object: &[u8], pins: Option<&Pins>, globals: &[(&'static str, &[u8])]) -> Result<Ebpf, Error> {
     if object.is_empty() {
         return Err(Error::NotBuilt);
     }
     allow_locked_memory();
     let mut loader = LOADER.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(pins) = pins {
-        loader.default_map_pin_directory(pins);
+        loader.default_map_pin_directory(pins.layout());
+        for name in GATE_MAPS {
+            loader.map_pin_path(name, pins.map(name));
+        }
     }
     for (name, bytes) in globals {
         // The loader keeps these references as long as it lives. So a few bytes for each object are never freed.

@@ -1,13 +1,20 @@
 //! Answers probes by the agent's socket. It uses the same checks as the kernel program, but tables in the
 //! agent's memory.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use detector_common::check::{Answer, Refusal, Tables, is_sealed, respond};
 use detector_common::count::Count;
+use detector_common::gate::{Gate, LastPackets};
 use detector_common::packet::{Packet, health};
 use detector_common::state::{LocalNode, PeerKey, PeerState};
+use detector_core::time::Instant;
 use zerocopy::{FromBytes as _, IntoBytes as _};
+
+use super::gate_map::MappedGate;
+use crate::clock;
 
 /// Result of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,14 +39,25 @@ pub enum DatagramResult {
 #[derive(Debug)]
 pub(super) struct SocketResponder {
     pub(super) local_node: LocalNode,
-    peers: BTreeMap<u64, (PeerKey, PeerState)>,
+    peers: BTreeMap<u64, Peer>,
+    /// The kernel's gate. Its guards must be obeyed also while a hook is lost.
+    pub(super) gate: Option<Arc<MappedGate>>,
     counters: BTreeMap<u32, u64>,
+}
+
+#[derive(Debug)]
+struct Peer {
+    key: PeerKey,
+    state: PeerState,
+    /// Only the few members that send to this socket get the memory.
+    last: OnceCell<Box<LastPackets>>,
 }
 
 /// The tables for one datagram. The health of their node makes the echo say that the kernel did not answer.
 struct SocketTables<'a> {
     local_node: LocalNode,
-    peers: &'a BTreeMap<u64, (PeerKey, PeerState)>,
+    peers: &'a BTreeMap<u64, Peer>,
+    gate: Option<&'a Gate>,
 }
 
 impl Tables for SocketTables<'_> {
@@ -48,11 +66,25 @@ impl Tables for SocketTables<'_> {
     }
 
     fn key(&self, peer: u64) -> Option<PeerKey> {
-        self.peers.get(&peer).map(|(key, _)| *key)
+        self.peers.get(&peer).map(|peer| peer.key)
     }
 
     fn state(&self, peer: u64) -> Option<&PeerState> {
-        self.peers.get(&peer).map(|(_, state)| state)
+        self.peers.get(&peer).map(|peer| &peer.state)
+    }
+
+    fn gate(&self) -> Option<&Gate> {
+        self.gate
+    }
+
+    fn gate_time(&self, now: u64) -> u64 {
+        clock::since_boot(Instant(now)).0
+    }
+
+    fn keep(&self, peer: u64, packet: &Packet) {
+        if let Some(peer) = self.peers.get(&peer) {
+            peer.last.get_or_init(Box::default).keep(packet);
+        }
     }
 }
 
@@ -64,6 +96,7 @@ impl SocketResponder {
         Self {
             local_node,
             peers: BTreeMap::new(),
+            gate: None,
             counters: BTreeMap::new(),
         }
     }
@@ -71,17 +104,25 @@ impl SocketResponder {
     pub(super) fn set_peers(&mut self, peers: &BTreeMap<u64, PeerKey>) {
         self.peers.retain(|peer, _| peers.contains_key(peer));
         for (peer, key) in peers {
-            let entry = self.peers.entry(*peer);
-            entry.or_insert_with(|| (*key, PeerState::default())).0 = *key;
+            let entry = self.peers.entry(*peer).or_insert_with(|| Peer {
+                key: *key,
+                state: PeerState::default(),
+                last: OnceCell::new(),
+            });
+            entry.key = *key;
         }
     }
 
     pub(super) fn state_of(&self, peer: u64) -> Option<&PeerState> {
-        self.peers.get(&peer).map(|(_, state)| state)
+        self.peers.get(&peer).map(|peer| &peer.state)
+    }
+
+    pub(super) fn last_packets(&self, peer: u64) -> Option<[Packet; 2]> {
+        Some(self.peers.get(&peer)?.last.get()?.packets())
     }
 
     pub(super) fn key_of(&self, peer: u64) -> Option<&PeerKey> {
-        self.peers.get(&peer).map(|(key, _)| key)
+        self.peers.get(&peer).map(|peer| &peer.key)
     }
 
     /// Whether a member is known, so that it can be answered.
@@ -120,6 +161,7 @@ impl SocketResponder {
         let tables = SocketTables {
             local_node,
             peers: &self.peers,
+            gate: self.gate.as_ref().map(|map| &map.gate),
         };
         match respond(&mut packet, now, &tables) {
             Err(cause) => DatagramResult::Refused(cause),

@@ -46,7 +46,7 @@ pub(super) fn attach(
     let no_tcx = if choice == EchoChoice::Clsact {
         "asked for by --echo".to_owned()
     } else {
-        match attach_tcx(program, &link.name, &pin) {
+        match attach_tcx(program, &link.name, TcAttachType::Ingress, &pin) {
             Ok(()) => {
                 // If this filter stays, it never sees a packet for us, as the link runs before it.
                 let _ = remove_filter(&link.name);
@@ -63,7 +63,6 @@ pub(super) fn attach(
 
 /// Attaches the hook again, in front of all other programs. The agent's socket answers in the meantime. Returns the
 /// same as [`attach`].
-#[expect(clippy::disallowed_methods, reason = "IO code that waits for the kernel")]
 pub(super) fn attach_first(
     programs: &mut EchoPrograms,
     choice: EchoChoice,
@@ -78,26 +77,47 @@ pub(super) fn attach_first(
     }
     let pin = programs.pins.link(interface);
     let program = programs.tc_for(link)?;
-    std::fs::remove_file(&pin).map_err(|source| cannot_remove(&pin, source))?;
-    let mut attached = attach_tcx(program, &link.name, &pin);
+    move_to_front(program, &link.name, TcAttachType::Ingress, &pin).map(|()| (EchoMode::Tcx, None))
+}
+
+/// Replaces a pinned link by one that is first in order. Packets pass without the program for a moment.
+#[expect(clippy::disallowed_methods, reason = "IO code that waits for the kernel")]
+pub(super) fn move_to_front(
+    program: &mut SchedClassifier,
+    interface: &str,
+    side: TcAttachType,
+    pin: &Path,
+) -> Result<(), Error> {
+    std::fs::remove_file(pin).map_err(|source| cannot_remove(pin, source))?;
+    let mut attached = attach_tcx(program, interface, side, pin);
     for _ in 0..DETACH_TRIES {
         if attached.is_ok() {
             break;
         }
         std::thread::sleep(DETACH_PAUSE);
-        attached = attach_tcx(program, &link.name, &pin);
+        attached = attach_tcx(program, interface, side, pin);
     }
-    attached.map(|()| (EchoMode::Tcx, None))
+    attached
+}
+
+/// Whether this kernel has tcx, which came with Linux 6.6.
+pub(super) fn has_tcx() -> bool {
+    SchedClassifier::query_tcx("lo", TcAttachType::Ingress).is_ok()
 }
 
 /// Takes over the pinned link. If the link holds another program, this one replaces it in one step. If there
 /// is no link, it creates one, first in order.
-fn attach_tcx(program: &mut SchedClassifier, interface: &str, pin: &Path) -> Result<(), Error> {
+pub(super) fn attach_tcx(
+    program: &mut SchedClassifier,
+    interface: &str,
+    side: TcAttachType,
+    pin: &Path,
+) -> Result<(), Error> {
     let ours = program.info()?.id();
     if let Ok(pinned) = PinnedLink::from_pin(pin) {
         let link = FdLink::from(pinned);
         let in_link = link.info()?.program_id();
-        let (_, attached) = SchedClassifier::query_tcx(interface, TcAttachType::Ingress)?;
+        let (_, attached) = SchedClassifier::query_tcx(interface, side)?;
         if attached.iter().any(|program| program.id() == in_link) {
             if in_link != ours {
                 let updated = program.attach_to_link(link.try_into()?)?;
@@ -110,7 +130,7 @@ fn attach_tcx(program: &mut SchedClassifier, interface: &str, pin: &Path) -> Res
         std::fs::remove_file(pin).map_err(|source| cannot_remove(pin, source))?;
     }
     let first = TcAttachOptions::TcxOrder(LinkOrder::first());
-    let attached = program.attach_with_options(interface, TcAttachType::Ingress, first)?;
+    let attached = program.attach_with_options(interface, side, first)?;
     let link: FdLink = program.take_link(attached)?.try_into()?;
     link.pin(pin)?;
     Ok(())

@@ -20,7 +20,7 @@ pub(super) const HOST_ROOT: &str = "/proc/1/root";
 
 /// Places where the host's cgroups are mounted. The host's first process sees all groups, but the agent may
 /// not be allowed to read its root directory. The agent's own mount may start at the agent's group.
-const GROUPS: [&str; 2] = ["/proc/1/root/sys/fs/cgroup", "/sys/fs/cgroup"];
+pub(crate) const GROUPS: [&str; 2] = ["/proc/1/root/sys/fs/cgroup", "/sys/fs/cgroup"];
 
 /// Process that containerd starts for each container. It belongs to the unit of the runtime, but outlives the
 /// runtime.

@@ -1,6 +1,6 @@
 //! IO: the API calls of an agent.
 //!
-//! An agent writes two annotations and the conditions of its own Node, and Events about it.
+//! An agent writes three annotations and the conditions of its own Node, and Events about it.
 #![expect(
     clippy::disallowed_methods,
     reason = "an IO file: tries have pauses between them"
@@ -18,12 +18,14 @@ use crate::host::problems::{HostCondition, HostProblem};
 use crate::kube::client::Servers;
 use crate::kube::conditions::{self, ConditionNames};
 use crate::kube::view::NodeView;
+use detector_core::gate::{NodeState, Record};
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::profile::{ALIVE_REPEAT, WRITE_TIMEOUT};
 use detector_core::remediation::api::http::{self, Http, node_path};
 use detector_core::remediation::api::objects::EventObject;
 use detector_core::remediation::api::tries::{LONGEST_TRY, pause};
+use detector_core::remediation::scope::Scope;
 use detector_core::roster::PublicKey;
 use detector_core::time::Wall;
 
@@ -160,6 +162,26 @@ impl AgentApi {
             tokio::time::sleep(pause).await;
             tried += 1;
         }
+    }
+
+    /// Reads what the own Node says about the gate.
+    ///
+    /// # Errors
+    /// The same as for [`Self::own_node`].
+    pub async fn read_gate(&self) -> Result<NodeState, String> {
+        let node: NodeView = self.send(&http::get(node_path(&self.node))).await?;
+        Ok(node.node(&Scope::default()).gate_state())
+    }
+
+    /// Writes the record of the gate, if the own Node still has this version.
+    ///
+    /// # Errors
+    /// The same as for [`Self::own_node`]. The write may have happened all the same.
+    pub async fn write_gate(&self, record: &Record, resource_version: &str) -> Result<(), String> {
+        let annotations = json!({names::GATE: record.to_string()});
+        let body = json!({"metadata": {"resourceVersion": resource_version, "annotations": annotations}});
+        let http = http::patch(node_path(&self.node), http::MERGE, body);
+        self.send::<IgnoredAny>(&http).await.map(|_| ())
     }
 
     /// Writes those conditions that have changed to the Node with this UID. Returns the names of conditions that other

@@ -54,43 +54,18 @@ impl StatusMap {
 mod tests {
     use std::time::Duration;
 
-    use detector_core::mesh_status::{MemberStatus, MeshStatus, VERSION};
-    use detector_core::remediation::Mode;
+    use detector_core::mesh_status::{MeshStatus, VERSION};
     use detector_core::time::Instant;
-    use detector_core::verdict::{Causes, Verdict};
+    use detector_core::verdict::Verdict;
 
     use super::StatusMap;
 
     fn status(members: usize, verdict: Verdict) -> MeshStatus {
-        let member = MemberStatus {
-            verdict,
-            causes: Causes::NONE,
-            hold: None,
-            observers: 2,
-            heard_by: 2,
-            message_ms: Some(7),
-            other_profile: false,
-            long_window: None,
-            version: "0.1.0".to_owned(),
-            echo: "tcx".to_owned(),
-            links: [].into(),
-        };
-        MeshStatus {
-            v: VERSION,
-            steward: "n0".to_owned(),
-            written_ms: 1,
-            mode: Mode::Observe,
-            paused: false,
-            hold: None,
-            stewards: vec!["n0".to_owned()],
-            members,
-            nodes: [("n0".to_owned(), member)].into(),
-            omitted_nodes: 0,
-            omitted_links: 0,
-            lost_paths: Vec::new(),
-            refusing_partly: 0,
-            long_windows: 0,
-        }
+        let status = serde_json::json!({
+            "v": VERSION, "steward": "n0", "written_ms": 1, "mode": "observe", "paused": false, "stewards": ["n0"],
+            "members": members, "nodes": {"n0": {"verdict": verdict, "observers": 2, "heard_by": 2}},
+        });
+        serde_json::from_value(status).unwrap()
     }
 
     /// Times in seconds at which a steward writes within 100 s.

@@ -6,9 +6,11 @@ use super::{Netlink, attribute, invalid_answer, push_attribute, text_of, u32_of,
 
 const RTM_NEWLINK: u16 = 16;
 const RTM_GETLINK: u16 = 18;
+const RTM_SETLINK: u16 = 19;
 const IFLA_IFNAME: u16 = 3;
 const IFLA_LINK: u16 = 5;
 const IFLA_MASTER: u16 = 10;
+const IFLA_TXQLEN: u16 = 13;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_STATS64: u16 = 23;
@@ -46,6 +48,18 @@ const ETHERNET: [u16; 2] = [1, LOOPBACK];
 const LOOPBACK: u16 = 772;
 /// `ARPHRD_NONE`: packets of these interfaces begin with their IP header.
 const IP_TUNNEL: u16 = 0xfffe;
+/// `ARPHRD_INFINIBAND`.
+const INFINIBAND: u16 = 32;
+/// Kinds of interfaces that wrap Ethernet frames in other packets, or hand them to a process that may do so.
+const ETHERNET_TUNNELS: [&str; 7] = [
+    "vxlan",
+    "geneve",
+    "gretap",
+    "ip6gretap",
+    "erspan",
+    "ip6erspan",
+    "tun",
+];
 
 /// An interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +84,10 @@ pub(crate) struct Link {
     pub(crate) is_bond: bool,
     /// Whether it is a bridge.
     pub(crate) is_bridge: bool,
+    /// Whether its packets leave the host inside of other packets.
+    pub(crate) is_tunnel: bool,
+    /// Length of its transmit queue, in packets.
+    pub(crate) queue_length: u32,
     /// The attached XDP program.
     pub(crate) xdp: Option<AttachedXdp>,
     /// Number of packets received so far. In a list of interfaces it is 0.
@@ -95,6 +113,11 @@ impl Link {
     /// Whether it is a network card whose driver runs an XDP program. Some drivers reset their card to detach it.
     pub(crate) fn can_reset(&self) -> bool {
         !self.is_virtual && self.xdp.is_some_and(|xdp| xdp.is_native)
+    }
+
+    /// Whether packets leave the machine through it.
+    pub(crate) const fn is_physical(&self) -> bool {
+        !self.is_virtual || self.hardware == INFINIBAND
     }
 
     /// Whether it connects the host to the network, and not to a pod or a guest.
@@ -140,6 +163,26 @@ impl Netlink {
         self.request_list((RTM_GETLINK, RTM_NEWLINK), &body, link)
     }
 
+    /// Sets the length of an interface's transmit queue.
+    pub(super) fn set_queue_length(&mut self, index: u32, length: u32) -> io::Result<()> {
+        let mut body = vec![0; LINK_HEADER];
+        push_attribute(&mut body, IFLA_TXQLEN, &length.to_ne_bytes());
+        self.change_link(index, body)
+    }
+
+    /// Switches an interface off.
+    pub(crate) fn set_down(&mut self, index: u32) -> io::Result<()> {
+        let mut body = vec![0; LINK_HEADER];
+        // The mask of the flags that change. Their new values are zero.
+        write_at(&mut body, 12, &IFF_UP.to_ne_bytes());
+        self.change_link(index, body)
+    }
+
+    fn change_link(&mut self, index: u32, mut body: Vec<u8>) -> io::Result<()> {
+        write_at(&mut body, 4, &index.to_ne_bytes());
+        self.change(RTM_SETLINK, 0, &body)
+    }
+
     /// The filters at the ingress of an interface, in the order in which they run. Without a clsact qdisc
     /// there are none.
     pub(crate) fn ingress_filters(&mut self, interface: u32) -> io::Result<Vec<Filter>> {
@@ -176,6 +219,9 @@ fn link(message: &[u8]) -> Option<Link> {
             .filter(|_| kind == Some("vlan")),
         is_bond: matches!(kind, Some("bond" | "team")),
         is_bridge: kind == Some("bridge"),
+        is_tunnel: kind
+            .is_some_and(|kind| ETHERNET_TUNNELS.contains(&kind) || ![1, INFINIBAND].contains(&hardware)),
+        queue_length: attribute(attributes, IFLA_TXQLEN).and_then(u32_of).unwrap_or(0),
         xdp: attribute(attributes, IFLA_XDP).and_then(attached_xdp),
         received: received.map_or(0, u64::from_ne_bytes),
     })

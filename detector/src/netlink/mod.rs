@@ -4,11 +4,13 @@
 //! This is no general netlink library. Each request fits into one datagram, and so does its answer, except
 //! for lists.
 
+mod address;
 pub(crate) mod conntrack;
 pub(crate) mod link;
 pub mod monitor;
 pub(crate) mod nftables;
 pub mod plugin;
+mod qdisc;
 pub(crate) mod route;
 pub(crate) mod sockets;
 
@@ -153,6 +155,12 @@ impl Netlink {
             return Err(error_of(body).unwrap_or_else(invalid_answer));
         }
         Ok(body)
+    }
+
+    /// Sends a request that has no answer, and waits until the kernel has done it.
+    fn change(&mut self, kind: u16, flags: u16, body: &[u8]) -> io::Result<()> {
+        self.send(kind, flags | NLM_F_ACK, body)?;
+        self.await_acknowledgement(self.sequence, self.sequence)
     }
 
     /// Waits until the kernel acknowledges the message with the number `last`. Returns the first error since `first`: the

@@ -2,9 +2,11 @@
 //! and other datagrams.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use detector_common::gate::GateMap;
 use detector_common::packet::Packet;
 use serde::Serialize;
 use zerocopy::IntoBytes;
@@ -19,6 +21,7 @@ use crate::datapath::{DatagramResult, Datapath, MIN_CHECK_INTERVAL};
 use crate::thread::Scheduling;
 use detector_core::agent::{Agent, AgentCommand, AgentEvent, AgentRoster, AgentStatus};
 use detector_core::canary::SharedReceivePath;
+use detector_core::gate::{GateCommand, GateInput};
 use detector_core::gossip::{GossipSnapshot, ReceivedRoster};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::{GoodbyeReason, RefusalList};
@@ -43,6 +46,10 @@ pub enum ToAgent {
     PlanOutage,
     /// The outage is over.
     EndOutage,
+    /// The result of work for the gate.
+    Gate(GateInput),
+    /// The process ends without a goodbye. Release the gates of all subjects.
+    ReleaseGates,
     /// Send the goodbye and end.
     Goodbye(GoodbyeReason),
     /// Send [`FromAgent::Status`].
@@ -66,6 +73,8 @@ pub enum FromAgent {
         /// The addresses.
         list: Box<RefusalList>,
     },
+    /// Work for the gate, unless it is for the thread of the hooks.
+    Gate(GateCommand),
     /// An event for the log.
     Event(AgentEvent),
     /// The kernel maps could not be written. The socket answers the members that are missing there.
@@ -103,6 +112,22 @@ pub struct AgentSnapshot {
 impl PeerStates for Datapath {
     fn state(&self, peer: MemberId) -> Option<detector_common::state::PeerState> {
         Self::state(self, peer.0)
+    }
+
+    fn last_echo(&self, peer: MemberId) -> Option<Packet> {
+        self.last_packets(peer.0).map(|[_, echo]| echo)
+    }
+
+    fn last_probe(&self, peer: MemberId) -> Option<Packet> {
+        self.last_packets(peer.0).map(|[probe, _]| probe)
+    }
+
+    fn gate_map(&self) -> Option<&GateMap> {
+        Some(self.gate()?)
+    }
+
+    fn gate_now(&self, now: Instant) -> Instant {
+        clock::since_boot(now)
     }
 }
 
@@ -177,11 +202,18 @@ pub struct AgentLoop {
 }
 
 impl AgentLoop {
-    /// Runs until the goodbye is over.
+    /// Runs until the goodbye is over. After any end, also by a panic, no gate waits for this guard.
     ///
     /// # Errors
     /// The socket cannot be used any more.
     pub fn run(mut self, scheduling: &Scheduling) -> std::io::Result<()> {
+        let ended = catch_unwind(AssertUnwindSafe(|| self.run_until_end(scheduling)));
+        self.agent.release_gates(clock::now());
+        self.execute_commands();
+        ended.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    fn run_until_end(&mut self, scheduling: &Scheduling) -> std::io::Result<()> {
         let mut goodbye_until: Option<Instant> = None;
         let mut wakeup = Wakeup::UNKNOWN;
         loop {
@@ -213,7 +245,7 @@ impl AgentLoop {
             self.execute_commands();
             self.hooks.report(&self.datapath, now);
             if let Some(by) = goodbye_until
-                && (now >= by || !self.agent.is_goodbye_pending())
+                && (now >= by || !(self.agent.is_goodbye_pending() || self.agent.waits_for_gate()))
             {
                 self.outbox.post(FromAgent::Departed {
                     acknowledged: !self.agent.is_goodbye_pending(),
@@ -260,6 +292,8 @@ impl AgentLoop {
             ToAgent::EchoMode(mode) => self.agent.set_echo_mode(mode),
             ToAgent::PlanOutage => self.agent.plan_outage(now),
             ToAgent::EndOutage => self.agent.end_outage(now),
+            ToAgent::Gate(input) => self.agent.handle_gate_input(input, &self.datapath, now),
+            ToAgent::ReleaseGates => self.agent.release_gates(now),
             ToAgent::Goodbye(reason) => {
                 self.agent.handle_goodbye(reason, now);
                 return Some(now + GOODBYE);
@@ -323,6 +357,10 @@ impl AgentLoop {
                     self.outbox.post(FromAgent::RosterRevision(revision));
                 }
                 AgentCommand::AllowOutage => self.hooks.allow_outage(),
+                AgentCommand::Gate(GateCommand::Hooks(order)) => {
+                    _ = self.hooks.outbox.post(ToHooks::Gate(order))
+                }
+                AgentCommand::Gate(command) => _ = self.outbox.post(FromAgent::Gate(command)),
                 AgentCommand::Event(event) => _ = self.outbox.post(FromAgent::Event(event)),
             }
         }

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use detector_core::gate::{GateInput, HookOrder};
 use detector_core::time::Instant;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
@@ -11,6 +12,7 @@ use serde::Serialize;
 use super::mailbox::{Inbox, Outbox};
 use crate::clock;
 use crate::datapath::{CheckSchedule, HookEvents, Hooks};
+use crate::gate::GateWorker;
 
 /// Pause between two requests for an outage. Each outage can cost the host some seconds of its traffic.
 const OUTAGE_AGAIN: Duration = Duration::from_mins(1);
@@ -29,6 +31,8 @@ pub enum ToHooks {
     AllowOutage,
     /// The agent ends. The thread does not restore what `detector cleanup` may remove now.
     StopRepairs,
+    /// Work for the gate.
+    Gate(HookOrder),
 }
 
 /// Messages of the thread.
@@ -39,6 +43,8 @@ pub enum FromHooks {
     PlanOutage,
     /// The outage is over.
     EndOutage,
+    /// The result of work for the gate.
+    Gate(GateInput),
 }
 
 /// How this host answers probes.
@@ -73,6 +79,8 @@ impl EchoStatus {
 pub struct HooksLoop {
     /// The hooks.
     pub hooks: Hooks,
+    /// The gate.
+    pub gate: GateWorker,
     /// Events of the kernel. If None, only the regular checks find changes.
     pub events: Option<HookEvents>,
     /// Messages from tokio and from the real-time thread.
@@ -91,8 +99,15 @@ impl HooksLoop {
         loop {
             self.inbox.clear_wakeup();
             while let Some(message) = self.inbox.take() {
-                schedule.note_doubt(clock::now());
+                if !matches!(message, ToHooks::Gate(_)) {
+                    schedule.note_doubt(clock::now());
+                }
                 match message {
+                    ToHooks::Gate(order) => {
+                        if let Some(result) = self.gate.execute(order, &mut self.hooks) {
+                            self.outbox.post(FromHooks::Gate(result));
+                        }
+                    }
                     ToHooks::Members(members) => self.hooks.set_members(&members),
                     ToHooks::AllowChanges => self.hooks.allow_changes(),
                     ToHooks::Bypassed(total) => {

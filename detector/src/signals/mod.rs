@@ -212,7 +212,7 @@ impl SignalSource {
 impl SignalReader {
     /// Attaches all programs. It adds the refused ones to `missing`.
     fn open(watched: &[&str], missing: &mut Vec<MissingSignal>) -> Result<Self, Error> {
-        let mut object = load(OBJECT, None, &[])?;
+        let mut object = load(OBJECT, &[])?;
         let names = object.map_mut("WATCHED").ok_or(Error::Missing("WATCHED"))?;
         let mut names: HashMap<_, ProcessName, u8> = names.try_into()?;
         for name in watched {

@@ -98,7 +98,7 @@ impl TcpCheckCounter {
                 .iter()
                 .map(|(global, offset)| (*global, offset.as_slice())),
         );
-        let mut object = load(OBJECT, None, &globals)?;
+        let mut object = load(OBJECT, &globals)?;
         let program = object.program_mut(PROGRAM).ok_or(Error::Missing(PROGRAM))?;
         let program: &mut SockOps = program.try_into()?;
         program.load()?;

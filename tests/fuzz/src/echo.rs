@@ -9,6 +9,7 @@ use std::net::Ipv6Addr;
 use arbitrary::Unstructured;
 use detector_common::check::{ECHO_MAX_AGE_NS, Refusal, Tables};
 use detector_common::echo_route::{EchoRoute, ProbeSource, address_words};
+use detector_common::gate::{Gate, GuardId, LEASE_NS, LastPackets, OFF, Setting};
 use detector_common::packet::{Packet, SIZE, VERSION, kind};
 use detector_common::siphash::siphash24;
 use detector_common::state::{LocalNode, PeerKey, PeerState};
@@ -28,6 +29,11 @@ const INTERFACE: u32 = 2;
 /// This member is behind a router. Echoes to it leave through another interface.
 const ROUTED: Ipv6Addr = Ipv6Addr::new(0, 0, 0, 0, 0, 0, 0, 7);
 const ROUTED_INTERFACE: u64 = 4;
+/// The first member guards the host's gate with this run, in this epoch.
+const RUN: u64 = 9;
+const EPOCH: u32 = 11;
+const GRANT: u64 = 1 << 32 | EPOCH as u64;
+const RELEASE: u64 = 2 << 32 | EPOCH as u64;
 const KEYS: [PeerKey; 2] = [PeerKey { k0: 1, k1: 2, id: 3 }, PeerKey { k0: 4, k1: 5, id: 6 }];
 
 /// Offsets of the fields in a packet.
@@ -38,6 +44,8 @@ mod at {
     pub(super) const SEQUENCE: usize = 32;
     pub(super) const OBSERVER_TIME: usize = 40;
     pub(super) const SUBJECT_TIME: usize = 56;
+    pub(super) const RUN: usize = 64;
+    pub(super) const ORDER: usize = 72;
     pub(super) const HIGHEST: usize = 80;
     pub(super) const TAG: usize = 88;
 }
@@ -106,6 +114,8 @@ impl Frame for Bytes {
 struct Host {
     me: LocalNode,
     states: [PeerState; 2],
+    gate: Gate,
+    last: [LastPackets; 2],
 }
 
 impl Tables for Host {
@@ -119,6 +129,19 @@ impl Tables for Host {
 
     fn state(&self, peer: u64) -> Option<&PeerState> {
         self.states.get(peer_index(peer)?)
+    }
+
+    fn gate(&self) -> Option<&Gate> {
+        Some(&self.gate)
+    }
+
+    fn keep(&self, peer: u64, packet: &Packet) {
+        let last = peer_index(peer).and_then(|peer| self.last.get(peer));
+        assert!(
+            peer_index(peer).is_some_and(|peer| is_authentic(packet.as_bytes(), peer)),
+            "only authentic packets are kept"
+        );
+        last.expect("a member").keep(packet);
     }
 }
 
@@ -147,7 +170,21 @@ pub fn run(bytes: &[u8]) {
             health: Word::new(next::<u32>(&mut script).into()),
         },
         states: Default::default(),
+        gate: Gate::default(),
+        last: Default::default(),
     };
+    let guard = GuardId {
+        member: PEERS[0],
+        run: RUN,
+    };
+    let setting = Setting {
+        host: OWN,
+        boot: BOOT,
+        epoch: EPOCH,
+        guards: [guard, GuardId::default(), GuardId::default()],
+        drops: true,
+    };
+    host.gate.set(&setting, now);
     let mut seen: Vec<Vec<u8>> = Vec::new();
     while !script.is_empty() {
         let action: u8 = next(&mut script);
@@ -206,6 +243,13 @@ fn make_frame(script: &mut Unstructured<'_>, over_ipv6: bool, now: u64) -> Vec<u
     if flags & 16 == 0 {
         words[at::HEARD_BOOT / 8] = BOOT;
     }
+    if flags & 32 != 0 {
+        words[at::RUN / 8] = RUN;
+        words[at::SUBJECT_TIME / 8] = asked.wrapping_add(LEASE_NS);
+    }
+    if flags & 64 != 0 {
+        words[at::ORDER / 8] = if flags & 128 == 0 { GRANT } else { RELEASE };
+    }
     let mut payload: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
     if flags & 8 == 0 {
         let tag = tag(&payload, key);
@@ -216,7 +260,7 @@ fn make_frame(script: &mut Unstructured<'_>, over_ipv6: bool, now: u64) -> Vec<u
 
 /// Handles one frame, and checks what has changed. Returns the echo.
 fn handle_frame(host: &mut Host, frame: Vec<u8>, only_back: bool, now: u64) -> Option<Vec<u8>> {
-    let me = host.me.to_words();
+    let (me, gate) = (host.me.to_words(), host.gate.clone());
     let before = [0, 1].map(|peer: usize| {
         host.states
             .get(peer)
@@ -243,6 +287,8 @@ fn handle_frame(host: &mut Host, frame: Vec<u8>, only_back: bool, now: u64) -> O
     let authentic = payload
         .zip(claimed)
         .filter(|(payload, peer)| is_authentic(payload, *peer));
+    let answered = authentic.filter(|_| matches!(result, Ok(Accepted::Echo(_))));
+    check_gate(&gate, &host.gate, answered, now);
     for (peer, before) in before.iter().enumerate() {
         let after = host
             .states
@@ -311,8 +357,31 @@ fn handle_frame(host: &mut Host, frame: Vec<u8>, only_back: bool, now: u64) -> O
         assert_eq!(frame, original, "only a probe may become an echo");
         return None;
     }
-    check_echo(&original, &frame, peer);
+    check_echo(&original, &frame, peer, host.gate.epoch());
     Some(frame)
+}
+
+/// Checks that only an order of the guard changes the gate, and only as far as it says. `probe` is one that got an echo.
+fn check_gate(before: &Gate, after: &Gate, probe: Option<(&[u8], usize)>, now: u64) {
+    let of_guard = probe.filter(|&(probe, peer)| {
+        peer == 0
+            && read_u64(probe, at::RUN) == RUN
+            && read_u64(probe, at::HEARD_BOOT) == BOOT
+            && before.epoch() == EPOCH
+    });
+    match of_guard.map(|(probe, _)| (read_u64(probe, at::ORDER), read_u64(probe, at::SUBJECT_TIME))) {
+        Some((RELEASE, _)) => assert_eq!(after.epoch(), OFF),
+        Some((GRANT, time)) if time <= now => {
+            let end = time + LEASE_NS;
+            assert!(!after.is_shut(end - 1), "a grant opens the gate for one lease");
+            assert_eq!(after.is_shut(end), before.is_shut(end), "and no longer");
+        }
+        _ => assert_eq!(
+            before.to_words(),
+            after.to_words(),
+            "nothing else changes the gate"
+        ),
+    }
 }
 
 fn check_state_after_probe(before: &PeerState, after: &PeerState, packet: &[u8], echoed: bool) {
@@ -375,7 +444,7 @@ fn check_state_after_echo(before: &PeerState, after: &PeerState, packet: &[u8], 
 }
 
 /// Checks an echo. It repeats the fields of the probe, has a valid tag, and goes back to the probe's sender.
-fn check_echo(original: &[u8], frame: &[u8], peer: usize) {
+fn check_echo(original: &[u8], frame: &[u8], peer: usize, epoch: u32) {
     let asked = payload(original).expect("it was a probe");
     // The echo is as long as the probe. In the frame, padding can follow it.
     let start = if read_u16(original, 12) == 0x0800 { 42 } else { 62 };
@@ -386,6 +455,10 @@ fn check_echo(original: &[u8], frame: &[u8], peer: usize) {
     assert_eq!(
         asked.get(at::OBSERVER..at::SUBJECT_TIME),
         answer.get(at::OBSERVER..at::SUBJECT_TIME)
+    );
+    assert_eq!(
+        read_u64(answer, at::ORDER) & u64::from(u32::MAX),
+        u64::from(epoch)
     );
     assert!(read_u64(answer, at::HIGHEST) >= read_u64(asked, at::SEQUENCE));
     let key = KEYS.get(peer).expect("there are two members");

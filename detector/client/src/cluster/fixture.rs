@@ -37,6 +37,7 @@ pub(crate) fn member(other: &str) -> MemberStatus {
         message_ms: Some(7),
         other_profile: false,
         long_window: None,
+        gate: None,
         version: "0.1.0".to_owned(),
         echo: "tcx".to_owned(),
         links: BTreeMap::from([(other.to_owned(), link)]),

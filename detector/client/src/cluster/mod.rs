@@ -10,6 +10,7 @@ mod explain;
 mod fence;
 #[cfg(test)]
 mod fixture;
+mod gates;
 mod host_reports;
 mod incident_list;
 mod installation;

@@ -10,12 +10,15 @@ use clap::{ArgMatches, Command};
 use serde::Serialize;
 
 use super::api::{ClusterApi, NamedIncident};
+use super::gates::{self, Gates};
 use super::incident_list::{IncidentList, from};
 use super::paragraph::hang;
 use super::story::{count, date, duration};
 use super::{output, print};
 use crate::options::is_json;
 use detector_core::incident::{Step, WriteKind};
+use detector_core::mesh_status::{self, MeshStatus};
+use detector_core::names;
 use detector_core::node_incident::PodReport;
 use detector_core::remediation::Mode;
 use detector_core::steward::silences::WindowAdvice;
@@ -55,6 +58,9 @@ pub(super) struct Score {
     pub(super) unreadable: Vec<String>,
     /// Which window is safe. None: no steward has stored a history of silences.
     pub(super) advice: Option<WindowAdvice>,
+    /// The gate of each Node that has opted in, with its lapses since the host's boot.
+    #[serde(skip_serializing_if = "Gates::is_empty")]
+    pub(super) gates: Gates,
 }
 
 /// One death. All times count from the start of the incident.
@@ -143,6 +149,13 @@ impl Score {
         matches: &ArgMatches,
     ) -> anyhow::Result<(IncidentList, Self)> {
         let advice = windows::read(api.as_ref().ok(), matches).await;
+        let mesh = windows::read_key(
+            api.as_ref().ok(),
+            matches,
+            (names::STATUS, mesh_status::KEY),
+            MeshStatus::decode,
+        )
+        .await;
         let mut list = IncidentList::read(api, matches).await?;
         let advice = advice.unwrap_or_else(|unreadable| {
             list.unreadable.push(unreadable);
@@ -150,6 +163,8 @@ impl Score {
         });
         let score = Self {
             advice,
+            // `status` explains a state of the mesh that cannot be read.
+            gates: mesh.ok().flatten().as_ref().map(gates::of).unwrap_or_default(),
             ..Self::new(&list)
         };
         Ok((list, score))
@@ -286,6 +301,10 @@ fn render(score: &Score) -> String {
     text.push_str("TOTAL\n");
     for line in totals(score) {
         text.push_str(&hang("- ", &line));
+    }
+    if let Some(summary) = gates::summary(&score.gates) {
+        text.push_str(&format!("\nGATES, since the boot of each host ({summary})\n"));
+        text.extend(gates::lapses(&score.gates).iter().map(|line| hang("- ", line)));
     }
     text + "\n" + &windows::render(score.advice.as_ref())
 }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::api::ClusterApi;
 use super::installation::{Component, Installation, OwnPod, Workload};
 use super::text::{explain_hold, list, table};
-use super::{is_closed_pipe, output, pause, print, print_error};
+use super::{gates, is_closed_pipe, output, pause, print, print_error};
 use crate::kube::view::NodeView;
 use crate::options::is_json;
 use detector_core::long_window::WindowReason;
@@ -285,6 +285,11 @@ impl StatusReport {
         text.extend(partial_refusals(mesh).map(|note| note + "\n"));
         for (reason, found) in long_windows(mesh) {
             text.push_str(&format!("{found}\n  fix: {}\n", reason.fix()));
+        }
+        let gates = gates::of(mesh);
+        text.extend(gates::summary(&gates).map(|summary| format!("gates: {summary}\n")));
+        for (obstacle, found) in gates::obstacles(&gates) {
+            text.push_str(&format!("{found}\n  fix: {}\n", obstacle.describe().1));
         }
         text
     }

@@ -165,6 +165,9 @@ impl PlanReport {
                 .filter(|(_, force)| force.proof == Some(proof))
                 .count()
         };
+        if with(Proof::Gate) > 0 {
+            return format!("{text}\nForced on the proof Gate: {}.\n", with(Proof::Gate));
+        }
         text.push_str(&format!(
             "\nForced on the proof Storage: {}. Only when somebody says that the machine is off: {}.\n",
             with(Proof::Storage),

@@ -7,6 +7,7 @@ use detector_common::packet::Packet;
 use detector_common::state::PeerKey;
 
 use crate::control::Transmit;
+use crate::gate::GateCommand;
 use crate::gossip::ReceivedRoster;
 use crate::identity::{BootId, MemberId};
 use crate::message::RefusalList;
@@ -58,6 +59,8 @@ pub enum AgentCommand {
     },
     /// The stewards know of the outage that [`super::Agent::plan_outage`] announced. It may begin.
     AllowOutage,
+    /// Work for this host's gate. Its result goes to [`super::Agent::handle_gate_input`].
+    Gate(GateCommand),
     /// Write this event to the log.
     Event(AgentEvent),
 }

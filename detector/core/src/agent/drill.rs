@@ -18,6 +18,8 @@ pub(super) struct DrillState {
     allowed_at: Instant,
     /// Whether the real link of this host has failed.
     pub(super) is_link_down: bool,
+    /// A drill that waits until the gate is off, and when it was asked for.
+    pub(super) waiting: Option<(Drill, Instant)>,
 }
 
 impl Default for DrillState {
@@ -27,6 +29,7 @@ impl Default for DrillState {
             until: Instant::NEVER,
             allowed_at: Instant(0),
             is_link_down: false,
+            waiting: None,
         }
     }
 }
@@ -67,6 +70,7 @@ impl DrillState {
             | AgentCommand::Incarnation(_)
             | AgentCommand::RefuseConnections { .. }
             | AgentCommand::AllowOutage
+            | AgentCommand::Gate(_)
             | AgentCommand::Roster(_)
             | AgentCommand::RosterRevision(_)
             | AgentCommand::Event(_) => Some(command),

@@ -15,6 +15,7 @@
 mod command;
 mod control_paths;
 mod drill;
+mod gate;
 mod gossip;
 mod heartbeats;
 mod info;
@@ -24,13 +25,13 @@ mod roster;
 mod status;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::num::NonZeroU64;
 
 use detector_common::packet::Packet;
 use detector_common::state::PeerKey;
 
 use crate::canary::ReceivePathState;
 use crate::control::{Control, Delivery, Received};
+use crate::gate::GateHost;
 use crate::gossip::Gossip;
 use crate::identity::{BootId, MemberId};
 use crate::keys::PairSecret;
@@ -66,6 +67,7 @@ pub struct Agent {
     control_paths: ControlPaths,
     outage: Outage,
     drill: DrillState,
+    gate: GateHost,
     info: InfoSender,
     gossip: Gossip,
     lost_subjects: LostSubjects,
@@ -104,6 +106,7 @@ impl Agent {
             control_paths: ControlPaths::default(),
             outage: Outage::None,
             drill: DrillState::default(),
+            gate: GateHost::new(own, boot, &profile),
             info: InfoSender::new(now),
             gossip: Gossip::new(own, boot, incarnation, now),
             lost_subjects: LostSubjects::new(&profile, now),
@@ -114,13 +117,6 @@ impl Agent {
             stamp_due_at: now + STAMP_INTERVAL,
             commands: VecDeque::with_capacity(32),
         }
-    }
-
-    /// Lets this agent guard the [gates](crate::gate) of its subjects. `run` is random and new at each call.
-    #[must_use]
-    pub fn with_guard(mut self, run: NonZeroU64) -> Self {
-        self.observer.start_guard(run);
-        self
     }
 
     /// Handles a new roster. A large roster takes long, so build the [`AgentRoster`] on another thread and
@@ -141,6 +137,7 @@ impl Agent {
         }
         self.heartbeats.roster = roster.copy.hash();
         self.members = roster.members;
+        self.gate.set_observers(roster.zone, roster.gate_observers);
         self.isolation
             .set_own_observers(roster.own_observers.clone(), now);
         self.control_paths.set_own_observers(&roster.own_observers);
@@ -200,11 +197,8 @@ impl Agent {
             }
             Message::Heartbeat(_) if steward.is_some() => {}
             Message::Stuck(pods) if steward.is_some() => self.log(AgentEvent::PodsStuck(*pods)),
-            Message::Drill(drill) if steward.is_some() => {
-                if self.drill.start(drill, now) {
-                    self.update_silence(AgentEvent::DrillStarted, now);
-                }
-            }
+            Message::Drill(drill) if steward.is_some() => self.handle_drill(*drill, now),
+            Message::GateNotice(notice) if steward.is_some() => self.gate.handle_notice(*notice, now),
             // This host lives, so its own pods do too. It gets such a list in a drill and after a pause.
             Message::RefusalList(list) if steward.is_some() && list.subject == self.own => {}
             Message::RefusalList(list) if steward.is_some() => {
@@ -285,8 +279,8 @@ impl Agent {
         }
         self.update_health(|heartbeats| heartbeats.goodbye = Some(reason));
         self.send_goodbye(&self.stewards.clone(), now);
-        if !matches!(reason, GoodbyeReason::Outage { .. }) && self.observer.end_guard(now) {
-            self.execute_commands(now);
+        if !matches!(reason, GoodbyeReason::Outage { .. }) {
+            self.release_gates(now);
         }
     }
 
@@ -363,6 +357,7 @@ impl Agent {
             self.update_silence(AgentEvent::DrillEnded, now);
             self.heartbeats.due_at = now;
         }
+        self.tick_gate(arrivals, now);
         if self.isolation.check(now, self.observer.poll_timeout(), arrivals) {
             self.commands
                 .push_back(AgentCommand::AnnounceAlive { boot: self.boot });
@@ -376,7 +371,7 @@ impl Agent {
         }
         // Before the first roster, there may be stewards that this agent does not know.
         let is_known = !self.stewards.is_empty() && !self.is_goodbye_pending();
-        if self.outage.take_permission(is_known, now) {
+        if self.gate.is_off() && self.outage.take_permission(is_known, now) {
             self.commands.push_back(AgentCommand::AllowOutage);
         } else if self.outage.is_overdue(now) {
             self.end_outage(now);
@@ -449,6 +444,7 @@ impl Agent {
     pub fn poll_command(&mut self) -> Option<AgentCommand> {
         loop {
             let command = self.commands.pop_front();
+            let command = command.or_else(|| self.gate.poll_command().map(AgentCommand::Gate));
             let command = command.or_else(|| self.control.poll_transmit().map(AgentCommand::Datagram))?;
             if let Some(command) = self.drill.filter(command) {
                 return Some(command);
@@ -464,8 +460,14 @@ impl Agent {
             self.heartbeats.due_at,
             extra,
             self.isolation.due_at,
-            self.outage.due_at(),
+            // While an outage waits for the gate, the gate's ticks wake the agent.
+            if self.gate.is_off() {
+                self.outage.due_at()
+            } else {
+                Instant::NEVER
+            },
             self.drill.until,
+            self.gate.poll_timeout(),
             self.observer.poll_timeout(),
             self.gossip.poll_timeout(),
             self.control.poll_timeout(),
@@ -495,6 +497,7 @@ impl Agent {
             long_window: self.heartbeats.long_window(),
             asked_ms: self.isolation.heard_ms(now, arrivals),
             control_lost: lost.map(|heard| heard.subject).collect(),
+            gate: self.gate.status(),
             subjects,
             stewards: stewards
                 .map(|steward| self.control.peer_status(steward.id, now))

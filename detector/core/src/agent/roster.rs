@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use detector_common::state::PeerKey;
 
+use crate::gate::GateObserver;
 use crate::identity::MemberId;
 use crate::keys::PairSecret;
 use crate::observer::SubjectConfig;
@@ -35,6 +36,9 @@ pub struct AgentRoster {
     pub(super) subjects: Vec<SubjectConfig>,
     /// The observers of this host.
     pub(super) own_observers: Vec<MemberId>,
+    /// The zone of this host, and the observers that could guard its gate.
+    pub(super) zone: String,
+    pub(super) gate_observers: Vec<GateObserver>,
     /// Tag keys of all members. Each member gets echoes from this host.
     pub(super) keys: BTreeMap<u64, PeerKey>,
     /// Members and stewards with which this host exchanges sealed messages. These are the stewards, the own
@@ -83,7 +87,17 @@ impl AgentRoster {
             .filter_map(|id| Some((*id, roster.members.get(id)?.socket(port)?)));
         let stewards = roster.stewards.iter();
         let addresses = members.chain(stewards.clone().map(|steward| (steward.id, steward.address)));
+        let zone = |id| roster.members.get(id).map(|member| member.zone.clone());
+        let gate_observers = own_observers.iter().filter_map(|id| {
+            Some(GateObserver {
+                id: *id,
+                zone: zone(id)?,
+                key: *keys.get(&id.0)?,
+            })
+        });
         Self {
+            zone: zone(&own).unwrap_or_default(),
+            gate_observers: gate_observers.collect(),
             copy: RosterCopy::of(roster),
             revision: 0,
             members: roster.members.len(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::control::PeerStatus;
+use crate::gate::GateStatus;
 use crate::identity::{BootId, MemberId};
 use crate::long_window::LongWindow;
 use crate::observer::{ObserverCounters, SubjectStatus};
@@ -33,6 +34,9 @@ pub struct AgentStatus {
     /// Subjects whose echoes arrive and whose agents run, but answer no sealed message. Usually a firewall is
     /// the cause.
     pub control_lost: Vec<MemberId>,
+    /// State of this host's gate. None: its Node has not opted in, or no steward has said so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gate: Option<GateStatus>,
     /// Status of each subject.
     pub subjects: Vec<SubjectStatus>,
     /// Status of the channel to each steward.

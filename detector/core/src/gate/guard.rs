@@ -152,7 +152,8 @@ impl Guard {
 
 /// After this time without an echo, each lease that the guard has granted is over, and the host's queues are empty. A
 /// quarter is added for the rates of the two clocks. Without a pause, it is 3.5 s.
-fn silence_before_vote(pause: Duration) -> Duration {
+#[must_use]
+pub fn silence_before_vote(pause: Duration) -> Duration {
     let on_host = (Duration::from_nanos(LEASE_NS) + QUEUE_TIME).saturating_add(pause);
     on_host.saturating_add(on_host / 4)
 }

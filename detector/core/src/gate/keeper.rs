@@ -15,6 +15,7 @@ use detector_common::gate::{Gate, GuardId, MAX_GUARDS, OFF, Order, Permit, Setti
 
 use crate::gate::{NodeState, Record, Terms};
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 use crate::time::{Instant, nanos};
 
 /// The unit of epochs. The keeper waits at least this long after its start and after each round, so no epoch is used
@@ -31,17 +32,19 @@ const MISSING: Duration = Duration::from_millis(700);
 /// and a second one to come back as a grant. Half of the lease is then left for switching off.
 const MAX_LAG: Duration = Duration::from_secs(1);
 
-/// What decides whether the gate may be on, apart from its guards.
+/// The conditions for a gate, apart from its guards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Conditions<'a> {
     /// The [pause](Terms::pause) that the Node's label declares. None: the Node has not opted in.
     pub label: Option<Duration>,
+    /// `Enforce` only if the stewards have said so recently.
+    pub mode: Mode,
     /// Whether the kernel sends the echoes, and the gate is the first program on each interface. Otherwise, packets could
     /// pass a shut gate.
     pub has_good_hooks: bool,
     /// Whether a pod runs here that could be forced. Otherwise, the gate is a risk without gain.
     pub has_waiting_pod: bool,
-    /// Whether the profile is `wan`, whose probes are too rare for the lease.
+    /// Whether the profile is slower than `cloud`, so that its probes are too rare for the lease.
     pub is_wan: bool,
     /// Whether the agent is about to end, or waits for [`Keeper::is_off`] before a drill, a cleanup, or a change of its
     /// key, member id, hooks or maps.
@@ -183,7 +186,7 @@ impl Keeper {
         gate.epoch() == record.epoch
             && record.terms.guards.iter().all(grants)
             && record.terms.guards.len() == self.wanted.guards.len()
-            && record.terms.pause == self.wanted.pause
+            && (record.terms.pause, record.terms.mode) == (self.wanted.pause, self.wanted.mode)
     }
 
     /// Handles a hint that the Node's record, fence or UID has changed. The keeper reads the Node again.
@@ -246,6 +249,7 @@ impl Keeper {
             boot: self.boot.0,
             epoch: if arms { epoch } else { OFF },
             guards: std::array::from_fn(|index| record.terms.guards.get(index).copied().unwrap_or_default()),
+            drops: record.terms.mode == Mode::Enforce,
         }));
         self.armed = arms.then_some((record, now));
         self.is_in_doubt |= !is_wanted;
@@ -269,6 +273,18 @@ impl Keeper {
         gate.epoch() == OFF && !self.wanted.is_on()
     }
 
+    /// Whether the conditions of the last tick allow a gate, and there are guards for it.
+    #[must_use]
+    pub const fn wants_to_be_on(&self) -> bool {
+        self.wanted.is_on()
+    }
+
+    /// Whether no round runs or is needed to bring Node and kernel in line.
+    #[must_use]
+    pub const fn is_settled(&self) -> bool {
+        !self.is_in_doubt && matches!(self.stage, Stage::Resting(_))
+    }
+
     /// Returns the next command.
     pub fn poll_command(&mut self) -> Option<Command> {
         self.commands.pop_front()
@@ -276,7 +292,8 @@ impl Keeper {
 }
 
 /// The epoch of a write at `now`. The last one is reached after 13 years.
-fn epoch_at(now: Instant) -> u32 {
+#[must_use]
+pub fn epoch_at(now: Instant) -> u32 {
     u32::try_from(now.0 / nanos(EPOCH_UNIT)).unwrap_or(u32::MAX)
 }
 
@@ -304,7 +321,11 @@ fn choose(conditions: &Conditions, present: &[Candidate], now: Instant) -> Terms
         chosen.extend(next);
     }
     let guards = chosen.iter().map(|guard| guard.permit.guard).collect();
-    Some(Terms { guards, pause })
-        .filter(Terms::is_on)
-        .unwrap_or_default()
+    Some(Terms {
+        guards,
+        pause,
+        mode: conditions.mode,
+    })
+    .filter(Terms::is_on)
+    .unwrap_or_default()
 }

@@ -1,7 +1,5 @@
 //! The gate: a proof that a silent host's own kernel has stopped its traffic.
 //!
-//! Only the simulation runs these state machines. No real host can arm, and no eBPF program drops packets.
-//!
 //! ```text
 //!                 echo: epoch, time                ballot
 //!  Gate (kernel) ──────────────────▶ Guard ◀──────────────── Votes (steward)
@@ -25,6 +23,9 @@
 //!
 //! The tests search all orders of events for a violation, and find one when a rule is broken.
 //!
+//! In mode `observe`, everything runs the same way, but the kernel only counts packets, and no steward asks for votes.
+//! [`GateHost`] connects the keeper with the rest of the agent.
+//!
 //! It rests on these assumptions:
 //!
 //! - A guard's clock runs at most a quarter faster than the host's, apart from the [declared pause](Terms::pause).
@@ -33,7 +34,10 @@
 //! - Nobody takes the fence off the Node during that boot, and only the host writes its record.
 
 mod guard;
+mod host;
 mod keeper;
+mod node;
+mod status;
 mod votes;
 
 use std::time::Duration;
@@ -41,21 +45,27 @@ use std::time::Duration;
 use detector_common::gate::GuardId;
 
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 
-pub use guard::Guard;
-pub use keeper::{Candidate, Command, Conditions, Keeper};
+pub use guard::{Guard, silence_before_vote};
+pub use host::{GateCommand, GateHost, GateInput, GateNotice, GateObserver, HookOrder};
+pub use keeper::{Candidate, Command, Conditions, Keeper, epoch_at};
+pub use node::{Label, NodeState, Record};
+pub use status::{GateState, GateStatus, LapseStatus, Obstacle};
 pub use votes::{Step, Votes};
 
 /// Fewest guards of an armed gate. With a single one, its death would shut the gate of a healthy host.
 const MIN_GUARDS: usize = 2;
 
-/// Who guards a host, and how long they wait. The default means off.
+/// A host's guards, and the rules of one epoch. The default means off.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Terms {
     /// The guards. None: the gate is off.
     pub guards: Vec<GuardId>,
     /// The longest time for which a hypervisor stops the host's clock. A lease lasts that much longer.
     pub pause: Duration,
+    /// Whether the gate drops packets. Only then can it be a proof.
+    pub mode: Mode,
 }
 
 impl Terms {
@@ -63,38 +73,6 @@ impl Terms {
     #[must_use]
     pub const fn is_on(&self) -> bool {
         self.guards.len() >= MIN_GUARDS
-    }
-}
-
-/// What a host writes to its Node about its gate.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Record {
-    /// The boot that wrote it.
-    pub boot: BootId,
-    /// The host's uptime at the write, in tenths of a second. No two writes of one boot have the same.
-    pub epoch: u32,
-    /// The terms of this epoch.
-    pub terms: Terms,
-}
-
-/// One read of a Node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct NodeState {
-    /// The id that follows from its UID.
-    pub member: MemberId,
-    /// Version of this state.
-    pub resource_version: String,
-    /// The host's record. It may be of an earlier boot.
-    pub record: Option<Record>,
-    /// The boot that is [fenced](crate::fence::Fence), by any proof.
-    pub fenced: Option<BootId>,
-}
-
-impl NodeState {
-    /// The record, if it says that the gate of this boot is on.
-    fn armed(&self, boot: BootId) -> Option<&Record> {
-        let record = self.record.as_ref()?;
-        (record.boot == boot && record.terms.is_on()).then_some(record)
     }
 }
 

@@ -2,11 +2,12 @@
 
 use crate::gate::{Ballot, NodeState};
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 
-/// What a steward does next about the gate of a dead host.
+/// A steward's next step about the gate of a dead host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing: the gate of this boot is off, so there is no such proof.
+    /// Nothing: the gate of this boot is off or only counts, so there is no such proof.
     Off,
     /// Nothing, until the hold has ended.
     Wait,
@@ -41,7 +42,10 @@ impl Votes {
     /// `is_held` says that anything else stands before the commit, such as a hold, the budget or an API outage. Nobody is
     /// asked then, because votes are final: after a storm, they would leave gates that only the API server can open.
     pub fn step(&mut self, node: &NodeState, boot: BootId, is_held: bool) -> Step {
-        let Some(record) = node.armed(boot) else {
+        let Some(record) = node
+            .armed(boot)
+            .filter(|record| record.terms.mode == Mode::Enforce)
+        else {
             return Step::Off;
         };
         let ballots = record.terms.guards.iter().map(|&guard| {

@@ -56,7 +56,7 @@ impl Judge {
             Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, now),
             Message::Goodbye(goodbye) => self.handle_goodbye(from, stamp, *goodbye),
             // The steward itself keeps votes, and what operators want to know.
-            Message::Pong(_) | Message::AgentInfo(_) | Message::Vote(_) => {}
+            Message::Pong(_) | Message::AgentInfo(_) | Message::Vote(_) | Message::GateStatus(_) => {}
             // These messages are for agents only.
             Message::Confirm(_)
             | Message::Ping(_)
@@ -64,6 +64,7 @@ impl Judge {
             | Message::RefusalList(_)
             | Message::Drill(_)
             | Message::Ballot(_)
+            | Message::GateNotice(_)
             | Message::News(_)
             | Message::NewsDigest(_)
             | Message::StewardNews(_)
@@ -305,8 +306,10 @@ impl Judge {
                     message: Message::Drill(*drill),
                 });
             }
-            // No verdict depends on it.
-            JudgeRequest::SendRefusalList { .. } => {}
+            // No verdict depends on them.
+            JudgeRequest::SendRefusalList { .. }
+            | JudgeRequest::SendGateNotices(_)
+            | JudgeRequest::ProveGate { .. } => {}
             JudgeRequest::AliveByApi { subject: id, boot } => {
                 if let Some(subject) = self.find_subject(*id)
                     && subject.boot == *boot

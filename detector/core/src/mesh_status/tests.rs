@@ -62,6 +62,7 @@ fn mesh(count: u64) -> (StewardStatus, Roster) {
         }
     };
     let status = StewardStatus {
+        gates: BTreeMap::new(),
         id: MemberId(1_000_000),
         roster: 1,
         hold: None,

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use detector_common::gate::GuardId;
 use thiserror::Error;
 
 use super::refusal_list::{MAX_ADDRESSES, MAX_PARTS, RefusalScope, RefusedAddress};
@@ -13,10 +12,10 @@ use super::{
     MAX_DRILL, MAX_HEARD_SUBJECTS, MAX_INFO_TEXT, MAX_LINKS, MAX_LOSSES, Message, RefusalList, Report,
     TcpPingAnswer,
 };
-use crate::gate::Ballot;
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::time::nanos;
 
+mod gate;
 mod news;
 mod reader;
 pub(super) mod steward_news;
@@ -44,6 +43,8 @@ const ROSTER_REQUEST: u8 = 18;
 const ROSTER_PART: u8 = 19;
 const BALLOT: u8 = 20;
 const VOTE: u8 = 21;
+const GATE_NOTICE: u8 = 22;
+const GATE_STATUS: u8 = 23;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -118,6 +119,8 @@ impl Message {
             Self::RosterPart(part) => (ROSTER_PART, MemberId(0), part.offset.into()),
             Self::Ballot(ballot) => (BALLOT, ballot.host, 0),
             Self::Vote(vote) => (VOTE, vote.host, 0),
+            Self::GateNotice(_) => (GATE_NOTICE, MemberId(0), 0),
+            Self::GateStatus(_) => (GATE_STATUS, MemberId(0), 0),
         };
         MessageTopic { kind, subject, nonce }
     }
@@ -201,8 +204,10 @@ impl Message {
             Self::StewardNews(news) => steward_news::encode_steward_news(news, out),
             Self::RosterRequest(request) => steward_news::encode_roster_request(request, out),
             Self::RosterPart(part) => steward_news::encode_roster_part(part, out),
-            Self::Ballot(ballot) => encode_ballot(BALLOT, ballot, out),
-            Self::Vote(vote) => encode_ballot(VOTE, vote, out),
+            Self::Ballot(ballot) => gate::encode_ballot(BALLOT, ballot, out),
+            Self::Vote(vote) => gate::encode_ballot(VOTE, vote, out),
+            Self::GateNotice(notice) => gate::encode_notice(notice, out),
+            Self::GateStatus(status) => gate::encode_status(status, out),
         }
     }
 
@@ -271,36 +276,15 @@ impl Message {
             STEWARD_NEWS => Self::StewardNews(steward_news::decode_steward_news(&mut reader)?),
             ROSTER_REQUEST => Self::RosterRequest(steward_news::decode_roster_request(&mut reader)?),
             ROSTER_PART => Self::RosterPart(steward_news::decode_roster_part(&mut reader)?),
-            BALLOT => Self::Ballot(decode_ballot(&mut reader)?),
-            VOTE => Self::Vote(decode_ballot(&mut reader)?),
+            BALLOT => Self::Ballot(gate::decode_ballot(&mut reader)?),
+            VOTE => Self::Vote(gate::decode_ballot(&mut reader)?),
+            GATE_NOTICE => Self::GateNotice(gate::decode_notice(&mut reader)?),
+            GATE_STATUS => Self::GateStatus(gate::decode_status(&mut reader)?),
             _ => return Err(DecodeError::Type),
         };
         reader.end()?;
         Ok(message)
     }
-}
-
-fn encode_ballot(kind: u8, ballot: &Ballot, out: &mut Vec<u8>) {
-    out.push(kind);
-    put(out, ballot.guard.member);
-    put(out, ballot.guard.run);
-    put(out, ballot.host.0);
-    put(out, ballot.boot.0);
-    out.extend(ballot.epoch.to_be_bytes());
-    put_age(out, Some(ballot.pause));
-}
-
-fn decode_ballot(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
-    Ok(Ballot {
-        guard: GuardId {
-            member: reader.not_zero()?,
-            run: reader.not_zero()?,
-        },
-        host: reader.member()?,
-        boot: BootId(reader.u64()?),
-        epoch: reader.u32()?,
-        pause: reader.age()?,
-    })
 }
 
 fn encode_report(report: &Report, out: &mut Vec<u8>) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::gate::Ballot;
+use crate::gate::{Ballot, GateNotice, GateStatus};
 use crate::identity::{BootId, IncidentId, MemberId};
 
 mod codec;
@@ -88,6 +88,10 @@ pub enum Message {
     Ballot(Ballot),
     /// Guard → steward: its vote.
     Vote(Ballot),
+    /// Steward → agent of a Node with a gate, every 2 s: what the agent cannot see itself.
+    GateNotice(GateNotice),
+    /// That agent → stewards, every 10 s and after each change: the state of its gate, for operators.
+    GateStatus(GateStatus),
 }
 
 /// A sign that the sender runs, with its state.

@@ -24,6 +24,7 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use detector_common::gate::GateMap;
 use detector_common::packet::Packet;
 use detector_common::state::PeerState;
 
@@ -48,6 +49,18 @@ pub trait PeerStates {
     /// A copy of the newest echo of this peer, if the kernel keeps it. It may mix the words of two echoes.
     fn last_echo(&self, _peer: MemberId) -> Option<Packet> {
         None
+    }
+    /// The same for its newest probe.
+    fn last_probe(&self, _peer: MemberId) -> Option<Packet> {
+        None
+    }
+    /// The gate of this host, if the kernel has its map.
+    fn gate_map(&self) -> Option<&GateMap> {
+        None
+    }
+    /// The time of the gate's clock at this monotonic time.
+    fn gate_now(&self, now: Instant) -> Instant {
+        now
     }
 }
 

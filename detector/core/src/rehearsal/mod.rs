@@ -147,6 +147,7 @@ impl Rehearser {
             JudgeEvent::Changed { .. }
             | JudgeEvent::Held { .. }
             | JudgeEvent::ConfirmationResult { .. }
+            | JudgeEvent::GateProven { .. }
             | JudgeEvent::HealthyRounds { .. } => return,
         };
         self.interrupt(now);

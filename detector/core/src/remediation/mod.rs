@@ -78,6 +78,7 @@ use crate::profile::{HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
 use crate::remediation::api::objects::{EndpointSlice, Node, OwnTaint, is_older};
 use crate::remediation::api::{Answer, ApiEvent, Call, Command, Outcome};
 use crate::remediation::context::{Context, Incident, PendingCall};
+use crate::remediation::force::gate_notices::GateNotices;
 use crate::remediation::ledger::budget;
 use crate::remediation::ledger::store::{LedgerCall, LedgerNews};
 use crate::remediation::node::conditions::Conditions;
@@ -107,6 +108,7 @@ pub struct Remediator {
     handovers: Handovers,
     rebalancer: Rebalancer,
     stuck_pods: StuckPods,
+    gate_notices: GateNotices,
     reported_members: ReportedMembers,
 }
 
@@ -122,6 +124,7 @@ impl Remediator {
             handovers: Handovers::default(),
             rebalancer: Rebalancer::default(),
             stuck_pods: StuckPods::default(),
+            gate_notices: GateNotices::default(),
             reported_members: ReportedMembers::default(),
         }
     }
@@ -240,6 +243,14 @@ impl Remediator {
                     remediation.handle_confirmation(*boot, *nonce, *dead, *at, &mut self.context);
                 }
             }
+            JudgeEvent::GateProven {
+                subject,
+                resource_version,
+            } => {
+                if let Some(remediation) = self.remediations.touch(*subject) {
+                    remediation.handle_gate_proof(resource_version);
+                }
+            }
             JudgeEvent::HealthyRounds {
                 subject, rounds, at, ..
             } => self.remediations.handle_healthy_rounds(*subject, *rounds, *at),
@@ -306,6 +317,7 @@ impl Remediator {
             .min(self.handovers.deadline())
             .min(self.rebalancer.deadline())
             .min(self.stuck_pods.due())
+            .min(self.gate_notices.due())
             .min(self.context.ledger.deadline())
             .min(self.context.stalls_due())
     }
@@ -334,6 +346,7 @@ impl Remediator {
             self.handovers.advance(&mut self.context);
             self.rebalancer.advance(&mut self.context);
             self.stuck_pods.search(&mut self.context);
+            self.gate_notices.send(&mut self.context);
             self.write_ledger();
             self.context.report_stalls();
             if !self.answer_dry_run() && self.remediations.is_idle() {
@@ -372,6 +385,7 @@ impl Remediator {
         }
         let is_observed = node.is_observed;
         let was_dry_run = self.context.is_dry_run_on(subject);
+        self.gate_notices.handle_node(subject, &node, self.context.now);
         self.context.nodes.insert(subject, node);
         // Another steward with other options may have set a taint.
         let ends_dry_run = was_dry_run && !self.context.is_dry_run_on(subject);
@@ -415,6 +429,7 @@ impl Remediator {
             // removed from the real ledger, again and again.
             self.context.forget_dry_run_on(subject);
         }
+        self.gate_notices.remove(subject);
         self.conditions.remove(subject);
         self.degraded.remove(subject);
         self.remediations.touch(subject);
@@ -444,6 +459,7 @@ impl Remediator {
             return;
         }
         self.touch_all();
+        self.gate_notices.send_all_soon(self.context.now);
         if self.context.is_dry_run() {
             return;
         }
@@ -513,6 +529,10 @@ impl Remediator {
             Purpose::EndHandover(call) => self.handovers.handle_answer(&incident, call, &outcome, context),
             Purpose::Rebalance | Purpose::Evict => self.rebalancer.handle_answer(&outcome, context),
             Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
+            Purpose::FindWaitingPods => {
+                self.gate_notices
+                    .handle_list(incident.subject, &outcome, context.now)
+            }
         }
     }
 

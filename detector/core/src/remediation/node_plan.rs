@@ -70,7 +70,7 @@ pub struct PlannedPod {
 /// The plan of the forced move for one pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedForce {
-    /// The first proof that would move it. Off also moves each pod that Storage moves. None: no proof does.
+    /// The first proof that would move it. Off also moves each pod that another one moves. None: no proof does.
     pub proof: Option<Proof>,
     /// Whether this pod keeps the proof Storage from holding for its node.
     pub blocks_storage: bool,
@@ -79,12 +79,15 @@ pub struct PlannedForce {
 }
 
 impl PlannedForce {
-    fn of(assessed: &AssessedPod, proves_storage: bool) -> Option<Self> {
+    fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool) -> Option<Self> {
         let (proof, why) = match (&assessed.role, &assessed.cover) {
             (Role::Held(gap), _) | (Role::Replaced | Role::Other, Cover::Missing(gap)) => {
                 (None, gap.to_string())
             }
             (Role::Replaced | Role::Other, _) => return None,
+            (Role::Waits, _) if has_gate => {
+                (Some(Proof::Gate), String::from("its node has a gate that is on"))
+            }
             (Role::Waits, Cover::Missing(gap)) => (Some(Proof::Off), gap.to_string()),
             (Role::Waits, Cover::Harmless) => (Some(Proof::Off), Gap::NoVolume.to_string()),
             (Role::Waits, Cover::Revoked) if proves_storage => (
@@ -349,10 +352,13 @@ impl NodePlan {
         let coverage = self.coverage();
         // Without a pod that waits, no proof is needed, and so no pod blocks one.
         let is_needed = coverage.0.iter().any(AssessedPod::is_concerned);
+        let node = self.context.nodes.get(self.incident.subject);
+        let has_gate = node.is_some_and(|node| node.boot.and_then(|boot| node.armed_gate(boot)).is_some())
+            && coverage.allows_gate();
         for assessed in coverage.0.iter().filter(|_| is_needed) {
             let name = assessed.pod.id.to_string();
             if let Some(planned) = planned.iter_mut().find(|planned| planned.pod == name) {
-                planned.force = PlannedForce::of(assessed, coverage.proves_storage());
+                planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate);
             }
         }
         planned.sort_by(|a, b| a.pod.cmp(&b.pod));

@@ -20,6 +20,8 @@ pub(super) enum Purpose {
     DegradedTaint(TaintChange),
     ReadOwner(SetKey),
     FindStuckPods,
+    /// A list of the pods on a Node with a gate.
+    FindWaitingPods,
     /// A list for the search of pods that return to a node.
     Rebalance,
     Evict,
@@ -181,6 +183,7 @@ impl Purpose {
             | Self::EndHandover(HandoverCall::CheckNode | HandoverCall::ListSiblings(_))
             | Self::ReadOwner(_)
             | Self::FindStuckPods
+            | Self::FindWaitingPods
             | Self::Rebalance => return None,
         })
     }
@@ -202,6 +205,7 @@ impl Purpose {
             Self::Node(_) | Self::EndHandover(_) | Self::DegradedTaint(_) => self.write_kind(),
             Self::Ledger(_)
             | Self::FindStuckPods
+            | Self::FindWaitingPods
             | Self::Rebalance
             | Self::Evict
             | Self::Condition(_)

@@ -11,7 +11,7 @@ use crate::profile::Profile;
 use crate::remediation::scope::Scope;
 
 /// Whether a steward writes its decisions to Kubernetes, or only records them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     /// The steward only records its decisions.

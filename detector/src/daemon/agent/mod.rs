@@ -1,6 +1,7 @@
 //! `detector agent`. This file starts the threads and tasks of an agent, and connects them.
 #![expect(clippy::disallowed_methods, reason = "this file does IO and waits for it")]
 
+mod gate;
 mod health;
 mod host_key;
 mod node;
@@ -11,6 +12,7 @@ mod softirq;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use detector::cli::config::{AgentConfig, HealthConfig};
 use detector::clock;
 use detector::datapath::{Config, Datapath, HookEvents, find_or_mount_bpffs, update_echo_routes};
 use detector::disk::StateDir;
+use detector::gate::{GateWorker, may_be_virtual};
 use detector::host::shutdown::goodbye_reason;
 use detector::host::systemd::{BUS_SOCKET, SYSTEMD_SOCKET, host_state};
 use detector::host::{kernel_log, kubelet};
@@ -41,6 +44,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::roster::{Names, PairSecrets, addresses};
 use super::{WorkerThread, return_start_memory};
+use gate::GateService;
 use health::{HealthMonitor, HealthUpdate};
 use host_key::StoredKeys;
 use node::HostNode;
@@ -130,7 +134,11 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         common.port,
         "--port chooses another port, the same on all agents and stewards",
     )?;
-    let mut agent = Agent::new(own, boot, incarnation, common.port, common.profile, clock::now());
+    let mut agent = Agent::new(own, boot, incarnation, common.port, common.profile, clock::now())
+        .with_guard(NonZeroU64::try_from(clock::random()?)?)
+        .with_gate(may_be_virtual(), hooks.is_gate_left(), clock::now());
+    let gate_map = datapath.gate().cloned();
+    let is_gate_on = gate_map.as_ref().is_some_and(|map| map.is_on());
     agent.handle_health(health_bits, clock::now());
     let receive_path = softirqs.receive_path();
     let echo = EchoStatus::of(&hooks);
@@ -141,6 +149,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         );
         let hooks_loop = HooksLoop {
             hooks,
+            gate: GateWorker::new(gate_map),
             events: events.ok(),
             inbox,
             outbox,
@@ -163,6 +172,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         move |scheduling| agent_loop.run(scheduling)
     })?;
 
+    let mut gate = GateService::new(node.api.clone(), mesh_thread.inbox().clone(), is_gate_on);
     let (mut signals, mut signals_missing) = signals::listen(
         &watched_processes(&config.health),
         common.realtime,
@@ -243,6 +253,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
                     FromAgent::AnnounceAlive(boot) => node.write_alive(*boot),
                     FromAgent::Roster(copy) => node.rosters.handle_copy(copy),
                     FromAgent::RosterRevision(revision) => node.rosters.handle_revision(*revision),
+                    FromAgent::Gate(command) => gate.execute(command.clone()),
                     _ => {}
                 }
                 if let Some(acknowledged) = service.handle_mesh_message(message).await {
@@ -265,8 +276,9 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
                 }
                 Err(error) => tracing::error!(%error, "cannot read the new roster; the agent keeps the last one"),
             },
-            () = replacement.confirmed(), if !service.is_leaving => {
+            () = replacement.confirmed(), if !service.is_leaving && !gate.is_on() => {
                 tracing::warn!(uid = node.uid, "the Node with this UID was deleted and made again; the agent starts again as a new member");
+                drop(gate);
                 return Err(restart_agent());
             }
             // 5. Changes in the health of this host.

@@ -153,6 +153,7 @@ impl AgentService {
                 );
                 self.mesh.post(ToAgent::PlanOutage);
             }
+            FromHooks::Gate(result) => _ = self.mesh.post(ToAgent::Gate(result)),
             FromHooks::EndOutage => _ = self.mesh.post(ToAgent::EndOutage),
         }
     }
@@ -251,8 +252,8 @@ impl AgentService {
     pub(super) async fn handle_mesh_message(&mut self, message: FromAgent) -> Option<bool> {
         match message {
             FromAgent::Departed { acknowledged } => return Some(acknowledged),
-            // The source of the rosters gets these.
-            FromAgent::Roster(_) | FromAgent::RosterRevision(_) => {}
+            // The source of the rosters gets these, and the gate's service the last.
+            FromAgent::Roster(_) | FromAgent::RosterRevision(_) | FromAgent::Gate(_) => {}
             FromAgent::AnnounceAlive(boot) => {
                 tracing::warn!(%boot, "no probes arrive; writing the `alive` annotation to the Node");
             }

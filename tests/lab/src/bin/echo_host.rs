@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use detector::clock;
 use detector::datapath::{DatagramResult, Datapath, HookEvents, Hooks, update_echo_routes};
+use detector::gate::GateWorker;
 use detector::realtime::agent::HooksNotifier;
 use detector::realtime::hooks::{EchoStatus, FromHooks, HooksLoop};
 use detector::realtime::mailbox::{Inbox, mailbox};
@@ -91,6 +92,7 @@ fn watch(hooks: Hooks) -> Result<(HooksNotifier, Inbox<FromHooks>)> {
     let events = Some(HookEvents::open()?);
     let parts = HooksLoop {
         hooks,
+        gate: GateWorker::new(None),
         events,
         inbox,
         outbox,

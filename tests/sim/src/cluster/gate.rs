@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detector_common::gate::{OFF, Permit};
-use detector_core::gate::{Candidate, Command, Conditions, Keeper, NodeState, Record, Step};
+use detector_core::gate::{Candidate, Command, Conditions, Keeper, Label, NodeState, Record, Step};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::GoodbyeReason;
 use detector_core::profile::{Profile, STAMP_INTERVAL};
+use detector_core::remediation::Mode;
 use detector_core::time::{Instant, nanos};
 
 use super::processes::stopped_until;
@@ -83,6 +84,7 @@ impl GatedHost {
             node: NodeState {
                 member: members::agent_id(host),
                 resource_version: String::new(),
+                label: Label::On,
                 record: None,
                 fenced: None,
             },
@@ -236,6 +238,7 @@ impl Cluster {
             .collect();
         let conditions = Conditions {
             label: Some(self.setup.declared_pause),
+            mode: Mode::Enforce,
             has_good_hooks: true,
             has_waiting_pod: true,
             is_wan: self.setup.profile == Profile::WAN,

@@ -98,6 +98,7 @@ impl Process for Program {
                     }
                     // The simulation gives each host its roster.
                     AgentCommand::AllowOutage
+                    | AgentCommand::Gate(_)
                     | AgentCommand::Event(_)
                     | AgentCommand::Roster(_)
                     | AgentCommand::RosterRevision(_) => {}

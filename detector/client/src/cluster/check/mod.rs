@@ -7,6 +7,7 @@
 mod facts;
 mod finding;
 mod force;
+mod gate;
 mod installed;
 mod leaders;
 mod nodes;
@@ -45,6 +46,7 @@ fn diagnose(facts: &Facts) -> Vec<Finding> {
     findings.extend(leaders::finding(facts));
     findings.extend(installed::findings(facts));
     findings.extend(force::findings(facts));
+    findings.extend(gate::findings(facts));
     findings
 }
 

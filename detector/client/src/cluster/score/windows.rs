@@ -27,24 +27,33 @@ pub(in crate::cluster) async fn read(
     api: Option<&ClusterApi>,
     matches: &ArgMatches,
 ) -> Result<Option<WindowAdvice>, (String, String)> {
+    let history = read_key(api, matches, (names::SILENCES, KEY), SilenceHistory::decode).await?;
+    Ok(history.as_ref().and_then(WindowAdvice::new))
+}
+
+/// The same for one key of any ConfigMap.
+pub(super) async fn read_key<T>(
+    api: Option<&ClusterApi>,
+    matches: &ArgMatches,
+    (name, key): (&str, &str),
+    decode: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, (String, String)> {
     let map = match (matches.get_one::<PathBuf>("from"), api) {
-        (Some(path), _) => Ok(saved_map(path)),
-        (None, Some(api)) => api.get(&config_map(names::SILENCES)).await,
+        (Some(path), _) => Ok(saved_map(path, name)),
+        (None, Some(api)) => api.get(&config_map(name)).await,
         (None, None) => Ok(None),
     };
-    let advice = map.map_err(|error| format!("{error:#}")).and_then(|map| {
-        let text = map.as_ref().and_then(|map| map.get("data")?.get(KEY)?.as_str());
-        let history = text.map(SilenceHistory::decode).transpose()?;
-        Ok(history.as_ref().and_then(WindowAdvice::new))
+    let value = map.map_err(|error| format!("{error:#}")).and_then(|map| {
+        let text = map.as_ref().and_then(|map| map.get("data")?.get(key)?.as_str());
+        text.map(decode).transpose()
     });
-    advice.map_err(|problem| (names::SILENCES.to_owned(), printable(&problem)))
+    value.map_err(|problem| (name.to_owned(), printable(&problem)))
 }
 
 /// The ConfigMap in a saved list. The reader of the incidents explains a bad file.
-fn saved_map(path: &Path) -> Option<Value> {
+fn saved_map(path: &Path, name: &str) -> Option<Value> {
     let list: Value = serde_json::from_str(&decode_any(&std::fs::read(path).ok()?)).ok()?;
-    let is_it =
-        |item: &&Value| item.pointer("/metadata/name").and_then(Value::as_str) == Some(names::SILENCES);
+    let is_it = |item: &&Value| item.pointer("/metadata/name").and_then(Value::as_str) == Some(name);
     list.get("items")?.as_array()?.iter().find(is_it).cloned()
 }
 

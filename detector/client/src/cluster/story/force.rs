@@ -17,6 +17,7 @@ const fn describe(proof: Proof) -> &'static str {
     match proof {
         Proof::Off => "the proof Off (a taint says that the machine is off)",
         Proof::Storage => "the proof Storage (each volume's driver takes the host's access away)",
+        Proof::Gate => "the proof Gate (the host's own kernel has stopped its traffic)",
         Proof::Unknown => "a proof that this version of the program does not know",
     }
 }

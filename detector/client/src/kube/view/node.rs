@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::{ConditionView, Meta, Object};
 use detector_core::fence::{Fence, FenceRequest};
+use detector_core::gate::Record;
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::remediation::api::objects::{Node, Taint};
@@ -104,6 +105,7 @@ impl NodeView {
             fence_wanted: condition(names::FENCE_WANTED)
                 .filter(|wanted| wanted.status == "True")
                 .map(|wanted| FenceRequest::parse(&wanted.message)),
+            gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
             drill_ms: self.drill().and_then(|text| text.split(' ').next()?.parse().ok()),
         }
     }

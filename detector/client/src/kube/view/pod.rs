@@ -261,6 +261,7 @@ impl PodView {
                 let mut sources = volume.source.keys();
                 sources.any(|source| !LOCAL.contains(&source.as_str()))
             }),
+            host_network: self.spec.host_network,
             writes_host_path: (self.spec.volumes.iter())
                 .any(|volume| volume.source.contains_key("hostPath") && self.is_written(volume)),
             allows_force: meta.allows(names::FORCE) == Some(true),

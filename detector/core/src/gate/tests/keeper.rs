@@ -3,7 +3,7 @@ use std::time::Duration;
 use detector_common::gate::{Gate, OFF, Order, Permit};
 
 use super::{BOOT, CONDITIONS, HOST, at, candidate, guard_id};
-use crate::gate::{Candidate, Command, Conditions, Keeper, NodeState};
+use crate::gate::{Candidate, Command, Conditions, Keeper, Label, NodeState};
 use crate::identity::MemberId;
 
 /// A keeper with its kernel and its Node. Its observers grant, but never release.
@@ -36,6 +36,7 @@ impl Host {
             node: NodeState {
                 member: HOST,
                 resource_version: "1".into(),
+                label: Label::On,
                 record: None,
                 fenced: None,
             },

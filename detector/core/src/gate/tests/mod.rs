@@ -6,6 +6,7 @@
 )]
 
 mod guard;
+mod host;
 mod keeper;
 mod search;
 mod votes;
@@ -17,6 +18,7 @@ use detector_common::gate::{GuardId, OFF, Order, Permit};
 
 use crate::gate::{Candidate, Conditions};
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 use crate::time::Instant;
 
 const HOST: MemberId = MemberId(100);
@@ -33,6 +35,7 @@ const fn guard_id(member: u64) -> GuardId {
 /// Conditions under which a host arms.
 const CONDITIONS: Conditions = Conditions {
     label: Some(Duration::ZERO),
+    mode: Mode::Enforce,
     has_good_hooks: true,
     has_waiting_pod: true,
     is_wan: false,

@@ -3,7 +3,7 @@
 use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher};
 
-use super::world::Fault::{Delay, GuardRestart, Interrupt, NewNode, Pause, Reboot, RosterChange};
+use super::world::Fault::{Delay, GuardRestart, Interrupt, ModeChange, NewNode, Pause, Reboot, RosterChange};
 use super::world::{Action, Fault, Flaw, Scope, World};
 
 /// What a search has found.
@@ -123,7 +123,8 @@ const fn with_half_ticks(scope: Scope) -> Scope {
 ///
 /// Two checks of a grant are missing, because other rules cover them as long as guards are honest: a grant of an earlier
 /// epoch ends before the first lease of this one, and only an echo of another boot has a time in the future.
-const FLAWS: [(Flaw, Scope); 25] = [
+const FLAWS: [(Flaw, Scope); 26] = [
+    (Flaw::CommitIgnoresMode, scope(2, 1, &[ModeChange])),
     // The kernel.
     (Flaw::GrantCountsFromArrival, scope(1, 1, &[])),
     (Flaw::GrantOfAnyRun, scope(1, 1, &[GuardRestart])),
@@ -184,6 +185,7 @@ fn gate_stays_shut_in_larger_scopes() {
     assert_safe(&any_faults(2, 2, 1));
     assert_safe(&scope(1, 1, &[RosterChange, Delay, GuardRestart]));
     assert_safe(&three_guards(scope(2, 2, &[Interrupt])));
+    assert_safe(&scope(3, 2, &[ModeChange, Interrupt]));
 }
 
 #[test]

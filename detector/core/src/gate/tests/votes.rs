@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use super::{BOOT, HOST, guard_id};
-use crate::gate::{Ballot, NodeState, Record, Step, Terms, Votes};
+use crate::gate::{Ballot, Label, NodeState, Record, Step, Terms, Votes};
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -10,8 +11,10 @@ fn node(guards: u64) -> NodeState {
     let terms = Terms {
         guards: (1..=guards).map(guard_id).collect(),
         pause: PAUSE,
+        mode: Mode::Enforce,
     };
     NodeState {
+        label: Label::On,
         member: HOST,
         resource_version: "7".into(),
         record: Some(Record {

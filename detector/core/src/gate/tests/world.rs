@@ -14,8 +14,9 @@ use detector_common::gate::{Echo, Gate, GuardId, Order, Permit, Setting};
 use detector_common::packet::{Be64, Packet};
 
 use super::{CONDITIONS, candidate};
-use crate::gate::{Ballot, Command, Conditions, Guard, Keeper, NodeState, Record, Step, Votes};
+use crate::gate::{Ballot, Command, Conditions, Guard, Keeper, Label, NodeState, Record, Step, Votes};
 use crate::identity::{BootId, MemberId};
+use crate::remediation::Mode;
 use crate::time::Instant;
 
 /// The host's time at the start of each boot, so epochs and times repeat.
@@ -75,6 +76,8 @@ pub(super) enum Fault {
     NewNode,
     /// The host's clock misses a tick, as its label declares.
     Pause,
+    /// The stewards change from `enforce` to `observe`, or back.
+    ModeChange,
 }
 
 impl Fault {
@@ -88,6 +91,7 @@ impl Fault {
         Self::Interrupt,
         Self::Reboot,
         Self::NewNode,
+        Self::ModeChange,
     ];
 }
 
@@ -122,6 +126,7 @@ pub(super) enum Flaw {
     VoteOfAnyBoot,
     VoteOfAnyEpoch,
     CommitNamesNoVersion,
+    CommitIgnoresMode,
 }
 
 /// One step. A number is an index into the list that the name suggests.
@@ -194,6 +199,7 @@ pub(super) struct World {
     writes_left: u8,
     faults_left: usize,
     was_paused: bool,
+    is_observed: bool,
     /// Whether a commit has named the running boot. A new Node would forget it.
     is_fenced: bool,
     member: MemberId,
@@ -219,6 +225,7 @@ impl World {
             writes_left: scope.writes,
             faults_left: scope.max_faults,
             was_paused: false,
+            is_observed: false,
             is_fenced: false,
             member,
             boot,
@@ -232,6 +239,7 @@ impl World {
             node: Rc::new(NodeState {
                 member,
                 resource_version: String::new(),
+                label: Label::On,
                 record: None,
                 fenced: None,
             }),
@@ -297,7 +305,7 @@ impl World {
                 }
                 Fault::Interrupt => 0..0,
                 Fault::Pause => 0..(!self.was_paused && self.ticks < scope.ticks).into(),
-                Fault::AgentRestart | Fault::Reboot | Fault::NewNode => 0..1,
+                Fault::AgentRestart | Fault::Reboot | Fault::NewNode | Fault::ModeChange => 0..1,
             };
             actions.extend(choices.map(|choice| Action::Fault(fault, choice)));
         }
@@ -366,6 +374,7 @@ impl World {
                 (node.member, node.record, node.fenced) = (MemberId(node.member.0 + 1), None, None);
             }),
             Fault::Pause => (self.ticks, self.was_paused) = (self.ticks + 1, true),
+            Fault::ModeChange => self.is_observed = !self.is_observed,
         }
     }
 
@@ -542,6 +551,11 @@ impl World {
         let may_pause = scope.faults.contains(&Fault::Pause);
         let conditions = Conditions {
             label: Some(scope.host_tick() * may_pause.into()),
+            mode: if self.is_observed {
+                Mode::Observe
+            } else {
+                Mode::Enforce
+            },
             ..CONDITIONS
         };
         Rc::make_mut(&mut self.keeper).handle_tick(&self.kernel.0, &conditions, &candidates, self.now);
@@ -553,7 +567,10 @@ impl World {
         let succeeds =
             write.resource_version == self.node.resource_version || scope.has(Flaw::WriteNamesNoVersion);
         write.has_succeeded = Some(succeeds);
-        let record = write.record.clone();
+        let mut record = write.record.clone();
+        if scope.has(Flaw::CommitIgnoresMode) {
+            record.terms.mode = Mode::Enforce;
+        }
         if write.epoch.is_none() {
             self.writes.remove(index);
         }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use detector_common::gate::GuardId;
 use proptest::collection::vec;
 use proptest::prelude::*;
+use proptest::sample::select;
 
 use super::{DecodeError, MessageTopic, NEVER};
-use crate::gate::Ballot;
+use crate::gate::{Ballot, GateNotice, GateState, GateStatus, LapseStatus, Obstacle};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::keys::SIGNATURE;
 use crate::message::news::{LostSubject, MAX_LOST_SUBJECTS, MAX_SUMS, count_fitting};
@@ -18,6 +19,7 @@ use crate::message::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
     MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, Report, TcpPingAnswer,
 };
+use crate::remediation::Mode;
 
 fn age() -> impl Strategy<Value = Duration> {
     (0..NEVER).prop_map(Duration::from_nanos)
@@ -69,6 +71,44 @@ fn ballot() -> impl Strategy<Value = Ballot> {
         epoch,
         pause,
     })
+}
+
+fn gate_message() -> impl Strategy<Value = Message> {
+    let notice = (
+        select(&[Mode::Observe, Mode::Enforce]),
+        any::<(Option<bool>, u64)>(),
+    );
+    let lapses = || {
+        any::<[u64; 4]>().prop_map(|[times, total_ms, longest_ms, packets]| LapseStatus {
+            times,
+            total_ms,
+            longest_ms,
+            packets,
+        })
+    };
+    let status = (
+        select(&GateState::ALL),
+        proptest::option::of(select(&Obstacle::KNOWN)),
+        lapses(),
+        lapses(),
+    );
+    prop_oneof![
+        notice.prop_map(
+            |(mode, (has_waiting_pod, digest))| Message::GateNotice(GateNotice {
+                mode,
+                has_waiting_pod,
+                digest
+            })
+        ),
+        status.prop_map(
+            |(state, obstacle, observed, enforced)| Message::GateStatus(GateStatus {
+                state,
+                obstacle,
+                observed,
+                enforced
+            })
+        ),
+    ]
 }
 
 fn heard_subject() -> impl Strategy<Value = HeardSubject> {
@@ -214,6 +254,7 @@ fn message() -> impl Strategy<Value = Message> {
         roster_part(),
         ballot().prop_map(Message::Ballot),
         ballot().prop_map(Message::Vote),
+        gate_message(),
         (digest(), any::<u32>())
             .prop_map(|(digest, offset)| Message::RosterRequest(RosterRequest { digest, offset })),
         (1..=u64::MAX, 0..=30_000_u64).prop_map(|(id, ms)| {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::fence::{Fence, FenceRequest};
-use crate::identity::{BootId, IncidentId};
+use crate::gate::{Label, NodeState, Record};
+use crate::identity::{BootId, IncidentId, MemberId};
 use crate::names;
 use crate::remediation::api::webhook::{Labels, ServiceName};
 use crate::remediation::api::{Call, NodeChange};
@@ -144,6 +145,8 @@ pub struct Node {
     pub fence: Option<Fence>,
     /// Set while the condition [`names::FENCE_WANTED`] is true.
     pub fence_wanted: Option<FenceRequest>,
+    /// Value of the annotation [`names::GATE`]. It may be of an earlier boot.
+    pub gate: Option<Record>,
     /// When an operator last asked for a drill: wall clock in ms since the epoch.
     pub drill_ms: Option<u64>,
 }
@@ -154,6 +157,30 @@ impl Node {
     pub fn is_fenced(&self) -> bool {
         self.fence
             .is_some_and(|fence| self.boot.is_none_or(|boot| boot == fence.boot))
+    }
+
+    /// All that this state says about the gate.
+    #[must_use]
+    pub fn gate_state(&self) -> NodeState {
+        NodeState {
+            member: MemberId::of_node(&self.uid),
+            resource_version: self.resource_version.clone(),
+            label: self.gate_label(),
+            record: self.gate.clone(),
+            fenced: self.fence.map(|fence| fence.boot),
+        }
+    }
+
+    /// Value of the label [`names::GATE`].
+    #[must_use]
+    pub fn gate_label(&self) -> Label {
+        Label::parse(self.labels.get(names::GATE))
+    }
+
+    /// The record of this boot, if its gate is on.
+    #[must_use]
+    pub fn armed_gate(&self, boot: BootId) -> Option<&Record> {
+        self.gate.as_ref().filter(|record| record.is_on_in(boot))
     }
 
     /// A write that the API server refuses if the Node has changed since this state.
@@ -473,6 +500,8 @@ pub struct Pod {
     pub shared_volume: bool,
     /// Whether the pod can write to a `hostPath` volume.
     pub writes_host_path: bool,
+    /// Whether the pod uses the host's network.
+    pub host_network: bool,
     /// Whether the annotation [`names::FORCE`] is `true`.
     pub allows_force: bool,
     /// Whether the pod was deleted with a grace period of 0, so that only a finalizer keeps it.

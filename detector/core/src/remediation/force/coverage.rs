@@ -1,11 +1,12 @@
-//! Which pods of a dead node wait for a proof, and whether the proof Storage covers them.
+//! Which pods of a dead node wait for a proof, and whether the proofs Storage and Gate cover them.
 //!
-//! That proof needs all pods of the node, also those that stewards would not force. The taint `out-of-service` is for
+//! Storage needs all pods of the node, also those that stewards would not force. The taint `out-of-service` is for
 //! the whole Node, and five minutes later Kubernetes forces every pod on it that is terminating.
 
 use thiserror::Error;
 
 use crate::fence::Proof;
+use crate::names;
 use crate::remediation::api::objects::{Owner, Pod, Volume, VolumeSource};
 use crate::remediation::force::survey::Survey;
 use crate::remediation::placement::{self, Candidates};
@@ -19,6 +20,8 @@ pub(crate) enum Gap {
     Stays(StayReason),
     #[error("can write to a folder of its host, which would be empty elsewhere")]
     HostPath,
+    #[error("uses the host's network, some of whose ports pass a shut gate")]
+    HostNetwork,
     #[error("the claim {0} or its volume could not be read")]
     Unreadable(String),
     #[error("must run only once, and writes to no volume that could be taken from it")]
@@ -79,11 +82,26 @@ impl AssessedPod {
         matches!(self.role, Role::Waits | Role::Held(_))
     }
 
+    /// Whether it waits, and is no steward. Two stewards at once do no harm, so one neither needs nor blocks a gate.
+    fn waits_for_gate(&self) -> bool {
+        self.role == Role::Waits && self.pod.id.namespace != names::NAMESPACE
+    }
+
+    /// Why it blocks the proof Gate. The reboot that follows would also hit a pod that has opted out.
+    pub(crate) fn gate_gap(&self) -> Option<Gap> {
+        let could_move =
+            self.waits_for_gate() || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
+        match &self.cover {
+            Cover::Missing(gap) if !self.is_open => Some(gap.clone()),
+            _ => (could_move && self.pod.host_network).then_some(Gap::HostNetwork),
+        }
+    }
+
     /// Whether it is forced once the node is fenced with this proof.
     pub(crate) const fn is_forced_by(&self, proof: Proof) -> bool {
         match (proof, &self.role, &self.cover) {
             (Proof::Unknown, ..) | (_, Role::Held(_) | Role::Other, _) => false,
-            (Proof::Off, ..)
+            (Proof::Off | Proof::Gate, ..)
             | (_, _, Cover::Revoked | Cover::Allowed)
             | (_, Role::Replaced, Cover::Harmless) => true,
             (Proof::Storage, _, Cover::Harmless | Cover::Missing(_)) => false,
@@ -107,6 +125,12 @@ impl Coverage {
         self.0.iter().filter(|assessed| assessed.role == Role::Waits)
     }
 
+    /// Whether a pod waits, and none blocks the proof Gate.
+    pub(crate) fn allows_gate(&self) -> bool {
+        self.0.iter().any(AssessedPod::waits_for_gate)
+            && self.0.iter().all(|assessed| assessed.gate_gap().is_none())
+    }
+
     /// Whether no pod blocks the proof Storage, and one waits because of a volume that a detach revokes.
     pub(crate) fn proves_storage(&self) -> bool {
         self.waiting().any(|assessed| assessed.cover == Cover::Revoked)
@@ -115,6 +139,19 @@ impl Coverage {
                 .iter()
                 .any(|assessed| matches!(assessed.cover, Cover::Missing(_)))
     }
+}
+
+/// Whether its controller creates no second pod while this one exists: a StatefulSet, or an operator.
+fn is_unique(pod: &Pod) -> bool {
+    let is_anonymous = |owner: &Owner| policy::replaces_at_once(owner) || owner.is_job();
+    pod.own_controller().is_some_and(|owner| !is_anonymous(owner))
+}
+
+/// Whether this pod could wait for a proof, as far as the pod alone shows it.
+pub(super) fn may_wait(pod: &Pod) -> bool {
+    let has_volume = !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume;
+    let can_move = !pod.finished && !pod.opted_out && !policy::belongs_to_node(pod);
+    can_move && pod.own_controller().is_some() && (has_volume || is_unique(pod))
 }
 
 struct PodSurvey<'a> {
@@ -153,14 +190,6 @@ impl PodSurvey<'_> {
         written.map(|claim| (claim, self.survey.volume(self.pod, claim)))
     }
 
-    /// Whether its controller creates no second pod while this one exists: a StatefulSet, or an operator.
-    fn is_unique(&self) -> bool {
-        let is_anonymous = |owner: &Owner| policy::replaces_at_once(owner) || owner.is_job();
-        self.pod
-            .own_controller()
-            .is_some_and(|owner| !is_anonymous(owner))
-    }
-
     fn role(&self) -> Role {
         let pod = self.pod;
         let Some(owner) = pod.own_controller() else {
@@ -171,7 +200,7 @@ impl PodSurvey<'_> {
         let waits = if policy::has_replacement(pod) {
             return Role::Replaced;
         } else if !policy::replaces_at_once(owner) {
-            self.is_unique() || is_exclusive || writes || pod.shared_volume
+            is_unique(self.pod) || is_exclusive || writes || pod.shared_volume
         } else if pod.terminating && !is_exclusive {
             return Role::Replaced;
         } else {
@@ -235,7 +264,7 @@ impl PodSurvey<'_> {
         match self.count_revoked() {
             Ok(1..) => Cover::Revoked,
             _ if self.pod.allows_force => Cover::Allowed,
-            Ok(0) if self.is_unique() => Cover::Missing(Gap::NoVolume),
+            Ok(0) if is_unique(self.pod) => Cover::Missing(Gap::NoVolume),
             Ok(0) => Cover::Harmless,
             Err(gap) => Cover::Missing(gap),
         }
@@ -246,7 +275,7 @@ impl PodSurvey<'_> {
         if self.pod.shared_volume || self.pod.writes_inline_volume {
             return Err(Gap::NoClaim);
         }
-        if self.is_unique() && self.writes_host_path() && !self.pod.allows_force {
+        if is_unique(self.pod) && self.writes_host_path() && !self.pod.allows_force {
             return Err(Gap::HostPath);
         }
         let mut revoked = 0;

@@ -16,6 +16,7 @@ use crate::remediation::api::{Answer, Call, NodeChange, Outcome, RequiredVerdict
 use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::force::coverage::{AssessedPod, Cover, Coverage, Role};
+use crate::remediation::force::gate_proof::{GateProof, Poll};
 use crate::remediation::force::heartbeat::Heartbeat;
 use crate::remediation::force::off::{self, OffTaint};
 use crate::remediation::force::survey::Survey;
@@ -61,6 +62,8 @@ enum Obstacle {
         "the taint that says that it is off may be older than its last sign of life: remove it, and set it anew"
     )]
     OldTaint,
+    #[error("not all guards of its gate have voted: one may be down, or still hear the host")]
+    NoVotes,
 }
 
 /// What a round is for.
@@ -116,6 +119,7 @@ pub(super) struct ForcedMove {
     stage: Stage,
     standing: Standing,
     heartbeat: Heartbeat,
+    pub(super) gate: GateProof,
     /// When this steward may write first.
     due: Instant,
     /// Number of writes in flight.
@@ -137,6 +141,7 @@ impl ForcedMove {
         if let Some(at) = self.heartbeat.renewed_after() {
             off.handle_life_after(at);
         }
+        self.gate.note(node, context);
         let standing = self.standing_now(*off, incident, context);
         if std::mem::replace(&mut self.standing, standing) != standing {
             self.rounds = 0;
@@ -191,8 +196,9 @@ impl ForcedMove {
     fn start_round(&mut self, incident: &Incident, context: &mut Context) {
         let force = context.config.settings.force.as_ref();
         let has_namespaces = force.is_some_and(|force| !force.lease_namespaces.is_empty());
+        let has_gate = self.gate.available_at() != Instant::NEVER;
         let survey = Survey::start(
-            has_namespaces && self.standing.off_since.is_some(),
+            has_namespaces && (self.standing.off_since.is_some() || has_gate),
             incident,
             context,
         );
@@ -214,6 +220,7 @@ impl ForcedMove {
     /// Cancels the reads of this round. Its writes go on, and their answers count.
     fn end_round(&mut self, incident: &Incident, context: &mut Context) {
         self.stage = Stage::Ending;
+        self.gate.stop();
         context.cancel(incident.subject, |call| {
             matches!(call, NodeCall::Force(ForceCall::Read(_) | ForceCall::CheckNode))
         });
@@ -222,19 +229,24 @@ impl ForcedMove {
     /// The proof with which this boot is fenced.
     fn fenced_by(&self, incident: &Incident, context: &Context) -> Option<Proof> {
         if context.is_dry_run_on(incident.subject) {
-            let mut proofs = [Proof::Off, Proof::Storage].into_iter();
+            let mut proofs = Proof::KNOWN.into_iter();
             return proofs.find(|&proof| self.written.contains(&ForceWrite::Commit(proof)));
         }
         let fence = context.nodes.get(incident.subject)?.fence?;
         (fence.boot == incident.boot).then_some(fence.proof)
     }
 
-    /// The proof that holds now. A record of Off is not enough, as the host may have been heard since.
-    fn proof(&self, pods: &Coverage, fenced_by: Option<Proof>) -> Option<Proof> {
+    /// The proof that holds now. A record of Off is not enough, as the host may have been heard since. Gate comes before
+    /// Storage, because it also stops the answers of the old pods.
+    fn proof(&self, pods: &Coverage, fenced_by: Option<Proof>, now: Instant) -> Option<Proof> {
         if fenced_by == Some(Proof::Unknown) {
             None
         } else if self.standing.off_since.is_some() {
             (fenced_by.is_some() || pods.waiting().next().is_some()).then_some(Proof::Off)
+        } else if fenced_by == Some(Proof::Gate)
+            || (fenced_by.is_none() && now >= self.gate.available_at() && pods.allows_gate())
+        {
+            Some(Proof::Gate)
         } else {
             (fenced_by == Some(Proof::Storage) || pods.proves_storage()).then_some(Proof::Storage)
         }
@@ -256,17 +268,18 @@ impl ForcedMove {
         }
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
-        let leases = held_leases(&survey, incident, context);
         let fenced_by = self.fenced_by(incident, context);
-        let proof = self.proof(&pods, fenced_by);
-        if fenced_by.is_none() {
+        let proof = self.proof(&pods, fenced_by, context.now);
+        let leases = held_leases(&survey, proof, incident, context);
+        // The proof Gate is recorded when its votes are there.
+        if fenced_by.is_none() && (proof != Some(Proof::Gate) || self.standing.obstacle.is_some()) {
             self.record(proof, &pods, incident, context);
         }
         let Some(goal) = self.goal(proof, fenced_by, &pods, incident, context) else {
             let looks_again =
                 self.standing.is_first && fenced_by.is_none() && pods.0.iter().any(AssessedPod::is_concerned);
             let at = if looks_again {
-                context.now + WAITING_LOOK
+                (context.now + WAITING_LOOK).min(context.timer(self.gate.available_at()))
             } else {
                 Instant::NEVER
             };
@@ -347,7 +360,9 @@ impl ForcedMove {
             .standing
             .obstacle
             .into_iter()
-            .chain(has_old_taint.then_some(Obstacle::OldTaint));
+            .chain(has_old_taint.then_some(Obstacle::OldTaint))
+            .chain((self.gate.has_failed() && proof.is_none()).then_some(Obstacle::NoVotes));
+        let has_gate = self.gate.available_at() != Instant::NEVER;
         let gaps = pods
             .0
             .iter()
@@ -356,8 +371,17 @@ impl ForcedMove {
                 (_, Cover::Missing(gap)) if proof.is_none() => Some(format!("{}: {gap}", assessed.pod.id)),
                 _ => None,
             });
+        let at_gate = pods
+            .0
+            .iter()
+            .filter(|assessed| has_gate && proof.is_none() && assessed.is_open);
+        let at_gate =
+            at_gate.filter_map(|assessed| Some(format!("{}: {}", assessed.pod.id, assessed.gate_gap()?)));
         let waiting = pods.waiting().map(|assessed| assessed.pod.id.to_string());
-        let missing = obstacles.map(|obstacle| obstacle.to_string()).chain(gaps);
+        let missing = obstacles
+            .map(|obstacle| obstacle.to_string())
+            .chain(at_gate)
+            .chain(gaps);
         let step = Step::Proof {
             proof: proof.filter(|_| self.standing.obstacle.is_none()),
             waiting: waiting.take(MAX_RECORDED).collect(),
@@ -399,6 +423,13 @@ impl ForcedMove {
                 self.stage = Stage::Ending;
             }
             (Goal::Force(proof), None) if round.pods.waiting().any(|waiting| is_forcible(waiting, proof)) => {
+                if proof == Proof::Gate {
+                    match self.gate.poll(&node, incident, context) {
+                        Poll::Proven => self.record(Some(proof), &round.pods, incident, context),
+                        Poll::Pending => return,
+                        Poll::Failed => return self.rest(context.now),
+                    }
+                }
                 writes.push((ForceWrite::Commit(proof), commit(&node, incident, proof)));
             }
             // The API server has refused the marks, and so would refuse the deletes.
@@ -538,7 +569,11 @@ impl ForcedMove {
         let of_stage = match &self.stage {
             Stage::Resting(at) => self.due.before(SURVEY_LEAD).max(*at),
             Stage::Surveying(..) => self.due,
-            Stage::Writing(round) => context.first_timer([round.confirmation.deadline(), round.valid_until]),
+            Stage::Writing(round) => context.first_timer([
+                round.confirmation.deadline(),
+                round.valid_until,
+                self.gate.deadline(),
+            ]),
             Stage::Ending => Instant::NEVER,
         };
         context.first_timer([of_stage, self.heartbeat.next_read()])
@@ -617,17 +652,26 @@ fn force(pod: &Pod, node: &Node) -> Option<(ForceWrite, Call)> {
     })
 }
 
-/// The Leases to release. The name of a pod is unique only in its namespace.
-fn held_leases(survey: &Survey, incident: &Incident, context: &Context) -> Vec<Lease> {
+/// The Leases to release. The name of a pod is unique only in its namespace. Behind a gate, processes in the host's network
+/// can still reach the API server, so they keep theirs.
+fn held_leases(survey: &Survey, proof: Option<Proof>, incident: &Incident, context: &Context) -> Vec<Lease> {
     let (Some(node), Some(force)) = (
         context.nodes.get(incident.subject),
         &context.config.settings.force,
     ) else {
         return Vec::new();
     };
+    let is_off = proof == Some(Proof::Off);
+    let is_silenced = |pod: &&Pod| is_off || (proof == Some(Proof::Gate) && !pod.host_network);
     let held = survey.leases().iter().filter(|lease| {
-        let pods = survey.pods().filter(|pod| pod.id.namespace == lease.id.namespace);
-        let names = node.host_names().chain(pods.map(|pod| pod.id.name.as_str()));
+        let pods = survey
+            .pods()
+            .filter(is_silenced)
+            .filter(|pod| pod.id.namespace == lease.id.namespace);
+        let names = node
+            .host_names()
+            .filter(|_| is_off)
+            .chain(pods.map(|pod| pod.id.name.as_str()));
         force.lease_namespaces.contains(&lease.id.namespace)
             && !lease.is_coordinated
             && lease.is_held_by(names)

@@ -4,7 +4,8 @@
 //!
 //! 1. A [`survey`] reads the pods and their volumes, and [`coverage`] says which of them wait and what covers them.
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
-//! 3. After a confirmation, one write to the Node commits the move. The [`forced_move`] then deletes the pods.
+//! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
+//!    The [`forced_move`] then deletes the pods.
 //! 4. At the next boot, the [`release`] gives the Node back.
 //!
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
@@ -12,6 +13,8 @@
 
 pub(super) mod coverage;
 mod forced_move;
+pub(super) mod gate_notices;
+mod gate_proof;
 mod heartbeat;
 mod off;
 mod release;
@@ -72,6 +75,13 @@ impl NodeForce {
     pub(crate) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
         if let Some(forced_move) = &mut self.forced_move {
             forced_move.handle_confirmation(nonce, is_dead, at, now);
+        }
+    }
+
+    /// Handles that all guards in this version of the Node have voted.
+    pub(crate) fn handle_gate_proof(&mut self, resource_version: &str) {
+        if let Some(forced_move) = &mut self.forced_move {
+            forced_move.gate.handle_proof(resource_version);
         }
     }
 

@@ -204,6 +204,11 @@ impl NodeRemediation {
         node.goodbye = node.goodbye.or(farewell.map(|farewell| (farewell, *at)));
     }
 
+    /// Handles that all guards in this version of the Node have voted.
+    pub(crate) fn handle_gate_proof(&mut self, resource_version: &str) {
+        self.force.handle_gate_proof(resource_version);
+    }
+
     /// Handles that the annotation `alive` has ended a verdict that needed remediation.
     pub(crate) fn handle_alive(&mut self, context: &mut Context) {
         if self.node.is_judged {

@@ -108,7 +108,20 @@ impl RemediationHarness {
             JudgeRequest::AliveByApi { subject, .. } => {
                 self.silent.remove(&subject);
             }
-            JudgeRequest::InRemediation(_)
+            JudgeRequest::ProveGate { ref node, .. } if self.guards_vote => {
+                let (subject, resource_version) = (node.member, node.resource_version.clone());
+                self.post(
+                    n,
+                    ms(1),
+                    Post::Judgement(JudgeEvent::GateProven {
+                        subject,
+                        resource_version,
+                    }),
+                );
+            }
+            JudgeRequest::ProveGate { .. }
+            | JudgeRequest::SendGateNotices(_)
+            | JudgeRequest::InRemediation(_)
             | JudgeRequest::Lost(_)
             | JudgeRequest::SharedIdentity(_)
             | JudgeRequest::SendStuckPods { .. }

@@ -70,6 +70,8 @@ pub(super) struct RemediationHarness {
     pub(super) reads_of_ledger: usize,
     /// Whether the judge answers confirmation requests.
     pub(super) answers_looks: bool,
+    /// Whether all guards of a gate vote.
+    pub(super) guards_vote: bool,
     /// Whether the watch of the pause switch shows nothing.
     pub(super) switch_fails: bool,
     /// The steward that makes this write (counted from 1) dies directly after it. The answer is lost.
@@ -120,6 +122,7 @@ impl RemediationHarness {
             watches: true,
             reads_of_ledger: 0,
             answers_looks: true,
+            guards_vote: true,
             switch_fails: false,
             kill_after: None,
             latency: ms(5),

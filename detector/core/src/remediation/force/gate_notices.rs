@@ -1,0 +1,162 @@
+//! Tells the agents of Nodes with a [gate](crate::gate) what they cannot see: the stewards' mode, whether a pod could be forced
+//! there, and whether their Node has changed.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::gate::{GateNotice, Label};
+use crate::identity::{BootId, IncidentId, MemberId};
+use crate::remediation::api::objects::Node;
+use crate::remediation::api::{Answer, Call, Outcome};
+use crate::remediation::context::Context;
+use crate::remediation::force::coverage::may_wait;
+use crate::remediation::purpose::Purpose;
+use crate::remediation::settings::Mode;
+use crate::time::Instant;
+use crate::verdict::JudgeRequest;
+
+/// Interval of the notices to one agent.
+const NOTICE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Notices go out in batches of at most this size, with this pause, so that they delay no verdict. 5,000 take 2.5 s.
+const BATCH: usize = 100;
+const BATCH_PAUSE: Duration = Duration::from_millis(50);
+
+/// The first steward lists the pods of each Node at this interval, if the pause between two lists allows it.
+const LIST_INTERVAL: Duration = Duration::from_secs(5);
+const LIST_PAUSE: Duration = Duration::from_millis(200);
+
+#[derive(Debug)]
+struct GatedNode {
+    digest: u64,
+    has_waiting_pod: Option<bool>,
+    notice_at: Instant,
+    list_at: Instant,
+}
+
+/// The Nodes that have the label, or whose gate is still on.
+#[derive(Debug, Default)]
+pub(crate) struct GateNotices {
+    nodes: BTreeMap<MemberId, GatedNode>,
+    /// None: there is no such Node.
+    due: Option<Instant>,
+    sent_at: Instant,
+    /// Whether a list request is in flight.
+    is_listing: bool,
+    listed_at: Instant,
+}
+
+impl GateNotices {
+    /// Handles a new state of any Node.
+    pub(crate) fn handle_node(&mut self, subject: MemberId, node: &Node, now: Instant) {
+        let is_on = node.boot.is_some_and(|boot| node.armed_gate(boot).is_some());
+        if node.gate_label() == Label::Off && !is_on {
+            return self.remove(subject);
+        }
+        let digest = node.gate_state().digest();
+        let gated = self.nodes.entry(subject).or_insert(GatedNode {
+            digest: !digest,
+            has_waiting_pod: None,
+            notice_at: now,
+            list_at: now,
+        });
+        if std::mem::replace(&mut gated.digest, digest) != digest {
+            gated.notice_at = now;
+            self.due = Some(now);
+        }
+    }
+
+    /// Forgets a Node.
+    pub(crate) fn remove(&mut self, subject: MemberId) {
+        self.nodes.remove(&subject);
+    }
+
+    /// The mode has changed.
+    pub(crate) fn send_all_soon(&mut self, now: Instant) {
+        self.nodes.values_mut().for_each(|gated| gated.notice_at = now);
+        self.due = self.due.map(|_| now);
+    }
+
+    /// When [`Self::send`] has work.
+    pub(crate) fn due(&self) -> Instant {
+        self.due
+            .map_or(Instant::NEVER, |due| due.max(self.sent_at + BATCH_PAUSE))
+    }
+
+    /// Sends the notices and the list request that are due.
+    pub(crate) fn send(&mut self, context: &mut Context) {
+        let now = context.now;
+        if now < self.due() {
+            return;
+        }
+        self.sent_at = now;
+        let mut due: Vec<_> = self
+            .nodes
+            .iter_mut()
+            .filter(|(_, gated)| gated.notice_at <= now)
+            .collect();
+        due.sort_by_key(|(_, gated)| gated.notice_at);
+        let notices = due.into_iter().take(BATCH).map(|(&subject, gated)| {
+            gated.notice_at = now + NOTICE_INTERVAL;
+            // Only the first steward looks, so the knowledge of another one is old.
+            gated.has_waiting_pod.take_if(|_| context.rank != 0);
+            let notice = GateNotice {
+                mode: mode_for(subject, context),
+                has_waiting_pod: gated.has_waiting_pod,
+                digest: gated.digest,
+            };
+            (subject, notice)
+        });
+        let notices: Vec<_> = notices.collect();
+        if !notices.is_empty() {
+            context.ask(JudgeRequest::SendGateNotices(notices));
+        }
+        let list_at = self.list_pods(context);
+        self.due = self
+            .nodes
+            .values()
+            .map(|gated| gated.notice_at.min(list_at))
+            .min();
+    }
+
+    /// Lists the pods of the Node that has waited longest, if that is due. Returns when to call it again.
+    fn list_pods(&mut self, context: &mut Context) -> Instant {
+        let next = self.nodes.iter_mut().min_by_key(|(_, gated)| gated.list_at);
+        let Some((&subject, gated)) = next.filter(|_| context.rank == 0 && !self.is_listing) else {
+            return Instant::NEVER;
+        };
+        let due = gated.list_at.max(self.listed_at + LIST_PAUSE);
+        if context.now < due {
+            return due;
+        }
+        (gated.list_at, self.listed_at, self.is_listing) = (context.now + LIST_INTERVAL, context.now, true);
+        let incident = context.incident(IncidentId(0), subject, BootId(0));
+        let node = incident.node.clone();
+        context.send(&incident, None, Call::ListPods { node }, Purpose::FindWaitingPods);
+        Instant::NEVER
+    }
+
+    /// Handles the answer to a list request.
+    pub(crate) fn handle_list(&mut self, subject: MemberId, outcome: &Outcome, now: Instant) {
+        (self.is_listing, self.due) = (false, Some(now));
+        if let (Some(gated), Outcome::Done(Answer::Pods(pods))) = (self.nodes.get_mut(&subject), outcome) {
+            let has_one = Some(pods.iter().any(may_wait));
+            if std::mem::replace(&mut gated.has_waiting_pod, has_one) != has_one {
+                gated.notice_at = now;
+            }
+        }
+    }
+}
+
+/// A gate drops packets only if a commit could follow. Otherwise, it would be a risk without gain.
+fn mode_for(subject: MemberId, context: &Context) -> Mode {
+    let could_commit = context.config.settings.force.is_some()
+        && !context.is_dry_run_on(subject)
+        && context.do_all_stewards_keep_fences()
+        && context.hold_of_node(subject).is_none();
+    if could_commit {
+        Mode::Enforce
+    } else {
+        Mode::Observe
+    }
+}

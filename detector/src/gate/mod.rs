@@ -1,0 +1,78 @@
+//! The host's side of the [gate](detector_core::gate), beyond its hooks: facts about the machine, its reboot, and the way out for
+//! an operator (IO).
+
+mod bypass;
+mod machine;
+mod open;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use detector_core::gate::{GateInput, HookOrder, Obstacle};
+
+use crate::datapath::{HookFault, Hooks, MappedGate};
+
+pub use machine::may_be_virtual;
+pub use open::{Opened, open};
+
+/// Executes the orders of the gate on the thread of the hooks.
+pub struct GateWorker {
+    map: Option<Arc<MappedGate>>,
+    /// Id of the agent's cgroup, once it was found.
+    cgroup: Option<u64>,
+    /// The last fault in the log.
+    logged: Option<HookFault>,
+}
+
+impl GateWorker {
+    /// Creates the worker for this gate.
+    #[must_use]
+    pub const fn new(map: Option<Arc<MappedGate>>) -> Self {
+        Self {
+            map,
+            cgroup: None,
+            logged: None,
+        }
+    }
+
+    /// Executes an order, and returns its result if it has one.
+    pub fn execute(&mut self, order: HookOrder, hooks: &mut Hooks) -> Option<GateInput> {
+        let result = match order {
+            HookOrder::Check(number) => return Some(GateInput::Hooks(number, self.check(hooks))),
+            HookOrder::Detach => hooks.detach_gate().map_err(|error| error.reason()),
+            HookOrder::Flush => hooks.flush_gate().map_err(|error| error.to_string()),
+            HookOrder::Reboot => machine::reboot(hooks).map_err(|error| error.to_string()),
+        };
+        let fault = (Obstacle::Hooks, format!("{order:?}: {}", result.err()?));
+        if self.logged.replace(fault.clone()).as_ref() != Some(&fault) {
+            tracing::error!(error = fault.1, "an order of the gate has failed");
+        }
+        None
+    }
+
+    fn check(&mut self, hooks: &mut Hooks) -> Result<(), Obstacle> {
+        // A command that an operator runs in the container later must not switch the gate off.
+        self.cgroup = self.cgroup.or_else(machine::own_cgroup);
+        if let Some(map) = &self.map {
+            map.agent_cgroup.set(self.cgroup.unwrap_or(0));
+        }
+        let result = hooks
+            .check_gate()
+            .and_then(|()| bypass::find(Path::new("/sys/class"), &machine::mounts()).map_or(Ok(()), Err))
+            .and_then(|()| {
+                self.cgroup
+                    .map(drop)
+                    .ok_or((Obstacle::SharedCgroup, String::new()))
+            });
+        if let Err(fault @ (obstacle, detail)) = &result
+            && self.logged.replace(fault.clone()).as_ref() != Some(fault)
+        {
+            tracing::warn!(
+                detail,
+                "this host allows no gate, because {}",
+                obstacle.describe().0
+            );
+        }
+        result.map_err(|(obstacle, _)| obstacle)
+    }
+}
