@@ -81,6 +81,8 @@ impl Need<'_> {
                 "dmsetup",
                 "e2fsprogs",
                 "iproute2",
+                "nbd-client",
+                "nbdkit",
                 "qemu-system-x86",
                 "qemu-utils",
             ],

@@ -33,7 +33,7 @@ const IMAGES_TIME: Duration = Duration::from_secs(10);
 const QUICK_GUESTS: &[&str] = &["--kernel=6.1", "--scene=echo"];
 
 /// Guests with `--all`: the same checks as all parts in [`SLOW_PARTS`]. In the first two, two guests run at a time.
-const ALL_GUESTS: [&[&str]; 4] = [
+const ALL_GUESTS: [&[&str]; 5] = [
     &[
         "--kernel=5.10",
         "--kernel=6.1",
@@ -50,10 +50,11 @@ const ALL_GUESTS: [&[&str]; 4] = [
         "--scene=softirq",
     ],
     &["--kernel=6.1", "--scene=cluster"],
+    &["--kernel=6.12", "--scene=gate"],
 ];
 
 /// These scenes run several agents and stewards. On emulated processors, the unoptimised detector is too slow for them.
-const OPTIMISED_SCENES: [&str; 3] = ["--scene=key", "--scene=mesh", "--scene=cluster"];
+const OPTIMISED_SCENES: [&str; 4] = ["--scene=key", "--scene=mesh", "--scene=cluster", "--scene=gate"];
 
 /// A part of the slow tests.
 #[derive(Clone, Copy)]
@@ -67,7 +68,7 @@ enum SlowPart {
 }
 
 /// `--slow-part` runs one of these parts. The number of commits selects it, so the parts take turns.
-const SLOW_PARTS: [SlowPart; 13] = [
+const SLOW_PARTS: [SlowPart; 14] = [
     SlowPart::Tests(Group::Simulation),
     SlowPart::Guests(&["--kernel=5.10", "--scene=echo"]),
     SlowPart::Guests(&["--kernel=newest", "--scene=echo"]),
@@ -80,6 +81,7 @@ const SLOW_PARTS: [SlowPart; 13] = [
     SlowPart::Guests(&["--kernel=newest", "--scene=key"]),
     SlowPart::Guests(&["--kernel=6.1", "--scene=softirq"]),
     SlowPart::Guests(&["--kernel=6.1", "--scene=cluster"]),
+    SlowPart::Guests(&["--kernel=6.12", "--scene=gate"]),
     SlowPart::Comparison,
 ];
 
@@ -192,7 +194,8 @@ impl<'a> Tests<'a> {
             setup::install_packages(&steps, &needs).map(|()| String::new())
         });
         let has_labs = !self.options.no_labs && !self.options.vm;
-        let has_clusters = has_labs || (self.options.vm && self.options.guests.has_cluster());
+        let has_clusters = has_labs
+            || (self.options.vm && (self.options.guests.has_cluster() || self.options.guests.has_gate()));
         let (built, control_plane) = std::thread::scope(|scope| {
             let build_programs = || {
                 let mut programs =

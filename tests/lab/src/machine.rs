@@ -1,6 +1,7 @@
 //! One host of a lab: a Kubernetes node with its own network, PID, mount and host-name namespaces.
 
 use std::fs;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -73,11 +74,16 @@ impl Machine {
         self.namespace.path()
     }
 
-    /// Fails if the host has ended without a power cut.
+    /// Fails if the host has ended without a power cut. One that has asked for a reboot is off until it is healed.
     pub(crate) fn check(&mut self, layout: &Layout) -> Result<()> {
         if self.power == Power::On
             && let Some(status) = self.init.child().try_wait()?
         {
+            // This is how reboot(2) ends a PID namespace.
+            if status.signal() == Some(libc::SIGHUP) {
+                self.power = Power::Off;
+                return Ok(());
+            }
             let log = layout.log(&format!("{}/init", self.host.name()));
             bail!(
                 "{} ended: {}\n{}",

@@ -20,7 +20,7 @@ const GONE_LIMIT: Duration = Duration::from_secs(20);
 pub enum Power {
     /// The host runs.
     On,
-    /// The power was cut: no process runs, and the host has no link.
+    /// The power was cut, or the host has asked for a reboot: no process runs, and the host has no link.
     Off,
     /// All processes are stopped, but the kernel runs.
     Paused,

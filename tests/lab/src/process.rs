@@ -63,6 +63,10 @@ pub fn output(command: &mut Command, limit: Duration) -> Result<String> {
 /// # Errors
 /// Fails if the kernel refuses a pidfd.
 pub fn wait_for(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
+    // A child that was waited for has no process id any more.
+    if let Some(status) = child.try_wait()? {
+        return Ok(Some(status));
+    }
     let pid = Pid::from_child(child);
     let fd = pidfd_open(pid, PidfdFlags::empty()).context("pidfd_open")?;
     let limit = Timespec::try_from(limit)?;

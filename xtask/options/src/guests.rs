@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use crate::{CLUSTER_KERNEL, KERNELS, SCENES};
+use crate::{CLUSTER_KERNEL, GATE_KERNEL, KERNELS, SCENES};
 
 /// Boots guests with other kernels and runs checks in them.
 #[derive(Debug, Clone, Default, Args)]
@@ -22,8 +22,17 @@ impl GuestOptions {
     /// Whether the Kubernetes cluster of guests runs. It runs only if its name is given, and has only one kernel.
     #[must_use]
     pub fn has_cluster(&self) -> bool {
-        let mut kernels = self.kernels.iter();
-        self.scenes.iter().any(|scene| scene == "cluster")
-            && (self.kernels.is_empty() || kernels.any(|kernel| kernel == CLUSTER_KERNEL))
+        self.names("cluster", CLUSTER_KERNEL)
+    }
+
+    /// The same for the guest with a gate, which joins a lab.
+    #[must_use]
+    pub fn has_gate(&self) -> bool {
+        self.names("gate", GATE_KERNEL)
+    }
+
+    fn names(&self, scene: &str, kernel: &str) -> bool {
+        self.scenes.iter().any(|named| named == scene)
+            && (self.kernels.is_empty() || self.kernels.iter().any(|named| named == kernel))
     }
 }

@@ -25,8 +25,11 @@ pub const KERNELS: [&str; 5] = ["5.10", "6.1", "6.12", "6.18", "newest"];
 /// The kernel of the nodes in the cluster of guests. With the newest one, the container runtime of Debian 12 hangs.
 pub const CLUSTER_KERNEL: &str = "6.1";
 
+/// The kernel of the guest with a gate.
+pub const GATE_KERNEL: &str = "6.12";
+
 /// Names of the groups of checks in guests.
-pub const SCENES: [&str; 6] = ["echo", "lockdown", "key", "mesh", "softirq", "cluster"];
+pub const SCENES: [&str; 7] = ["echo", "lockdown", "key", "mesh", "softirq", "cluster", "gate"];
 
 /// Parser for the values of the detector's `--profile`: a name, or a window.
 pub const PROFILES: fn(&str) -> Result<String, String> = profile;

@@ -3,6 +3,7 @@
 //! A run has six parts of the same length, with the same loads and restarts. The first part warms up. The second one is
 //! compared with the last one.
 
+mod gates;
 mod growth;
 mod sampler;
 mod schedule;
@@ -43,6 +44,9 @@ const LAST: Duration = Duration::from_secs(2);
 
 /// Runs the bench. After a failure, it reports the samples until then.
 pub(super) fn run(options: &SoakOptions, detector: &Path) -> Result<ExitCode> {
+    if options.gates {
+        return gates::run(options, detector);
+    }
     let part = Duration::from_secs(options.minutes * 60) / u32::try_from(PARTS)?;
     let limit = usize::try_from(part.as_secs() / SHORTEST_ROUND.as_secs())?;
     ensure!(

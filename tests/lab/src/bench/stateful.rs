@@ -2,6 +2,7 @@
 #![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
 mod figures;
+mod gate;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -30,7 +31,7 @@ pub(super) fn run(wanted: &StatefulOptions, detector: &Path) -> Result<ExitCode>
     let mut code = ExitCode::SUCCESS;
     let is_wanted = |part: &&Part| wanted.only.is_empty() || wanted.only.contains(part);
     for &part in Part::all().iter().filter(is_wanted) {
-        let outcome = measure(part, wanted.kills, detector).and_then(|run| {
+        let outcome = measure(part, wanted, detector).and_then(|run| {
             let verdict = run.check();
             figures.add(run)?;
             verdict
@@ -44,14 +45,16 @@ pub(super) fn run(wanted: &StatefulOptions, detector: &Path) -> Result<ExitCode>
     Ok(code)
 }
 
-fn measure(part: Part, kills: u8, detector: &Path) -> Result<Run> {
+fn measure(part: Part, wanted: &StatefulOptions, detector: &Path) -> Result<Run> {
     let (engine, driver, detector) = match part {
         Part::Control => (Engine::Postgres, Driver::Attaching, None),
         Part::Stock => (Engine::Postgres, Driver::Revoking, None),
         Part::Storage | Part::Cable | Part::DefaultKubelet => {
             (Engine::Postgres, Driver::Revoking, Some(detector))
         }
-        Part::Off => (Engine::MariaDb, Driver::Plain, Some(detector)),
+        Part::Off | Part::Gate | Part::GateCable | Part::GateSwitch => {
+            (Engine::MariaDb, Driver::Plain, Some(detector))
+        }
     };
     let options = Options {
         quick_node_status: part != Part::DefaultKubelet,
@@ -81,8 +84,19 @@ fn measure(part: Part, kills: u8, detector: &Path) -> Result<Run> {
                     .map(|at| at.ms_since(cut.started)),
             );
         }
-        Part::Storage | Part::Off | Part::Cable | Part::DefaultKubelet => {
-            for number in 1..=kills {
+        Part::GateCable => {
+            gate::pull_cables(&lab, &database, wanted.cables, &mut run)?;
+            run.audit = Some(database.audit()?);
+        }
+        Part::GateSwitch => {
+            gate::take_all_links(&lab, &database, &mut run)?;
+            run.audit = Some(database.audit()?);
+        }
+        Part::Storage | Part::Off | Part::Cable | Part::DefaultKubelet | Part::Gate => {
+            if part == Part::Gate {
+                run.open_gate_ns = Some(gate::cost(&lab, &database)?);
+            }
+            for number in 1..=wanted.kills {
                 fail(&lab, &database, part, &mut run).with_context(|| format!("failure {number}"))?;
             }
             run.audit = Some(database.audit()?);
@@ -94,6 +108,9 @@ fn measure(part: Part, kills: u8, detector: &Path) -> Result<Run> {
 /// Lets the database's node fail once, and brings it back.
 fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result<()> {
     let began = Instant::now();
+    if part == Part::Gate {
+        gate::arm(lab, database)?;
+    }
     let failure = Move::watch(lab, database)?;
     let victim = &failure.victim;
     run.failures += 1;
@@ -134,10 +151,7 @@ fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result
         format!("{step} {:.0} ms", at.ms_since(start))
     });
     boot(lab, victim)?;
-    run.false_verdicts += Reaction::since(lab, victim, start)?.timeline.false_verdicts;
-    // Stewards remember deaths, and the recovery time of a node doubles with each one.
-    lab.restart_stewards()?;
-    await_alive(lab, LIMIT)?;
+    end_round(lab, victim, start, run)?;
     let took = began.elapsed().as_secs_f64();
     eprintln!(
         "{:>3} {}: {}; the round took {took:.0} s",
@@ -146,4 +160,11 @@ fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result
         times.join(", ")
     );
     Ok(())
+}
+
+fn end_round(lab: &Lab, victim: &str, start: Moment, run: &mut Run) -> Result<()> {
+    run.false_verdicts += Reaction::since(lab, victim, start)?.timeline.false_verdicts;
+    // Stewards remember deaths, and the recovery time of a node doubles with each one.
+    lab.restart_stewards()?;
+    await_alive(lab, LIMIT)
 }

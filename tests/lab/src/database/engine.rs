@@ -53,6 +53,14 @@ impl Engine {
         }
     }
 
+    /// The port of its pod.
+    pub(crate) const fn port(self) -> u16 {
+        match self {
+            Self::Postgres => 5432,
+            Self::MariaDb => 3306,
+        }
+    }
+
     pub(super) fn address(self) -> SocketAddr {
         let port = match self {
             Self::Postgres => 30_081,

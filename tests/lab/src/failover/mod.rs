@@ -4,6 +4,7 @@
 
 pub mod callers;
 pub mod gap;
+pub mod gate;
 pub mod production;
 pub mod round;
 pub mod standstill;

@@ -127,9 +127,9 @@ impl Fence {
 /// Follows a database from the node on which it runs now to another one.
 #[derive(Debug)]
 pub struct Move<'a> {
-    lab: &'a Lab,
-    database: &'a Database<'a>,
-    old: PodState,
+    pub(super) lab: &'a Lab,
+    pub(super) database: &'a Database<'a>,
+    pub(super) old: PodState,
     watcher: Watcher,
     /// The node that it must leave.
     pub victim: String,
@@ -233,6 +233,16 @@ impl<'a> Move<'a> {
             self.lab.kubectl(&delete).map(drop)
         };
         self.pull_cable(force).map(drop)
+    }
+
+    /// When the victim got the taint of a commit. None: it has not.
+    #[must_use]
+    pub fn committed_at(&self) -> Option<Moment> {
+        let is_commit = |object: &ObjectState| matches!(object, ObjectState::Node { name, taints, .. } if *name == self.victim && taints.iter().any(|key| key == OUT_OF_SERVICE));
+        let mut changes = self.watcher.changes().into_iter();
+        changes
+            .find(|change| is_commit(&change.object))
+            .map(|change| change.at)
     }
 
     /// The time at which a pod was first in this state.

@@ -145,6 +145,12 @@ impl Storage {
 }
 
 impl Volume {
+    /// The address of its server.
+    #[must_use]
+    pub const fn address(&self) -> SocketAddrV4 {
+        self.address
+    }
+
     /// Who has used the volume so far, by the server's log.
     ///
     /// # Errors

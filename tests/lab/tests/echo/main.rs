@@ -12,6 +12,7 @@ mod checks;
 mod congestion;
 mod fallback;
 mod faults;
+mod gate;
 mod hooks;
 mod interface_problems;
 mod interfaces;

@@ -21,14 +21,17 @@ const FORCE_AFTER_MS: f64 = 3_500.0;
 const PATIENCE: Duration = Duration::from_secs(6);
 
 /// Runs a test in a lab with a storage server. The end of the lab fails if a process still waits for a volume.
-fn in_lab(detector: Option<&Path>, test: impl FnOnce(&Lab, &mut Storage) -> Result<()>) -> Result<()> {
+pub(crate) fn in_lab(
+    detector: Option<&Path>,
+    test: impl FnOnce(&Lab, &mut Storage) -> Result<()>,
+) -> Result<()> {
     let lab = stateful::up(&stateful::options(detector), &Launcher::program(LAB))?;
     test(&lab, &mut Storage::start(&lab)?)?;
     lab.down()
 }
 
 /// Checks that the data is intact after one move.
-fn audit(database: Database<'_>) -> Result<()> {
+pub(crate) fn audit(database: Database<'_>) -> Result<()> {
     assert_eq!(database.volume().writers()?.mounts, [FIRST_NODE, SECOND_NODE]);
     let audit = database.audit()?;
     eprintln!("{audit:?}");

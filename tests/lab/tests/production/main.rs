@@ -3,6 +3,7 @@
 //! same. `bench failover --production` measures the times.
 
 mod databases;
+mod gate;
 mod leaders;
 mod reports;
 mod webhooks;

@@ -15,6 +15,15 @@ pub(super) struct CheckCount {
 }
 
 impl CheckCount {
+    /// Counts and prints the result of one check.
+    pub(super) fn add_check(&mut self, name: &str, outcome: Result<()>) {
+        if outcome.is_ok() {
+            println!("ok: {name}");
+            self.add(&Outcome::Passed);
+        }
+        self.add_error(name, outcome);
+    }
+
     /// Adds a check.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         match outcome {

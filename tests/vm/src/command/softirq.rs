@@ -14,7 +14,6 @@ use xtask_options::SoftirqOptions;
 use super::BuiltPrograms;
 use super::count::CheckCount;
 use crate::kernel::{Kernel, Line};
-use crate::results::Outcome;
 use crate::softirq::{DEFAULT_MODE, Load, Loaded, MeshPrograms, StallResults, StallTest};
 
 /// With a fix, the longest gap may be so many times that of a kernel that delays no softirqs.
@@ -30,7 +29,8 @@ impl BuiltPrograms {
     }
 }
 
-/// Measures and prints the whole table. Results replace those of the same case in the file. Fails if a check does, or if a fix leaves longer gaps than the control has.
+/// Measures and prints the whole table. Results replace those of the same case in the file. Fails if a check does, or if a
+/// fix leaves longer gaps than the control has.
 pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: &Path) -> Result<ExitCode> {
     let programs = programs.for_meshes()?;
     let time = Duration::from_secs(options.seconds);
@@ -61,7 +61,7 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                 };
                 let (loaded, loads): (Loaded, &[Load]) = match (case.as_str(), mode.as_str()) {
                     ("guards", DEFAULT_MODE) => {
-                        add(&mut count, &name, test.check_guards(&mut progress));
+                        count.add_check(&name, test.check_guards(&mut progress));
                         continue;
                     }
                     ("guards", _) | ("flood" | "twelve", "leave") => continue,
@@ -86,7 +86,7 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                     all.push(results);
                     outcome
                 });
-                add(&mut count, &name, outcome);
+                count.add_check(&name, outcome);
                 if let Some(path) = &options.json {
                     fs::write(path, report::list(&all)? + "\n")
                         .with_context(|| path.display().to_string())?;
@@ -108,7 +108,7 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                 results.loaded.word(),
                 results.mode
             );
-            add(&mut count, &name, compare_gaps(results, control));
+            count.add_check(&name, compare_gaps(results, control));
         }
     }
     Ok(if count.failed == 0 {
@@ -142,16 +142,6 @@ fn check(results: &StallResults) -> Result<()> {
     let errors = results.find_errors();
     ensure!(errors.is_empty(), errors.join("; "));
     Ok(())
-}
-
-fn add(count: &mut CheckCount, name: &str, outcome: Result<()>) {
-    match outcome {
-        Ok(()) => {
-            println!("ok: {name}");
-            count.add(&Outcome::Passed);
-        }
-        failed => count.add_error(name, failed),
-    }
 }
 
 /// Checks kernels, of which some can stall. A stalled host must not be declared dead. With no option given, a host must not
@@ -188,7 +178,7 @@ pub(super) fn test(
             programs: &programs,
             folder: &folder.join(&name),
         };
-        add(count, &name, guards.check_guards(&mut progress));
+        count.add_check(&name, guards.check_guards(&mut progress));
         print!("\n{}", StallResults::HEAD);
         for (mode, loads) in modes {
             let name = format!("softirq-{}-{mode}", line.name());
@@ -198,7 +188,7 @@ pub(super) fn test(
                 ..guards
             };
             let results = test.measure(Loaded::Subject, loads, Duration::from_secs(8), &mut progress);
-            add(count, &name, results.and_then(|results| check(&results)));
+            count.add_check(&name, results.and_then(|results| check(&results)));
         }
     }
     Ok(())

@@ -11,16 +11,16 @@ use clap::Args;
 use detector_lab::cache::Cache;
 use detector_lab::progress::Progress;
 use serde::Serialize;
-use xtask_options::{CLUSTER_KERNEL, GuestOptions};
+use xtask_options::{CLUSTER_KERNEL, GATE_KERNEL, GuestOptions};
 
 use super::count::CheckCount;
 use super::programs::{BuiltPrograms, existing};
 use super::softirq;
 use crate::cluster;
+use crate::gate;
 use crate::kernel::{Kernel, Line};
 use crate::matrix::{self, CheckSelection};
 use crate::mesh;
-use crate::results::Outcome;
 use crate::signal_programs::SignalPrograms;
 use crate::table::Table;
 
@@ -96,9 +96,11 @@ pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
         count.add_error("softirq", outcome);
     }
     if options.guests.has_cluster() {
-        match check_cluster(&programs, folder) {
-            Ok(()) => count.add(&Outcome::Passed),
-            failed => count.add_error("cluster", failed),
+        count.add_check("cluster", check_cluster(&programs, folder));
+    }
+    if options.guests.has_gate() {
+        for fault in gate::Fault::ALL {
+            count.add_check(&format!("gate: {fault:?}"), check_gate(fault, &programs, folder));
         }
     }
     println!("\n{}", count.result_line(started.elapsed()));
@@ -176,12 +178,32 @@ fn check_mesh(
 fn check_cluster(programs: &BuiltPrograms, folder: &Path) -> Result<()> {
     let mut progress = Progress::terminal();
     let kernel = super::kernel(CLUSTER_KERNEL, &mut progress)?;
-    let programs = cluster::Programs {
+    cluster::run(
+        &kernel,
+        &lab_programs(programs)?,
+        &folder.join("cluster"),
+        &mut progress,
+    )
+}
+
+fn check_gate(fault: gate::Fault, programs: &BuiltPrograms, folder: &Path) -> Result<()> {
+    let kernel = super::kernel(GATE_KERNEL, &mut Progress::terminal())?;
+    let found = gate::run(
+        fault,
+        &kernel,
+        &lab_programs(programs)?,
+        &folder.join(format!("gate-{fault:?}")),
+    )?;
+    println!("{fault:?} on {kernel}: {found}");
+    Ok(())
+}
+
+fn lab_programs(programs: &BuiltPrograms) -> Result<cluster::Programs> {
+    Ok(cluster::Programs {
         init: programs.init()?,
         detector: programs.detector().to_owned(),
         lab: programs.find("lab")?,
-    };
-    cluster::run(&kernel, &programs, &folder.join("cluster"), &mut progress)
+    })
 }
 
 /// Writes a result as JSON, and prints its path.

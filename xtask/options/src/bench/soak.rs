@@ -15,6 +15,9 @@ pub struct SoakOptions {
     /// Seed of the load and the restarts
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
+    /// Runs four Kubernetes nodes with armed gates instead, kills their agents, and counts the dropped packets
+    #[arg(long)]
+    pub gates: bool,
     /// Writes the figures to this file
     #[arg(long, value_name = "FILE", value_parser = absolute_path)]
     pub json: Option<PathBuf>,

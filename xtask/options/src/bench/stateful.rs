@@ -7,9 +7,12 @@ use clap::{Args, ValueEnum};
 /// Lets the node of a real database fail, and checks the data afterwards.
 #[derive(Debug, Args)]
 pub struct StatefulOptions {
-    /// Failures in each part, except control and stock, which have one
+    /// Failures in each part, except control, gate_switch and stock, which have one, and gate_cable
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..))]
     pub kills: u8,
+    /// Pulled cables in the part gate_cable
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u8).range(1..))]
+    pub cables: u8,
     /// Measures only these parts. They replace the same parts in the report that the file already holds
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     pub only: Vec<StatefulPart>,
@@ -30,6 +33,12 @@ pub enum StatefulPart {
     Off,
     /// As storage, but the node is only cut off, and comes back
     Cable,
+    /// Power cuts, with MariaDB on a volume without attach, and the gate; also the cost of an open gate
+    Gate,
+    /// As gate, but the cable is pulled, and comes back at a random time
+    GateCable,
+    /// As gate, but all links are away for 30 s
+    GateSwitch,
     /// As storage, with the kubelet's default settings
     DefaultKubelet,
     /// As storage, without the detector: up to eight minutes

@@ -25,6 +25,15 @@ pub(super) struct Run {
     pub(super) audit: Option<Audit>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control_second_writes: Option<usize>,
+    /// Connections that an old pod accepted after the commit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) late_answers: Option<usize>,
+    /// Hosts that rebooted although no commit was due.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reboots: Option<usize>,
+    /// Time of an open gate for a packet, above that of an empty program.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) open_gate_ns: Option<usize>,
     /// The times of each step, in ms. The document has them as series.
     #[serde(skip)]
     samples: BTreeMap<&'static str, Vec<f64>>,
@@ -44,7 +53,8 @@ fn empty_report() -> Report {
     let config = json!({
         "nodes": 3, "stewards": 3, "profile": "lan", "stock_limit_s": STOCK_LIMIT.as_secs(),
         "legend": "off/forced, off/ready and off/answers count from the start of kubectl detector fence; \
-            stock/answers has no sample if the database did not commit within the limit",
+            stock/answers has no sample if the database did not commit within the limit; \
+            gate_cable has the lengths of its gaps; gate_switch/answers counts from the return of the links",
     });
     Report::new("stateful", config)
 }
@@ -58,6 +68,9 @@ impl Run {
             false_verdicts: 0,
             audit: None,
             control_second_writes: None,
+            late_answers: None,
+            reboots: None,
+            open_gate_ns: None,
             samples: BTreeMap::new(),
         }
     }
@@ -67,12 +80,17 @@ impl Run {
         self.samples.entry(step).or_default().extend(ms);
     }
 
-    /// Fails if data was damaged, or if the control has shown no second writer.
+    /// Fails if data was damaged or a gate has failed, or if the control has shown no second writer.
     pub(super) fn check(&self) -> Result<()> {
         ensure!(
             self.control_second_writes != Some(0),
             "the judge has missed the second writer"
         );
+        ensure!(
+            self.late_answers.unwrap_or(0) == 0,
+            "an old pod has answered after the commit"
+        );
+        ensure!(self.reboots.unwrap_or(0) == 0, "a host has rebooted");
         self.audit.as_ref().map_or(Ok(()), Audit::check)
     }
 }
@@ -121,7 +139,7 @@ impl Figures {
     }
 
     /// The totals. One is `None` if no part has measured it.
-    fn totals(&self) -> [(&'static str, Option<usize>); 3] {
+    fn totals(&self) -> [(&'static str, Option<usize>); 6] {
         let sum = |of: fn(&Run) -> Option<usize>| self.runs.iter().filter_map(of).reduce(|a, b| a + b);
         [
             (
@@ -130,6 +148,9 @@ impl Figures {
             ),
             ("lost_rows", sum(|run| Some(run.audit.as_ref()?.lost_rows))),
             ("control_second_writes", sum(|run| run.control_second_writes)),
+            ("late_answers", sum(|run| run.late_answers)),
+            ("reboots", sum(|run| run.reboots)),
+            ("open_gate_ns", sum(|run| run.open_gate_ns)),
         ]
     }
 

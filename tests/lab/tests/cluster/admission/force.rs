@@ -265,7 +265,7 @@ pub(super) fn tries_with(account: &mut Account<'_>, pods: &Pods, on: &Forced) ->
 
 fn fences(account: &mut Account<'_>) {
     let dead = "a fence only for a Node with the taint dead";
-    let form = "the annotation fenced is BOOT/off or BOOT/storage";
+    let form = "the annotation fenced is BOOT/off, BOOT/storage or BOOT/gate";
     let boot = "the taint out-of-service only as steward.BOOT, with the boot of the annotation fenced";
     let alone = "the annotation fenced only with the taint out-of-service";
     let stays = "the annotation fenced stays as long as the steward's taint out-of-service";
@@ -282,7 +282,7 @@ fn fences(account: &mut Account<'_>) {
             dead,
         ),
         (node("rebooted", &[annotate(OFF)]), dead),
-        (commit("dead", "00000000000000b0/gate", BY_STEWARD), form),
+        (commit("dead", "00000000000000b0/watchdog", BY_STEWARD), form),
         (commit("dead", "00000000000000b0/off/a", BY_STEWARD), form),
         (node("by-operator", &[annotate("b0/off")]), form),
         (node("fenced", &[annotate("")]), form),
