@@ -135,7 +135,7 @@ impl Echo {
 }
 
 /// The values that the agent stores in the kernel after it has written to its Node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Setting {
     /// Member id of the host, which stands for the UID of that Node.
     pub host: u64,
@@ -415,6 +415,9 @@ impl LastPackets {
 
 /// Maximum number of the host's addresses in the map `OWN`.
 pub const MAX_OWN_ADDRESSES: u32 = 1_024;
+
+/// The host's own TCP passes a shut gate on these ports, at either end: BGP, etcd's clients and peers, and the API server.
+pub const CONTROL_PORTS: [u16; 4] = [179, 2379, 2380, 6443];
 
 const _: () = assert!(size_of::<Gate>() == Gate::WORDS * 8);
 const _: () = assert!(size_of::<LastPackets>() == LastPackets::WORDS * 8);

@@ -1,7 +1,8 @@
 //! Decides which packets pass a shut gate, beside those of the agent. They keep the host reachable, so that the gate can open
-//! again. None of them can carry a pod's write.
+//! again. No storage protocol uses their ports, and the agent checks that no connection gets one as its source port.
 
 use detector_common::echo_route::{ipv4_header_words, ipv6_header_words};
+use detector_common::gate::CONTROL_PORTS;
 use zerocopy::FromBytes;
 
 use crate::headers::{Be16, ETHER_IPV4, ETHER_IPV6, PROTOCOL_UDP};
@@ -16,10 +17,6 @@ const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_ICMPV6: u8 = 58;
 
 const SSH: u16 = 22;
-const BGP: u16 = 179;
-const ETCD_CLIENTS: u16 = 2379;
-const ETCD_PEERS: u16 = 2380;
-const API_SERVER: u16 = 6443;
 const DHCP_SERVER: u16 = 67;
 const DHCPV6_SERVER: u16 = 547;
 const BFD: u16 = 3784;
@@ -108,7 +105,7 @@ fn ipv6_passes(packet: &impl Outgoing, port: u16) -> Option<bool> {
 #[inline(always)]
 fn ports_pass(protocol: u8, [source, destination]: [Be16; 2], is_own: bool, port: u16) -> bool {
     let (source, destination) = (source.get(), destination.get());
-    let is_control = |port| matches!(port, BGP | ETCD_CLIENTS | ETCD_PEERS | API_SERVER);
+    let is_control = |port| CONTROL_PORTS.contains(&port);
     match (protocol, destination) {
         // A connection to port 22 could be sshfs.
         (PROTOCOL_TCP, _) => is_own && (source == SSH || is_control(source) || is_control(destination)),

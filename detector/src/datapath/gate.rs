@@ -18,6 +18,7 @@ use super::pins::Pins;
 use super::programs::EchoPrograms;
 use super::tc::{attach_tcx, move_to_front};
 use super::{EchoMode, Error, cannot_remove};
+use crate::clock;
 use crate::netlink::Netlink;
 use crate::netlink::link::Link;
 
@@ -141,20 +142,23 @@ impl GateHooks {
         pins.try_for_each(|(_, pin)| std::fs::remove_file(&pin).map_err(|source| cannot_remove(&pin, source)))
     }
 
-    /// Changes each interface that has a hook. Returns the first error, but tries all.
-    pub(super) fn change_links(
-        &self,
-        change: impl Fn(&mut Netlink, &Link) -> io::Result<()>,
-    ) -> io::Result<()> {
+    /// Empties the queues behind the hooks. A gate that has opened again keeps them.
+    pub(super) fn flush(&self) -> io::Result<()> {
+        let now = || clock::since_boot(clock::now()).0;
+        let is_shut = || self.map.as_ref().is_some_and(|map| map.gate.is_shut(now()));
         let mut netlink = Netlink::open()?;
-        let mut one = |(index, _)| {
-            let link = netlink.link(index)?;
-            change(&mut netlink, &link)
-        };
-        self.pins
-            .gate_links()
-            .into_iter()
-            .map(&mut one)
+        let mut links = netlink.links()?;
+        let hooked = self.pins.gate_links();
+        links.retain(|link| hooked.iter().any(|(index, _)| *index == link.index));
+        netlink.flush_queues(links, is_shut)
+    }
+
+    /// Switches off each interface that has a hook. Returns the first error, but tries all.
+    pub(super) fn disconnect(&self) -> io::Result<()> {
+        let mut netlink = Netlink::open()?;
+        let hooked = self.pins.gate_links().into_iter();
+        hooked
+            .map(|(index, _)| netlink.set_down(index))
             .fold(Ok(()), Result::and)
     }
 }

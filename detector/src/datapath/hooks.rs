@@ -337,7 +337,7 @@ impl Hooks {
     /// # Errors
     /// An interface cannot be changed.
     pub fn flush_gate(&self) -> io::Result<()> {
-        self.gate.change_links(Netlink::flush_queues)
+        self.gate.flush()
     }
 
     /// Switches off each interface that has a hook of the gate.
@@ -345,8 +345,7 @@ impl Hooks {
     /// # Errors
     /// An interface cannot be changed.
     pub fn disconnect_gate(&self) -> io::Result<()> {
-        self.gate
-            .change_links(|netlink, link| netlink.set_down(link.index))
+        self.gate.disconnect()
     }
 
     /// Number of times that hooks were lost so far.

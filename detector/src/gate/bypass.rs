@@ -1,8 +1,9 @@
-//! Finds storage and cards whose traffic does not pass the kernel's network stack, and so passes a shut gate.
+//! Finds storage whose traffic would pass a shut gate: around the kernel's network stack, or by its source port.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use detector_common::gate::CONTROL_PORTS;
 use detector_core::gate::Obstacle;
 
 use crate::datapath::HookFault;
@@ -53,6 +54,22 @@ pub(super) fn find(classes: &Path, mounts: &str) -> Option<HookFault> {
         .find_map(|(obstacle, path)| Some((obstacle, path?.display().to_string())))
 }
 
+/// A port that passes, and that the kernel may choose for any connection. `settings` is `/proc/sys/net/ipv4`, which also
+/// rules IPv6.
+pub(super) fn find_port(settings: &Path) -> Option<HookFault> {
+    let text = |name| fs::read_to_string(settings.join(name)).unwrap_or_default();
+    let (local, reserved) = (text("ip_local_port_range"), text("ip_local_reserved_ports"));
+    let covers = |range: &str, port: u16| {
+        let mut ends = range.split(['-', '\t']).filter_map(|end| end.trim().parse().ok());
+        ends.next()
+            .is_some_and(|first| (first..=ends.next().unwrap_or(first)).contains(&port))
+    };
+    CONTROL_PORTS
+        .into_iter()
+        .find(|&port| covers(&local, port) && !reserved.split(',').any(|range| covers(range, port)))
+        .map(|port| (Obstacle::PortRange, port.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
@@ -88,6 +105,26 @@ mod tests {
             "cgroup /sys/fs/cgroup/rdma cgroup rw,rdma 0 0\nnas:/ /data nfs4 rw,{mount},timeo=600 0 0\n"
         );
         find(root.path(), &mounts).map(|(obstacle, _)| obstacle)
+    }
+
+    #[test]
+    fn port_that_passes_must_be_reserved_or_out_of_the_local_range() {
+        for (local, reserved, expected) in [
+            ("32768\t60999", "", None),
+            ("1024\t65535", "", Some("2379")),
+            ("1024\t65535", "2379-2380,30000-32767", Some("6443")),
+            ("1024\t65535", "2379-2380,6443", None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            fs::write(root.path().join("ip_local_port_range"), format!("{local}\n")).unwrap();
+            fs::write(
+                root.path().join("ip_local_reserved_ports"),
+                format!("{reserved}\n"),
+            )
+            .unwrap();
+            let port = find_port(root.path()).map(|(_, port)| port);
+            assert_eq!(port.as_deref(), expected, "{local}, {reserved}");
+        }
     }
 
     #[test]

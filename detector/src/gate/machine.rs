@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use rustix::system::{RebootCommand, reboot as reboot_call};
+use rustix::thread::{CapabilitySet, capabilities};
 
 use crate::datapath::Hooks;
 use crate::host::processes::GROUPS;
@@ -44,10 +45,15 @@ pub(super) fn own_cgroup() -> Option<u64> {
     Some(fs::metadata(folder).ok()?.ino())
 }
 
+/// Whether this thread has the right to [`reboot`].
+pub(super) fn may_reboot() -> bool {
+    capabilities(None).is_ok_and(|sets| sets.effective.contains(CapabilitySet::SYS_BOOT))
+}
+
 /// Reboots the host at once. A sync would hang behind the gate, and so could the shutdown of a driver.
 ///
-/// If the host is itself a container, only that container ends. An agent whose network is not that of the first process has
-/// no gate before that process, and reboots nothing.
+/// The host is the PID namespace, which is why the agent needs `hostPID`. If that is a container, only it ends. An agent whose
+/// network is not that of the first process has no gate before that process, and reboots nothing.
 pub(super) fn reboot(hooks: &Hooks) -> io::Result<()> {
     let namespace = |path| Ok::<_, io::Error>(fs::metadata(path)?.ino());
     if namespace("/proc/1/ns/net")? != namespace("/proc/thread-self/ns/net")? {

@@ -56,14 +56,14 @@ impl GateWorker {
         if let Some(map) = &self.map {
             map.agent_cgroup.set(self.cgroup.unwrap_or(0));
         }
-        let result = hooks
-            .check_gate()
-            .and_then(|()| bypass::find(Path::new("/sys/class"), &machine::mounts()).map_or(Ok(()), Err))
-            .and_then(|()| {
-                self.cgroup
-                    .map(drop)
-                    .ok_or((Obstacle::SharedCgroup, String::new()))
-            });
+        let unless = |is_fine: bool, obstacle| (!is_fine).then(|| (obstacle, String::new()));
+        let result = hooks.check_gate().and_then(|()| {
+            bypass::find(Path::new("/sys/class"), &machine::mounts())
+                .or_else(|| bypass::find_port(Path::new("/proc/sys/net/ipv4")))
+                .or_else(|| unless(self.cgroup.is_some(), Obstacle::SharedCgroup))
+                .or_else(|| unless(machine::may_reboot(), Obstacle::NoReboot))
+                .map_or(Ok(()), Err)
+        });
         if let Err(fault @ (obstacle, detail)) = &result
             && self.logged.replace(fault.clone()).as_ref() != Some(fault)
         {

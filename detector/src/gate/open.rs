@@ -70,8 +70,8 @@ pub async fn open(
 }
 
 async fn write_off(gate: &Gate, api: impl Future<Output = anyhow::Result<AgentApi>>) -> anyhow::Result<()> {
-    const UNKNOWN: &str =
-        "the Node cannot be read, which would show a fence (see --kubeconfig and --node-name)";
+    const UNKNOWN: &str = "the Node cannot be read, which would show a fence (see --kubeconfig and --node-name; \
+         a shut gate lets this command reach only an IP address, on port 6443)";
     let api = api.await.context(UNKNOWN)?;
     let node = api
         .read_gate()

@@ -26,22 +26,41 @@ const LOOKS: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(20);
 
 impl Netlink {
-    /// Drops the packets that wait in the qdiscs of an interface.
+    /// Drops the packets that wait in the qdiscs of these interfaces, as long as `is_wanted`. Returns the first error, but tries
+    /// all.
     ///
     /// Older kernels do so whenever the length of the queue changes. Newer ones keep the packets, so a qdisc that stays stuck
     /// is replaced by the default one, which loses its settings.
     #[expect(clippy::disallowed_methods, reason = "IO code that waits for the kernel")]
-    pub(crate) fn flush_queues(&mut self, link: &Link) -> io::Result<()> {
-        for look in 0..LOOKS {
-            if self.queued_packets(link.index)? == 0 {
-                return Ok(());
+    pub(crate) fn flush_queues(
+        &mut self,
+        mut links: Vec<Link>,
+        is_wanted: impl Fn() -> bool,
+    ) -> io::Result<()> {
+        let mut results = Vec::new();
+        for look in 0..=LOOKS {
+            links.retain(|link| !matches!(self.queued_packets(link.index), Ok(0)));
+            if links.is_empty() {
+                break;
             }
-            if look == 0 {
-                self.set_queue_length(link.index, link.queue_length.saturating_add(1))?;
-                self.set_queue_length(link.index, link.queue_length)?;
+            for link in links.iter().filter(|_| is_wanted()) {
+                match look {
+                    0 => results.push(self.change_queue_length(link)),
+                    LOOKS => results.push(self.replace_qdisc(link)),
+                    _ => {}
+                }
             }
             std::thread::sleep(PAUSE);
         }
+        results.into_iter().collect()
+    }
+
+    fn change_queue_length(&mut self, link: &Link) -> io::Result<()> {
+        self.set_queue_length(link.index, link.queue_length.saturating_add(1))?;
+        self.set_queue_length(link.index, link.queue_length)
+    }
+
+    fn replace_qdisc(&mut self, link: &Link) -> io::Result<()> {
         tracing::warn!(
             interface = link.name,
             "packets are stuck behind the gate; the interface gets the default qdisc"

@@ -358,7 +358,7 @@ impl AgentLoop {
                 }
                 AgentCommand::AllowOutage => self.hooks.allow_outage(),
                 AgentCommand::Gate(GateCommand::Hooks(order)) => {
-                    _ = self.hooks.outbox.post(ToHooks::Gate(order))
+                    _ = self.hooks.outbox.post(ToHooks::Gate(order));
                 }
                 AgentCommand::Gate(command) => _ = self.outbox.post(FromAgent::Gate(command)),
                 AgentCommand::Event(event) => _ = self.outbox.post(FromAgent::Event(event)),

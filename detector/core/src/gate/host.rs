@@ -37,7 +37,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(12);
 /// A steward's regular message to the agent of a Node with a gate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GateNotice {
-    /// `Enforce` only if this steward would commit the proof Gate for this Node.
+    /// `Enforce` only if this steward may force the pods of this Node.
     pub mode: Mode,
     /// Whether a pod runs there that could be forced. None: this steward has not looked.
     pub has_waiting_pod: Option<bool>,
@@ -124,6 +124,8 @@ pub struct GateHost {
     has_waiting_pod: bool,
     /// Whether a notice has shown another Node than the last read.
     is_node_outdated: bool,
+    /// Whether a notice was valid at the last tick.
+    has_notices: bool,
     hooks: HookState,
     is_off: bool,
     status: GateStatus,
@@ -161,6 +163,7 @@ impl GateHost {
             observe_until: Instant(0),
             has_waiting_pod: false,
             is_node_outdated: false,
+            has_notices: false,
             hooks: HookState {
                 may_exist: false,
                 detaches: 0,
@@ -259,7 +262,10 @@ impl GateHost {
         let keeper = self
             .keeper
             .get_or_insert_with(|| Keeper::new(self.own, self.boot, time));
-        if std::mem::take(&mut self.is_node_outdated) {
+        // The notices also end when the label is removed.
+        let has_notices = now < self.enforce_until.max(self.observe_until);
+        let have_notices_ended = std::mem::replace(&mut self.has_notices, has_notices) && !has_notices;
+        if std::mem::take(&mut self.is_node_outdated) || have_notices_ended {
             keeper.handle_node_change();
         }
         keeper.handle_tick(&map.gate, &conditions, &candidates, time);
@@ -268,7 +274,6 @@ impl GateHost {
         self.execute(&map.gate, time, now);
         self.keep_hooks(label.is_ok() && !self.is_wan, now);
         self.update_status(map, self.obstacle(&map.gate, has_guards, is_withdrawn), time, now);
-        let has_notices = now < self.enforce_until.max(self.observe_until);
         if is_settled && !has_notices && !self.hooks.may_exist {
             (self.keeper, self.tick_at) = (None, Instant::NEVER);
         }

@@ -3,7 +3,7 @@
 //! Each change is one *round*, and rounds never overlap:
 //!
 //! 1. Read the Node. Stop if this boot is fenced, or if the Node is another one than at the arming: a deleted Node has
-//!    forgotten its fence.
+//!    forgotten its fence. In both cases, a host whose gate is shut reboots.
 //! 2. Write a record with a new epoch, based on the version that was read. The write and a commit exclude each other, and
 //!    earlier votes count no more.
 //! 3. Set the kernel, only if that write has succeeded. After any doubt, begin again.
@@ -208,6 +208,12 @@ impl Keeper {
         }
         let is_on = gate.epoch() != OFF;
         if node.member != self.own || (is_on && gate.host() != self.own.0) {
+            // No write can end this epoch any more. No commit rests on a gate that only counts.
+            if is_on && !gate.drops() {
+                self.commands.push_back(Command::Set(Setting::default()));
+            } else if gate.is_shut(now.0) {
+                self.commands.push_back(Command::Reboot);
+            }
             self.armed = None;
             return self.begin_again(now);
         }

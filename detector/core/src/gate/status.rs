@@ -115,13 +115,15 @@ pub enum Obstacle {
     NodeUnwritten = 15,
     Fenced = 16,
     NoAnswer = 17,
+    PortRange = 18,
+    NoReboot = 19,
     #[serde(other)]
     Unknown = u8::MAX,
 }
 
 impl Obstacle {
     /// All that this version knows.
-    pub const KNOWN: [Self; 17] = [
+    pub const KNOWN: [Self; 19] = [
         Self::InvalidLabel,
         Self::Hypervisor,
         Self::WanProfile,
@@ -139,6 +141,8 @@ impl Obstacle {
         Self::NodeUnwritten,
         Self::Fenced,
         Self::NoAnswer,
+        Self::PortRange,
+        Self::NoReboot,
     ];
 
     /// Whether a healthy host with good settings can have it.
@@ -193,9 +197,17 @@ impl Obstacle {
                 "a network card has virtual functions, which bypass the gate",
                 OTHER_PROOF,
             ),
+            Self::PortRange => (
+                "a storage connection could get a source port that passes a shut gate",
+                "add 2379,2380,6443 to net.ipv4.ip_local_reserved_ports, or start ip_local_port_range above them",
+            ),
+            Self::NoReboot => (
+                "the agent could not reboot a fenced host",
+                "add SYS_BOOT to the chart's agent.capabilities",
+            ),
             Self::NoWaitingPod => (
-                "no pod of a StatefulSet, of an operator or with a volume runs there",
-                "none is needed: the gate arms when such a pod arrives",
+                "no pod runs there that it could move, or one has opted out",
+                "none is needed: the gate arms for a pod of a StatefulSet, of an operator or with a volume",
             ),
             Self::FewGuards => (
                 "fewer than two observers can guard it: they are down, or of an older version",

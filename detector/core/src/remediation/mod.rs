@@ -531,7 +531,7 @@ impl Remediator {
             Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
             Purpose::FindWaitingPods => {
                 self.gate_notices
-                    .handle_list(incident.subject, &outcome, context.now)
+                    .handle_list(incident.subject, &outcome, context.now);
             }
         }
     }

@@ -205,6 +205,7 @@ fn flush_drops_packets_that_wait_behind_the_gate() -> Result<()> {
         for _ in 0..30 {
             client.send_to(&[0; 958], (v4(3), NFS))?;
         }
+        subject.enter(|| gated.host.hooks.flush_gate())??;
         gated.expire(true);
         let arrives = || -> Result<bool> {
             server.set_nonblocking(true)?;
@@ -213,7 +214,10 @@ fn flush_drops_packets_that_wait_behind_the_gate() -> Result<()> {
             server.set_read_timeout(Some(Duration::from_secs(3)))?;
             Ok(server.recv(&mut [0]).is_ok())
         };
-        ensure!(arrives()?, "nothing waits in the queue, so this shows nothing");
+        ensure!(
+            arrives()?,
+            "nothing waits in the queue: an open gate has flushed it"
+        );
         subject.enter(|| gated.host.hooks.flush_gate())??;
         ensure!(!arrives()?, "a datagram has left after the flush");
         Ok(())

@@ -462,7 +462,7 @@ fn host_key_stays_after_its_agent_and_is_replaced_whole() -> Result<()> {
             .map(|entry| Ok(entry?.file_name().into_string().unwrap_or_default()))
             .collect::<std::io::Result<_>>()?;
         ensure!(
-            names == ["host-key", "layout-1"].map(str::to_owned).into(),
+            names == ["host-key", "layout-1", "layout-2"].map(str::to_owned).into(),
             "{names:?}"
         );
         Namespace::create("bare")?.enter(|| cleanup(bpffs))??;

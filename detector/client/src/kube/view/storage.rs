@@ -51,6 +51,7 @@ pub struct VolumeView {
 #[serde(rename_all = "camelCase", default)]
 struct VolumeSpec {
     access_modes: Vec<String>,
+    volume_mode: Option<String>,
     node_affinity: VolumeAffinity,
     csi: Option<CsiSource>,
     local: Option<IgnoredAny>,
@@ -84,6 +85,7 @@ impl VolumeView {
                 (None, None, None) => VolumeSource::Other,
             },
             is_for_one_node: !spec.access_modes.is_empty() && spec.access_modes.iter().all(is_for_one_node),
+            is_block: spec.volume_mode.as_deref() == Some("Block"),
         }
     }
 }
@@ -139,6 +141,8 @@ mod tests {
         ] {
             assert!(!volume(json!({"accessModes": modes})).is_for_one_node, "{modes}");
         }
+        let is_block = ["Block", "Filesystem"].map(|mode| volume(json!({"volumeMode": mode})).is_block);
+        assert_eq!(is_block, [true, false]);
         let sources =
             ["local", "hostPath", "nfs"].map(|source| volume(json!({source: {"path": "/data"}})).source);
         assert_eq!(

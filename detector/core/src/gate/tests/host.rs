@@ -181,6 +181,26 @@ fn is_dormant_without_a_notice_and_again_without_the_label() {
 }
 
 #[test]
+fn finds_without_a_notice_that_the_label_is_gone() {
+    let mut host = Host::new(&Profile::LAN);
+    host.has_waiting_pod = false;
+    host.run(3_000);
+    (host.node.label, host.stewards) = (Label::Off, Vec::new());
+    assert_eq!(host.run(16_000), None);
+    assert_eq!(host.orders, [HookOrder::Detach]);
+}
+
+#[test]
+fn gate_that_only_counts_ends_with_its_node() {
+    let mut host = Host::armed();
+    host.stewards = vec![Mode::Observe];
+    assert_eq!(host.run(1_000), Some((GateState::Observing, None)));
+    host.node.member = MemberId(7);
+    assert_eq!(host.run(2_000).map(|(state, _)| state), Some(GateState::Off));
+    assert_eq!(host.orders, []);
+}
+
+#[test]
 fn reads_an_unchanged_node_no_more() {
     let mut host = Host::armed();
     let reads = host.reads;

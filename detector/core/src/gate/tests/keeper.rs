@@ -257,7 +257,10 @@ fn quits_and_writes_nothing_to_a_new_node() {
     (host.node.member, host.node.record) = (MemberId(101), None);
     host.keeper.handle_node_change();
     host.run(5_000);
-    assert_eq!((host.quits(), host.writes), (true, 1));
+    assert_eq!((host.quits(), host.writes, host.has_rebooted), (true, 1, false));
+    host.observers.clear();
+    host.run(6_000);
+    assert_eq!((host.writes, host.has_rebooted), (1, true));
 }
 
 #[test]

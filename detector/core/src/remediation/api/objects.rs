@@ -384,6 +384,8 @@ pub struct Volume {
     pub source: VolumeSource,
     /// Whether each of its access modes allows only one node.
     pub is_for_one_node: bool,
+    /// Whether pods get it as a raw block device.
+    pub is_block: bool,
 }
 
 impl Volume {

@@ -22,6 +22,10 @@ pub(crate) enum Gap {
     HostPath,
     #[error("uses the host's network, some of whose ports pass a shut gate")]
     HostNetwork,
+    #[error(
+        "shares the block device of the claim {0} with other nodes, perhaps by a hypervisor and past the gate"
+    )]
+    SharedDisk(String),
     #[error("the claim {0} or its volume could not be read")]
     Unreadable(String),
     #[error("must run only once, and writes to no volume that could be taken from it")]
@@ -74,6 +78,8 @@ pub(crate) struct AssessedPod {
     pub(crate) cover: Cover,
     /// Whether stewards may write to it.
     pub(super) is_open: bool,
+    /// How it could write while the gate is shut.
+    past_gate: Option<Gap>,
 }
 
 impl AssessedPod {
@@ -93,7 +99,7 @@ impl AssessedPod {
             self.waits_for_gate() || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
         match &self.cover {
             Cover::Missing(gap) if !self.is_open => Some(gap.clone()),
-            _ => (could_move && self.pod.host_network).then_some(Gap::HostNetwork),
+            _ => self.past_gate.clone().filter(|_| could_move),
         }
     }
 
@@ -147,11 +153,15 @@ fn is_unique(pod: &Pod) -> bool {
     pod.own_controller().is_some_and(|owner| !is_anonymous(owner))
 }
 
-/// Whether this pod could wait for a proof, as far as the pod alone shows it.
-pub(super) fn may_wait(pod: &Pod) -> bool {
-    let has_volume = !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume;
-    let can_move = !pod.finished && !pod.opted_out && !policy::belongs_to_node(pod);
-    can_move && pod.own_controller().is_some() && (has_volume || is_unique(pod))
+/// Whether the proof Gate could move one of a node's pods, as far as the pods alone show it.
+pub(super) fn may_use_gate(pods: &[Pod]) -> bool {
+    let may_wait = |pod: &Pod| {
+        let has_volume = !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume;
+        let can_move = pod.own_controller().is_some() && !policy::belongs_to_node(pod);
+        can_move && !pod.host_network && (has_volume || is_unique(pod))
+    };
+    let mut running = pods.iter().filter(|pod| !pod.finished);
+    running.clone().any(may_wait) && !running.any(|pod| pod.opted_out)
 }
 
 struct PodSurvey<'a> {
@@ -180,7 +190,21 @@ impl PodSurvey<'_> {
             role,
             cover,
             is_open: closed.is_none(),
+            past_gate: self.past_gate(),
         }
+    }
+
+    /// A hypervisor's disk for one node is detached before its next use. One for several nodes is not, and only the pod's
+    /// owner knows whether such a device is reached over the network.
+    fn past_gate(&self) -> Option<Gap> {
+        if self.pod.host_network {
+            return Some(Gap::HostNetwork);
+        }
+        let is_shared_disk = |volume: &Volume| volume.is_block && !volume.is_for_one_node;
+        self.written()
+            .find(|(_, volume)| volume.is_some_and(|(_, volume)| is_shared_disk(volume)))
+            .filter(|_| !self.pod.allows_force)
+            .map(|(claim, _)| Gap::SharedDisk(claim.clone()))
     }
 
     /// The claims that the pod can write to, each with the name and the content of its volume.

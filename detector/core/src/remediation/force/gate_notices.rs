@@ -9,7 +9,7 @@ use crate::identity::{BootId, IncidentId, MemberId};
 use crate::remediation::api::objects::Node;
 use crate::remediation::api::{Answer, Call, Outcome};
 use crate::remediation::context::Context;
-use crate::remediation::force::coverage::may_wait;
+use crate::remediation::force::coverage::may_use_gate;
 use crate::remediation::purpose::Purpose;
 use crate::remediation::settings::Mode;
 use crate::time::Instant;
@@ -140,7 +140,7 @@ impl GateNotices {
     pub(crate) fn handle_list(&mut self, subject: MemberId, outcome: &Outcome, now: Instant) {
         (self.is_listing, self.due) = (false, Some(now));
         if let (Some(gated), Outcome::Done(Answer::Pods(pods))) = (self.nodes.get_mut(&subject), outcome) {
-            let has_one = Some(pods.iter().any(may_wait));
+            let has_one = Some(may_use_gate(pods));
             if std::mem::replace(&mut gated.has_waiting_pod, has_one) != has_one {
                 gated.notice_at = now;
             }

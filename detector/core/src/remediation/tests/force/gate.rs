@@ -131,6 +131,37 @@ fn nobody_is_asked_while_anything_else_stands_before_the_commit() {
 }
 
 #[test]
+fn block_device_for_several_nodes_needs_the_annotation() {
+    for (is_for_one_node, allows_force, is_proven) in
+        [(false, false, false), (false, true, true), (true, false, true)]
+    {
+        let mut harness = gated(SHARES, Mode::Enforce);
+        for volume in harness.api.volumes.values_mut() {
+            (volume.is_block, volume.is_for_one_node) = (true, is_for_one_node);
+        }
+        harness.db().allows_force = allows_force;
+        let mut harness = harness.start();
+        harness.kill_for(ms(10_000));
+        assert_eq!(harness.proof() == Some(Proof::Gate), is_proven);
+    }
+}
+
+#[test]
+fn no_gate_is_wanted_where_pods_block_the_proof() {
+    let obstacles: [fn(&mut RemediationHarness); 2] = [
+        |harness| harness.db().host_network = true,
+        |harness| harness.add_pod("n0", "spared", "Job").opted_out = true,
+    ];
+    for obstacle in obstacles {
+        let mut harness = gated(SHARES, Mode::Enforce);
+        obstacle(&mut harness);
+        let mut harness = harness.start();
+        harness.run(ms(2_100));
+        assert_eq!(harness.notice().unwrap().has_waiting_pod, Some(false));
+    }
+}
+
+#[test]
 fn steward_on_the_host_neither_blocks_nor_causes_a_commit() {
     for (has_database, proof) in [(true, Some(Proof::Gate)), (false, None)] {
         let mut harness = gated(SHARES, Mode::Enforce);
