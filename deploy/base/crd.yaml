@@ -95,7 +95,7 @@ spec:
             type: object
             description: The forced move. Only with the option force.
             properties:
-              proof: {type: string, description: "off or storage"}
+              proof: {type: string, description: "off, storage or gate"}
               checkedMs: {type: integer, format: int64, description: When a steward found this proof or what is missing.}
               waiting: {type: array, items: {type: string}, description: The first of the pods that only a forced delete can move.}
               missing: {type: array, items: {type: string}, description: The first of the reasons why nothing is forced.}

@@ -254,27 +254,20 @@ const INTRODUCTION: &str = "# Metrics
 
 <!-- A test generates this page from detector/src/metrics/table.rs. -->
 
-Agents and stewards offer metrics for Prometheus if the option `metrics` has an address. The default is `off`. The path is
-`/metrics`.
+Agents and stewards serve `/metrics` for Prometheus if the option `metrics` has an address.
 
 ```sh
 helm upgrade node-failure-detector deploy/chart --reset-then-reuse-values --set metrics.enabled=true   # agents at port 9273, stewards at 9274
 ```
 
-- Both roles use the network of the host, so they need different ports.
-- There is no encryption and no login. With `0.0.0.0`, everybody who reaches the host can read the names of some Nodes and
-  how well they are. A firewall must limit this.
+- There is no encryption and no login: whoever reaches the port learns the names and the health of some Nodes.
 - Values can be up to 1 s old.
-- All stewards judge all hosts, but usually one of them writes. So use the highest value of all stewards for verdicts and
-  holds, and the sum for writes.
+- All stewards judge, but usually one writes. Use their maximum for verdicts and holds, and their sum for writes.
 
 ## Alerts and dashboard
 
-- [alerts.yaml](alerts.yaml) has alert rules. Load the file with `rule_files` of Prometheus. Each alert says what to do.
-- [dashboard.json](dashboard.json) is for a person on call. Import the file in Grafana, or set `metrics.dashboard: true` in the
-  chart. Then choose your Prometheus. From top to bottom, it shows whether all is well, which verdicts there were and how
-  fast, why stewards did not act, how fast workloads recovered, the quality of the links, and the cost. Each panel has a
-  description.
+- [alerts.yaml](alerts.yaml) is for Prometheus' `rule_files`. Each alert says what to do.
+- Import [dashboard.json](dashboard.json) in Grafana, or set `metrics.dashboard: true` in the chart. It shows verdicts, holds, recovery, links and cost.
 - The cost comes from the kubelets' own metrics. All other panels need only the metrics below.
 ";
 

@@ -423,6 +423,34 @@ fn doctor_keeps_its_options() {
 }
 
 #[test]
+fn gate_open_keeps_its_options() {
+    let words = [
+        "gate",
+        "open",
+        "--bpffs=/bpf",
+        "--node-name=n1",
+        "--kubeconfig=/kubelet.conf",
+        "--force",
+    ];
+    let Ok(Action::OpenGate {
+        bpffs,
+        node_name: Ok(node_name),
+        kubeconfig: Some(kubeconfig),
+        force: true,
+    }) = parse(&words, &[])
+    else {
+        panic!("{:?}", parse(&words, &[]));
+    };
+    assert_eq!([bpffs, kubeconfig], ["/bpf", "/kubelet.conf"].map(PathBuf::from));
+    assert_eq!(node_name, "n1");
+    let plain = parse(&["gate", "open"], &[]);
+    assert!(
+        matches!(plain, Ok(Action::OpenGate { force: false, .. })),
+        "{plain:?}"
+    );
+}
+
+#[test]
 fn keygen_and_cleanup_keep_their_options() {
     let keygen = parse(&["keygen", "--state-dir=/state"], &[("DETECTOR_NODE_NAME", "n1")]);
     let Ok(Action::Keygen { state_dir, node_name }) = keygen else {

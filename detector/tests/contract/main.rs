@@ -6,6 +6,7 @@
 mod agreement;
 mod command_line;
 mod documents;
+mod gate;
 mod incidents;
 mod kubernetes;
 mod metrics;

@@ -320,7 +320,7 @@ fn sealed_plaintext_keeps_its_bytes() {
 
 /// Checks both directions.
 #[track_caller]
-fn check_message(message: &Message, wanted: &str) {
+pub(super) fn check_message(message: &Message, wanted: &str) {
     let mut encoded = Vec::new();
     message.encode(&mut encoded);
     assert_eq!(hex(&encoded), wanted.replace(' ', ""));

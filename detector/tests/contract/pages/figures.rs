@@ -386,6 +386,7 @@ fn databases() -> Result<String> {
         ("The same with default kubelets", "default_kubelet"),
         ("Cut off and reconnected, proof Storage", "cable"),
         ("From `kubectl detector fence`, proof Off", "off"),
+        ("Power cut, proof Gate", "gate"),
     ];
     let rows = parts.into_iter().filter_map(|(label, part)| {
         let mut row = run.row(label, &format!("{part}/answers")).ok()?;
@@ -502,13 +503,24 @@ fn tradeoff() -> Result<String> {
             .collect();
         let setting = |point: &Value| point["setting"].as_str().unwrap_or_default().to_owned();
         mix.sort_by_key(|point| (setting(point).len(), setting(point)));
-        let cells = mix
-            .iter()
-            .map(|point| format!("{} / {}", cell(point, "detect_p50_ms", ""), point["mistakes"]));
+        let cells = mix.iter().map(|point| {
+            format!(
+                "{} / {}",
+                cell(point, "detect_p50_ms", ""),
+                cell(point, "mistakes_per_node_hour", "")
+            )
+        });
         std::iter::once(peer.to_owned()).chain(cells).collect()
     });
     Ok(table(
-        &["The mix: p50 in ms / mistakes", "Setting 1", "2", "3", "4", "5"],
+        &[
+            "The mix: p50 in ms / mistakes per node-hour",
+            "Setting 1",
+            "2",
+            "3",
+            "4",
+            "5",
+        ],
         rows,
     ) + &run.method())
 }

@@ -92,5 +92,11 @@ pub(super) fn pods() -> Result<String> {
             rows.push(row);
         }
     }
+    let mut above = None;
+    for fix in rows.iter_mut().filter_map(|row| row.last_mut()) {
+        if above.replace(fix.clone()).as_ref() == Some(fix) {
+            *fix = "The same".to_owned();
+        }
+    }
     Ok(table(&["Action", "Reason", "Fix"], rows))
 }

@@ -174,7 +174,7 @@ fn is_dormant_without_a_notice_and_again_without_the_label() {
     assert_eq!(host.run(1_000), Some((GateState::Off, None)));
     host.stewards.clear();
     assert_eq!(
-        (host.run(15_000), host.gate.poll_timeout()),
+        (host.run(16_000), host.gate.poll_timeout()),
         (None, Instant::NEVER)
     );
     assert_eq!(host.orders, [HookOrder::Detach]);

@@ -124,7 +124,6 @@ const fn with_half_ticks(scope: Scope) -> Scope {
 /// Two checks of a grant are missing, because other rules cover them as long as guards are honest: a grant of an earlier
 /// epoch ends before the first lease of this one, and only an echo of another boot has a time in the future.
 const FLAWS: [(Flaw, Scope); 26] = [
-    (Flaw::CommitIgnoresMode, scope(2, 1, &[ModeChange])),
     // The kernel.
     (Flaw::GrantCountsFromArrival, scope(1, 1, &[])),
     (Flaw::GrantOfAnyRun, scope(1, 1, &[GuardRestart])),
@@ -157,6 +156,7 @@ const FLAWS: [(Flaw, Scope); 26] = [
     (Flaw::VoteOfAnyBoot, scope(2, 1, &[Reboot])),
     (Flaw::VoteOfAnyEpoch, scope(2, 1, &[])),
     (Flaw::CommitNamesNoVersion, scope(2, 1, &[])),
+    (Flaw::CommitIgnoresMode, scope(2, 2, &[ModeChange])),
 ];
 
 /// The same for accidents that take long to find.

@@ -216,6 +216,11 @@ fn writes(
         (fence_wanted("rebooted", true), NODE_STATUS, OTHER_CONDITIONS),
         (fence_wanted("own", false), NODE_STATUS, OTHER_CONDITIONS),
         (commit("dead", STORAGE, BY_STEWARD), NODES, OTHER_TAINTS),
+        (
+            commit("dead", "00000000000000b0/gate", BY_STEWARD),
+            NODES,
+            OTHER_TAINTS,
+        ),
         (commit("by-medik8s", OFF, BY_STEWARD), NODES, OTHER_TAINTS),
         (node("by-operator", &[annotate(OFF)]), NODES, OTHER_ANNOTATIONS),
         (node("by-others", &[annotate(OFF)]), NODES, OTHER_ANNOTATIONS),

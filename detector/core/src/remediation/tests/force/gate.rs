@@ -12,6 +12,7 @@ use crate::leases::LeaseName;
 use crate::names;
 use crate::remediation::Mode;
 use crate::remediation::api::{ApiEvent, Call};
+use crate::remediation::double::Namespace;
 use crate::remediation::tests::world::{RemediationHarness, id, kind, ms, uid};
 use crate::verdict::JudgeRequest;
 
@@ -168,6 +169,8 @@ fn steward_on_the_host_neither_blocks_nor_causes_a_commit() {
         let steward = harness.add_pod("n0", "steward", "StatefulSet");
         (steward.id.namespace, steward.host_network) = (names::NAMESPACE.into(), true);
         harness.db().finished = !has_database;
+        let namespaces = &mut harness.api.namespaces;
+        namespaces.insert(names::NAMESPACE.into(), Namespace::default());
         let mut harness = harness.start();
         harness.kill_for(ms(10_000));
         assert_eq!(harness.proof(), proof);
