@@ -31,11 +31,12 @@ const DISK_FOLDER: &str = "/disk";
 
 /// Modules of the echo tests in which kernels can differ. The other modules test routes, queues and
 /// neighbours. They run on this machine at each test run.
-const ESSENTIAL: [&str; 15] = [
+const ESSENTIAL: [&str; 16] = [
     "agent::",
     "answers::",
     "checks::",
     "faults::",
+    "gate::",
     "interfaces::",
     "ipsec::",
     "pins::",
@@ -56,8 +57,9 @@ const ESSENTIAL_KEYS: [&str; 2] = ["key::new_key_causes_no_false_verdict", KEPT]
 const KEPT: &str = "key::key_survives_an_upgrade_a_cleanup_and_a_reboot";
 
 /// Kernel modules for networks and disks.
-const MODULES: [&str; 26] = [
+const MODULES: [&str; 27] = [
     "tun",
+    "macvlan",
     "wireguard",
     "veth",
     "bridge",

@@ -52,6 +52,7 @@ pub(super) enum NodeCall {
     ReleaseLease(LeaseName),
     Restore(RestoreCall),
     Force(ForceCall),
+    Leftover(LeftoverCall),
     Release(ReleaseCall),
 }
 
@@ -75,6 +76,13 @@ pub(super) enum ForceWrite {
     Delete(PodRef),
     Fail(PodRef),
     ReleaseLease(LeaseName),
+}
+
+/// The calls that finish a forced delete.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum LeftoverCall {
+    List,
+    Write(ForceWrite),
 }
 
 /// The calls at the end of a fence.
@@ -152,7 +160,9 @@ impl Purpose {
             Self::EndHandover(
                 HandoverCall::GiveBack(..) | HandoverCall::KeepSibling(_) | HandoverCall::Release(_),
             ) => WriteKind::GiveBack,
-            Self::Node(NodeCall::Force(ForceCall::Write(write))) => match write {
+            Self::Node(
+                NodeCall::Force(ForceCall::Write(write)) | NodeCall::Leftover(LeftoverCall::Write(write)),
+            ) => match write {
                 ForceWrite::Ask => WriteKind::FenceWanted,
                 ForceWrite::Commit(_) => WriteKind::Fence,
                 ForceWrite::Lose => WriteKind::NodeLost,
@@ -177,6 +187,7 @@ impl Purpose {
                 | NodeCall::Fact(_)
                 | NodeCall::ListLeases
                 | NodeCall::Force(ForceCall::Read(_) | ForceCall::Heartbeat | ForceCall::CheckNode)
+                | NodeCall::Leftover(LeftoverCall::List)
                 | NodeCall::Release(ReleaseCall::ListAttachments)
                 | NodeCall::Restore(RestoreCall::List),
             )

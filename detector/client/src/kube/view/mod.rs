@@ -55,6 +55,8 @@ pub struct Meta {
     pub deletion_timestamp: Option<String>,
     /// Grace period of the delete.
     pub deletion_grace_period_seconds: Option<i64>,
+    /// Finalizers.
+    pub finalizers: Vec<String>,
     /// Labels.
     pub labels: BTreeMap<String, String>,
     /// Annotations.

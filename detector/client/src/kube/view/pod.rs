@@ -266,6 +266,7 @@ impl PodView {
                 .any(|volume| volume.source.contains_key("hostPath") && self.is_written(volume)),
             allows_force: meta.allows(names::FORCE) == Some(true),
             is_forced: meta.deletion_grace_period_seconds == Some(0),
+            has_finalizer: !meta.finalizers.is_empty(),
             has_no_grace: self.spec.termination_grace_period_seconds == Some(0),
             tolerations: self.spec.tolerations.clone(),
             placement: Placement {

@@ -506,8 +506,10 @@ pub struct Pod {
     pub host_network: bool,
     /// Whether the annotation [`names::FORCE`] is `true`.
     pub allows_force: bool,
-    /// Whether the pod was deleted with a grace period of 0, so that only a finalizer keeps it.
+    /// Whether the pod was deleted with a grace period of 0. A finalizer keeps it, or that delete was cut off halfway.
     pub is_forced: bool,
+    /// Whether it has a finalizer.
+    pub has_finalizer: bool,
     /// Whether the grace period of the pod is 0. A plain delete then removes the object at once, as a forced one does.
     pub has_no_grace: bool,
     /// All tolerations of the pod.

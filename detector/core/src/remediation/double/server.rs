@@ -383,7 +383,9 @@ impl ApiServer {
             Rejection::Invalid("admission: only a marked pod is forced"),
         )?;
         if self.finalizers.contains(&id.uid) {
-            self.update_pod(&id.uid, |pod| (pod.terminating, pod.is_forced) = (true, true));
+            self.update_pod(&id.uid, |pod| {
+                (pod.terminating, pod.is_forced, pod.has_finalizer) = (true, true, true);
+            });
         } else {
             self.remove_pod(&id.uid);
         }

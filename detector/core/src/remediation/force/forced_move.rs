@@ -629,10 +629,10 @@ fn commit(node: &Node, incident: &Incident, proof: Proof) -> Call {
 
 /// The next write to a pod of a fenced Node. None: Kubernetes is about to delete it by its name, and would hit its
 /// successor.
-fn force(pod: &Pod, node: &Node) -> Option<(ForceWrite, Call)> {
+pub(super) fn force(pod: &Pod, node: &Node) -> Option<(ForceWrite, Call)> {
     let (id, resource_version) = (pod.id.clone(), pod.resource_version.clone());
-    if pod.is_forced {
-        // A finalizer keeps the object, and the object keeps its volumes attached.
+    if pod.is_forced && pod.has_finalizer {
+        // The object keeps its volumes attached.
         return Some((
             ForceWrite::Fail(id.clone()),
             Call::FailPod {

@@ -5,7 +5,7 @@
 //! 1. A [`survey`] reads the pods and their volumes, and [`coverage`] says which of them wait and what covers them.
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
 //! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
-//!    The [`forced_move`] then deletes the pods.
+//!    The [`forced_move`] then deletes the pods. If the host returns meanwhile, [`leftovers`] ends the deletes that have begun.
 //! 4. At the next boot, the [`release`] gives the Node back.
 //!
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
@@ -16,6 +16,7 @@ mod forced_move;
 pub(super) mod gate_notices;
 mod gate_proof;
 mod heartbeat;
+mod leftovers;
 mod off;
 mod release;
 pub(super) mod survey;
@@ -24,6 +25,7 @@ use crate::remediation::api::Outcome;
 use crate::remediation::api::objects::OwnTaint;
 use crate::remediation::context::Context;
 use crate::remediation::force::forced_move::ForcedMove;
+use crate::remediation::force::leftovers::Leftovers;
 use crate::remediation::force::off::OffTaint;
 use crate::remediation::force::release::Release;
 use crate::remediation::ledger::Progress;
@@ -39,6 +41,7 @@ pub(crate) struct NodeForce {
     off: OffTaint,
     /// The move, while the node is dead and in remediation.
     forced_move: Option<Box<ForcedMove>>,
+    pub(crate) leftovers: Leftovers,
     release: Release,
 }
 
@@ -63,6 +66,7 @@ impl NodeForce {
         }
         self.off.note(node, context);
         self.release.step(&node.incident, context);
+        self.leftovers.step(node, context);
         if is_in_remediation(node, context) {
             let forced_move = self.forced_move.get_or_insert_default();
             forced_move.step(&mut self.off, node, context);
@@ -106,7 +110,11 @@ impl NodeForce {
     /// When the next step is due.
     pub(crate) fn deadline(&self, context: &Context) -> Instant {
         let of_move = self.forced_move.as_ref().map(|work| work.deadline(context));
-        context.first_timer(of_move.into_iter().chain([self.release.deadline(context)]))
+        context.first_timer(
+            of_move
+                .into_iter()
+                .chain([self.release.deadline(context), self.leftovers.deadline()]),
+        )
     }
 }
 

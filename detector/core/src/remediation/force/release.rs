@@ -153,7 +153,7 @@ impl Release {
 }
 
 /// Without the option, the admission policies allow none of these writes.
-fn may_write(subject: MemberId, context: &Context) -> bool {
+pub(super) fn may_write(subject: MemberId, context: &Context) -> bool {
     context.config.settings.force.is_some() && !context.is_dry_run_on(subject)
 }
 

@@ -300,6 +300,11 @@ impl NodeRemediation {
                 self.restore.handle_answer(call, outcome, &node.incident, context);
             }
             (NodeCall::Force(call), _) => self.force.handle_answer(call, outcome, node, context),
+            (NodeCall::Leftover(_), _) => {
+                self.force
+                    .leftovers
+                    .handle_answer(outcome, &node.incident, context)
+            }
             (NodeCall::Release(call), _) => {
                 self.force
                     .release()

@@ -46,6 +46,8 @@ pub(super) fn pull_cables(lab: &Lab, database: &Database<'_>, cables: u8, run: &
         let gap = random.random_range(if number % 2 == 0 { RACING_GAP } else { ANY_GAP });
         let was_fenced = pull_cable(lab, database, Duration::from_millis(gap), run)
             .with_context(|| format!("cable {number}"))?;
+        let writers = database.volume().writers()?;
+        ensure!(writers.second_writes == 0, "cable {number}: {writers:?}");
         eprintln!("{number:>3} gate_cable: back after {gap} ms, fenced: {was_fenced}");
     }
     Ok(())

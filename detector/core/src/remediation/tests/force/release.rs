@@ -2,6 +2,7 @@
 
 use super::{BOOT, DISKS, SHARES, cluster, out_of_service};
 use crate::fence::{BootTaint, Fence, FenceRequest, Proof};
+use crate::remediation::api::Call;
 use crate::remediation::tests::world::{RemediationHarness, ms};
 use crate::verdict::Verdict;
 
@@ -23,6 +24,43 @@ fn fenced_boot_keeps_both_taints_and_is_asked_to_reboot() {
     assert_eq!(harness.n0().fence_wanted, Some(FenceRequest::NeedsReboot));
     assert!(harness.n0().is_tainted() && harness.is_out_of_service());
     assert_eq!(harness.stewards[0].remediator.fences(), (1, 1));
+}
+
+/// The API server has written the deletion of the database's pod, and not removed it.
+fn half_deleted() -> RemediationHarness {
+    let mut harness = cluster(DISKS);
+    let pod = harness.db().clone();
+    harness.kill_for(ms(5_000));
+    harness.api.pods.insert(pod.id.uid.clone(), pod);
+    let pod = harness.db();
+    (pod.ready, pod.marked, pod.terminating, pod.is_forced) = (false, true, true, true);
+    harness
+}
+
+#[test]
+fn delete_that_was_cut_off_halfway_is_finished_before_the_next_boot() {
+    let mut harness = half_deleted();
+    harness.hear();
+    harness.run(ms(100));
+    assert!(!harness.has_pod("db"));
+    harness.run(ms(10_000));
+    harness.tries.clear();
+    harness.run(ms(60_000));
+    let mut calls = harness.tries.iter();
+    assert!(!calls.any(|(.., call)| matches!(call, Call::ListPods { .. })));
+}
+
+#[test]
+fn delete_that_lands_late_is_finished_while_the_host_reboots() {
+    let mut harness = half_deleted();
+    harness.db().is_forced = false;
+    harness.hear();
+    harness.run(ms(200));
+    assert!(harness.has_pod("db"), "no delete begins for a host that is heard");
+    harness.verdict("n0", Verdict::Dead, None);
+    harness.db().is_forced = true;
+    harness.run(ms(1_000));
+    assert!(!harness.has_pod("db"));
 }
 
 #[test]
