@@ -31,7 +31,7 @@ fn permit_keeps_its_place_in_a_probe() {
         };
         permit.write(&mut probe);
         let wanted = format!("{:016x}{:016x}{number:08x}{:08x}", 6, 2, 5);
-        assert_eq!(hex(&probe.as_bytes()[56..80]), wanted);
+        assert_eq!(probe.as_bytes().get(56..80).map(hex), Some(wanted));
     }
 }
 

@@ -303,7 +303,7 @@ impl NodeRemediation {
             (NodeCall::Leftover(_), _) => {
                 self.force
                     .leftovers
-                    .handle_answer(outcome, &node.incident, context)
+                    .handle_answer(outcome, &node.incident, context);
             }
             (NodeCall::Release(call), _) => {
                 self.force
