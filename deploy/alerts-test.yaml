@@ -115,6 +115,27 @@ tests:
               summary: 1 nodes are fenced, and get no pods until their hosts reboot.
               description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
 
+  # Two stewards know the same suspect.
+  - interval: 1m
+    input_series:
+      - series: node_failure_detector_suspect_workload{workload="Deployment shop/web", hosts="n1, n2", instance="s1"}
+        values: 1x3
+      - series: node_failure_detector_suspect_workload{workload="Deployment shop/web", hosts="n1, n2", instance="s2"}
+        values: 1x3
+    alert_rule_test:
+      - alertname: NodeFailureDetectorWorkloadIsSuspect
+        eval_time: 0m
+      - alertname: NodeFailureDetectorWorkloadIsSuspect
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              workload: Deployment shop/web
+              hosts: n1, n2
+            exp_annotations:
+              summary: "Deployment shop/web may kill its hosts: it was on n1, n2 when they died."
+              description: Its young pods are left to Kubernetes for an hour. Read the kernel logs of these hosts, and scale the workload down if it is the cause.
+
   # Prometheus reaches agents only.
   - interval: 1m
     input_series:

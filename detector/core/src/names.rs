@@ -51,6 +51,13 @@ pub const MOVE_WITH_VOLUMES: &str = "node-failure-detector.io/move-with-volumes"
 /// confirmation. If its host is only paused, the pod then runs beside its replacement for a while.
 pub const MOVE_EARLY: &str = "node-failure-detector.io/move-early";
 
+/// Annotation of a pod: with [`NEVER`], it is moved although its hosts keep dying, and their deaths do not count against its
+/// workload.
+pub const SUSPECT: &str = "node-failure-detector.io/suspect";
+
+/// The value of [`SUSPECT`] that exempts a pod.
+pub const NEVER: &str = "never";
+
 /// Annotation of a Node: the record of a forced move, as `BOOT/PROOF`. The host gets no pods until its next boot.
 pub const FENCED: &str = "node-failure-detector.io/fenced";
 

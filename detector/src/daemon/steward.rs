@@ -25,6 +25,7 @@ use detector_core::identity::MemberId;
 use detector_core::incident::IncidentRecord;
 use detector_core::keys::HostKey;
 use detector_core::remediation::api::{ApiEvent, Command, Outcome};
+use detector_core::remediation::suspects::Suspect;
 use detector_core::remediation::{Mode, Remediator};
 use detector_core::roster::{Roster, RosterRevision, StewardEntry};
 use detector_core::steward::{Steward, StewardRoster};
@@ -386,6 +387,10 @@ impl StewardOutput for StewardService {
 
     fn budget_used(&mut self, nodes: usize) {
         self.metrics.set_budget_used(nodes);
+    }
+
+    fn suspects(&mut self, suspects: Vec<Suspect>) {
+        self.metrics.set_suspects(suspects);
     }
 
     fn fences(&mut self, fenced: usize, wanted: usize) {

@@ -30,6 +30,7 @@ use detector_core::profile::Profile;
 use detector_core::remediation::api::{ApiEvent, Command};
 use detector_core::remediation::scope::Scope;
 use detector_core::remediation::stores::verdicts;
+use detector_core::remediation::suspects::Suspect;
 use detector_core::remediation::{Config, Mode, Remediator, Settings, ledger};
 use detector_core::roster::shard::{MEMBERS, STEWARDS};
 use detector_core::roster::shared_identity::SharedIdentities;
@@ -66,6 +67,8 @@ pub trait StewardOutput: Send {
     fn budget_used(&mut self, nodes: usize);
     /// Sets the numbers of Nodes that are fenced, and of Nodes whose pods wait for a proof.
     fn fences(&mut self, fenced: usize, wanted: usize);
+    /// The workloads that are suspect now.
+    fn suspects(&mut self, suspects: Vec<Suspect>);
     /// All replacements of a workload were Ready after this time.
     fn recovered(&mut self, after: Duration);
 }
@@ -396,6 +399,7 @@ impl RemediationLoop {
         output.budget_used(self.remediator.budget_used());
         let (fenced, wanted) = self.remediator.fences();
         output.fences(fenced, wanted);
+        output.suspects(self.remediator.suspects(now));
         if let Some(publish) = self.publisher.poll(now) {
             self.publish(publish);
         }

@@ -8,6 +8,7 @@ use detector_core::incident::{IncidentRecord, Step, WriteKind};
 use detector_core::node_incident::CANCELLED;
 use detector_core::remediation::api::Outcome;
 use detector_core::remediation::ledger::budget;
+use detector_core::remediation::suspects::Suspect;
 use detector_core::roster::Roster;
 use detector_core::verdict::{Evidence, Hold, Verdict};
 use prometheus_client::metrics::counter::Counter;
@@ -20,7 +21,7 @@ use serde::Serialize;
 use super::silences::SilenceMetric;
 use super::table::{
     ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN, RECOVERY,
-    SILENCES, STALLED, VERDICTS, WRITE_TIME, WRITES,
+    SILENCES, STALLED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
 };
 use super::{Labels, register_version};
 
@@ -106,6 +107,7 @@ pub struct StewardMetrics {
     budget_limit: Gauge,
     fenced: Gauge,
     fence_wanted: Gauge,
+    suspect: Family<Labels, Gauge>,
     writes: Family<Labels, Counter>,
     write_time: Family<Labels, Histogram>,
     recovery: Histogram,
@@ -113,6 +115,8 @@ pub struct StewardMetrics {
     alarms: Counter,
     /// The writes that make no progress, each with the name of its Node. It holds members only.
     stalls: BTreeSet<(WriteKind, String)>,
+    /// The workloads that have a series in `suspect`.
+    suspects: Vec<Suspect>,
     /// By name of the Node. It holds members only.
     last_verdicts: BTreeMap<String, LastVerdict>,
     /// Writes without an answer, and when they were decided, in µs.
@@ -134,12 +138,14 @@ impl StewardMetrics {
             budget_limit: Gauge::default(),
             fenced: Gauge::default(),
             fence_wanted: Gauge::default(),
+            suspect: Family::default(),
             writes: Family::default(),
             write_time: Family::new_with_constructor(|| Histogram::new(WRITE_BUCKETS)),
             recovery: Histogram::new(RECOVERY_BUCKETS),
             stalled: Family::default(),
             alarms: Counter::default(),
             stalls: BTreeSet::new(),
+            suspects: Vec::new(),
             last_verdicts: BTreeMap::new(),
             open_writes: BTreeMap::new(),
         };
@@ -173,6 +179,7 @@ impl StewardMetrics {
         BUDGET_LIMIT.register(registry, metrics.budget_limit.clone());
         FENCED.register(registry, metrics.fenced.clone());
         FENCE_WANTED.register(registry, metrics.fence_wanted.clone());
+        SUSPECTS.register(registry, metrics.suspect.clone());
         WRITES.register(registry, metrics.writes.clone());
         WRITE_TIME.register(registry, metrics.write_time.clone());
         RECOVERY.register(registry, metrics.recovery.clone());
@@ -224,6 +231,19 @@ impl StewardMetrics {
     pub fn set_fences(&self, fenced: usize, wanted: usize) {
         self.fenced.set(i64::try_from(fenced).unwrap_or(i64::MAX));
         self.fence_wanted.set(i64::try_from(wanted).unwrap_or(i64::MAX));
+    }
+
+    /// Sets the suspect workloads. The series of all others end.
+    pub fn set_suspects(&mut self, suspects: Vec<Suspect>) {
+        if self.suspects == suspects {
+            return;
+        }
+        self.suspect.clear();
+        for suspect in &suspects {
+            let labels = SUSPECTS.labels([&suspect.workload, &suspect.hosts.join(", ")]);
+            self.suspect.get_or_create(&labels).set(1);
+        }
+        self.suspects = suspects;
     }
 
     /// Counts an alarm.

@@ -193,6 +193,13 @@ pub(super) const FENCE_WANTED: Metric = metric(
     &[],
     "Nodes that wait for a proof, or for a reboot after one",
 );
+pub(super) const SUSPECTS: Metric = metric(
+    "node_failure_detector_suspect_workload",
+    Kind::Gauge,
+    Role::Steward,
+    &["workload", "hosts"],
+    "1 for each workload whose young pods are not moved, because they may kill their hosts",
+);
 pub(super) const WRITES: Metric = metric(
     "node_failure_detector_writes_total",
     Kind::Counter,
@@ -224,7 +231,7 @@ pub(super) const STALLED: Metric = metric(
 );
 
 /// All metrics.
-pub const TABLE: [Metric; 23] = [
+pub const TABLE: [Metric; 24] = [
     BUILD,
     MEMBERS,
     ECHO,
@@ -243,6 +250,7 @@ pub const TABLE: [Metric; 23] = [
     BUDGET_LIMIT,
     FENCED,
     FENCE_WANTED,
+    SUSPECTS,
     WRITES,
     WRITE_TIME,
     RECOVERY,

@@ -6,7 +6,8 @@ spec:
   strategy: {type: Recreate}
   selector: {matchLabels: {app: mariadb}}
   template:
-    metadata: {labels: {app: mariadb}}
+    # Labs cut the power of one host after the other, so the stewards would soon suspect this workload.
+    metadata: {labels: {app: mariadb}, annotations: {node-failure-detector.io/suspect: never}}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 2

@@ -6,7 +6,8 @@ spec:
   replicas: 6
   selector: {matchLabels: {app: nginx}}
   template:
-    metadata: {labels: {app: nginx}}
+    # Labs cut the power of one host after the other, so the stewards would soon suspect this workload.
+    metadata: {labels: {app: nginx}, annotations: {node-failure-detector.io/suspect: never}}
     spec:
       automountServiceAccountToken: false
       topologySpreadConstraints:

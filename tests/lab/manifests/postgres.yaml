@@ -6,7 +6,8 @@ spec:
   serviceName: postgres
   selector: {matchLabels: {app: postgres}}
   template:
-    metadata: {labels: {app: postgres}}
+    # Labs cut the power of one host after the other, so the stewards would soon suspect this workload.
+    metadata: {labels: {app: postgres}, annotations: {node-failure-detector.io/suspect: never}}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 2

@@ -288,7 +288,7 @@ fn workload(settings: &Settings) -> Result<Value> {
         {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": metadata, "spec": {
             "replicas": settings.nodes.len(),
             "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels}, "spec": pod},
+            "template": {"metadata": {"labels": labels, "annotations": {"node-failure-detector.io/suspect": "never"}}, "spec": pod},
         }},
     ]}))
 }

@@ -40,6 +40,11 @@ const MS: u64 = 1_000_000;
 /// Wall-clock time at the start of each run, in milliseconds since the Unix epoch.
 pub(crate) const EPOCH_MS: u64 = 1_800_000_000_000;
 
+/// A time in an object. The API server keeps only whole seconds.
+const fn timestamp(now: u64) -> u64 {
+    EPOCH_MS + now / (1_000 * MS) * 1_000
+}
+
 /// A pod delete by a steward, with the state of the node at that time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deletion {
@@ -101,7 +106,9 @@ impl Api {
         };
         for node in nodes.into_iter().cycle().take(workload.replicas) {
             let uid = self.create_pod(set, 0);
-            self.server.update_pod(&uid, |pod| pod.node = node);
+            // It was deployed long before the run.
+            self.server
+                .update_pod(&uid, |pod| (pod.node, pod.created_ms) = (node, 0));
             self.start_containers(&uid, 0);
         }
         self.recompute_slice(set);
@@ -213,8 +220,7 @@ impl Api {
         self.created_pods += 1;
         let pod = Pod {
             resource_version: self.server.next_version(),
-            // The API server keeps only whole seconds.
-            created_ms: now / (1_000 * MS) * 1_000,
+            created_ms: timestamp(now),
             ..self.workload(set).pod(self.created_pods)
         };
         let uid = pod.id.uid.clone();

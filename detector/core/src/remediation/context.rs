@@ -92,8 +92,8 @@ pub(super) struct Context {
     stewards: Vec<StewardEntry>,
     /// Rank of this steward in the takeover order.
     pub(super) rank: u32,
-    /// The members that are suspected or worse.
-    suspected: Vec<MemberId>,
+    /// The members that are suspected or worse, each with the time of its suspicion or verdict.
+    pub(super) suspected: Vec<(MemberId, Instant)>,
     pub(super) verdicts: Verdicts,
     pub(super) nodes: Nodes,
     pub(super) slices: SliceIndex,
@@ -167,7 +167,7 @@ impl Context {
     }
 
     /// Stores the members that are suspected or worse, and calculates the rank of this steward.
-    pub(super) fn set_suspected(&mut self, suspected: impl Iterator<Item = MemberId>) {
+    pub(super) fn set_suspected(&mut self, suspected: impl Iterator<Item = (MemberId, Instant)>) {
         self.suspected = suspected.collect();
         self.rank = schedule::takeover_rank(self.config.own, &self.stewards, &self.suspected_nodes());
     }
@@ -176,7 +176,7 @@ impl Context {
         let members = self
             .suspected
             .iter()
-            .filter_map(|subject| self.members.get(subject));
+            .filter_map(|(subject, _)| self.members.get(subject));
         members.map(|member| member.name.as_str()).collect()
     }
 

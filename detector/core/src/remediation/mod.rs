@@ -32,6 +32,7 @@
 //! | [`node`] | The work on one node, and the writes about Nodes and endpoints |
 //! | [`pods`] | The writes about pods |
 //! | [`force`] | The forced move of pods that must run only once |
+//! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
 //! | [`ledger`] | Which steward works on which node, and the budget |
 //! | [`stores`] | What the watches, the reads and the judge have shown |
 //!
@@ -66,6 +67,7 @@ pub mod policy;
 pub mod schedule;
 pub mod scope;
 pub mod stores;
+pub mod suspects;
 
 #[cfg(any(test, feature = "double"))]
 pub mod double;
@@ -92,6 +94,7 @@ use crate::remediation::purpose::Purpose;
 pub use crate::remediation::settings::{Config, Force, Mode, Settings};
 use crate::remediation::stalls::CallEnd;
 use crate::remediation::stores::verdicts::{self, Verdicts};
+use crate::remediation::suspects::Suspect;
 use crate::roster::Roster;
 use crate::time::{Instant, Wall};
 use crate::verdict::{JudgeEvent, JudgeRequest};
@@ -172,6 +175,16 @@ impl Remediator {
             fenced.count(),
             nodes().filter(|node| node.fence_wanted.is_some()).count(),
         )
+    }
+
+    /// The workloads that are suspect at this time.
+    #[must_use]
+    pub fn suspects(&self, now: Instant) -> Vec<Suspect> {
+        self.context
+            .ledger
+            .history
+            .get()
+            .suspects(self.context.wall_ms(now))
     }
 
     /// The EndpointSlices that have an endpoint on this node.
@@ -318,7 +331,7 @@ impl Remediator {
             .min(self.rebalancer.deadline())
             .min(self.stuck_pods.due())
             .min(self.gate_notices.due())
-            .min(self.context.ledger.deadline())
+            .min(self.context.ledger.deadline(self.context.is_dry_run()))
             .min(self.context.stalls_due())
     }
 

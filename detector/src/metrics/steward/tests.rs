@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
+use detector_core::remediation::suspects::Suspect;
 use detector_core::roster::{Member, Roster};
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 use prometheus_client::registry::Registry;
@@ -110,7 +111,25 @@ fn lines_of_the_incident_file_become_metrics() {
     harness.record(1, 0, stalled(Some("no answer")));
     harness.metrics.count_recovery(Duration::from_millis(1_250));
     assert!((harness.value("recovery_seconds_sum") - 1.25).abs() < 1e-9);
+    harness.metrics.set_suspects(vec![suspect()]);
     assert_sample(&encode(&harness.registry), "steward");
+}
+
+fn suspect() -> Suspect {
+    Suspect {
+        workload: "Deployment shop/web".into(),
+        hosts: vec!["n1".into(), "n2".into()],
+    }
+}
+
+#[test]
+fn series_of_a_suspect_ends_with_the_suspicion() {
+    let mut harness = Harness::new();
+    let series = r#"suspect_workload{workload="Deployment shop/web",hosts="n1, n2"} 1"#;
+    harness.metrics.set_suspects(vec![suspect()]);
+    assert!(encode(&harness.registry).contains(series));
+    harness.metrics.set_suspects(Vec::new());
+    assert!(!encode(&harness.registry).contains(series));
 }
 
 #[test]
@@ -153,7 +172,8 @@ fn stalled_node_counts_once_until_the_stall_ends_or_the_node_is_gone() {
 
 #[test]
 fn steward_offers_each_documented_metric() {
-    let harness = Harness::new();
+    let mut harness = Harness::new();
+    harness.metrics.set_suspects(vec![suspect()]);
     assert_documented(&encode(&harness.registry), Role::Steward);
 }
 

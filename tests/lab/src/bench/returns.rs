@@ -37,7 +37,7 @@ spec:
   replicas: {MANY}
   selector: {{matchLabels: {{app: many}}}}
   template:
-    metadata: {{labels: {{app: many}}}}
+    metadata: {{labels: {{app: many}}, annotations: {{node-failure-detector.io/suspect: never}}}}
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 1

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, PodRef, Taint};
 
-use super::{Api, MS, set_of};
+use super::{Api, MS, set_of, timestamp};
 
 /// The node controller checks all Nodes at this interval.
 pub(super) const MONITOR_PERIOD: u64 = 5_000 * MS;
@@ -125,9 +125,9 @@ impl Api {
             .min_by_key(|node| load.get(node.name.as_str()))
             .map(|node| node.name.clone());
         let work = if node.is_some() { Work::Started } else { Work::Bind };
-        let bound = self
-            .server
-            .update_pod(uid, |pod| pod.node = node.unwrap_or_default());
+        let bound = self.server.update_pod(uid, |pod| {
+            (pod.node, pod.bound_ms) = (node.unwrap_or_default(), timestamp(now))
+        });
         if bound.is_some() {
             self.work.push(now + START, work(uid.to_owned()));
         }

@@ -28,6 +28,7 @@ mod softirq;
 mod stalls;
 mod stewards;
 mod storms;
+mod suspects;
 mod wakeups;
 mod webhooks;
 mod windows;

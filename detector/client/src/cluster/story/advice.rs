@@ -95,6 +95,12 @@ pub fn explain_spared(text: &str) -> Advice {
              node-failure-detector.io/move-early: \"true\".",
         );
     }
+    // The reason of a suspect goes on with its workload and its hosts.
+    let visits = text.strip_prefix(StayReason::Suspect.text());
+    if let Some(visits) = visits.and_then(|rest| rest.strip_prefix(": ")) {
+        let advice = explain_spared(StayReason::Suspect.text());
+        return Advice::new(format!("{} {visits}.", advice.why), advice.cure);
+    }
     let Some(reason) = StayReason::from_text(text) else {
         return Advice::new(
             format!("The steward's reason: {text}."),
@@ -176,6 +182,11 @@ pub fn explain_spared(text: &str) -> Advice {
             "The node affinity of one of the pod's volumes allows only this host.",
             "Bring the host back, or restore the data to another volume.",
         ),
+        StayReason::Suspect => (
+            "Hosts died soon after they got replacements of this workload, so its pods may crash their kernels.",
+            "Read the kernel logs of these hosts. If the workload is innocent, delete the pod, and give the pod template the \
+         annotation node-failure-detector.io/suspect: never.",
+        ),
         StayReason::ReadyAgain => (
             "The kubelet of the host reported the pod as ready again, so the host lives.",
             "Nothing to do.",
@@ -216,6 +227,15 @@ mod tests {
         }
         let waits = explain_spared(DeleteWait::Kubernetes.text().unwrap_or_default());
         assert!(waits.why.contains("early delete"), "{}", waits.why);
+        let suspect = format!(
+            "{}: Deployment shop/web was on n1, n2",
+            StayReason::Suspect.text()
+        );
+        let why = explain_spared(&suspect).why;
+        assert!(
+            why.ends_with("kernels. Deployment shop/web was on n1, n2."),
+            "{why}"
+        );
         assert!(explain_spared("new reason").why.contains("new reason"));
     }
 }

@@ -10,6 +10,7 @@ use detector_core::remediation::api::LedgerObject;
 use detector_core::remediation::api::objects::Owner;
 use detector_core::remediation::api::webhook::Webhook;
 use detector_core::remediation::ledger;
+use detector_core::remediation::suspects::history;
 
 macro_rules! object {
     ($name:ident) => {
@@ -84,9 +85,13 @@ impl Meta {
     }
 
     fn opted_out(&self) -> bool {
-        let value = self.annotations.get(names::REMEDIATION);
-        // `Off` must protect the object, too.
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case(names::OFF))
+        self.says(names::REMEDIATION, names::OFF)
+    }
+
+    /// Whether an annotation has this value. `Off` must protect an object as `off` does.
+    fn says(&self, annotation: &str, word: &str) -> bool {
+        let value = self.annotations.get(annotation);
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case(word))
     }
 
     /// The owner that controls this object.
@@ -127,6 +132,7 @@ pub struct ConditionView {
     status: String,
     reason: String,
     message: String,
+    last_transition_time: Option<String>,
 }
 
 /// `v1/ConfigMap`.
@@ -147,6 +153,7 @@ impl ConfigMapView {
         LedgerObject {
             resource_version: self.metadata.resource_version.clone(),
             text: self.data.get(ledger::KEY).cloned(),
+            history: self.data.get(history::KEY).cloned(),
         }
     }
 }

@@ -214,6 +214,8 @@ impl PodView {
         let meta = &self.metadata;
         let claims = self.spec.volumes.iter();
         let claims = claims.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+        let created = meta.creation_timestamp.as_deref();
+        let created_ms = created.and_then(milliseconds).unwrap_or_default();
         Pod {
             id: PodRef {
                 namespace: meta.namespace.clone(),
@@ -227,11 +229,12 @@ impl PodView {
             is_static: meta.annotations.contains_key(MIRROR)
                 || meta.annotations.get(SOURCE).is_some_and(|source| source != "api"),
             opted_out: meta.opted_out(),
-            created_ms: meta
-                .creation_timestamp
-                .as_deref()
-                .and_then(milliseconds)
-                .unwrap_or_default(),
+            created_ms,
+            bound_ms: self
+                .condition("PodScheduled", "True")
+                .and_then(|bound| milliseconds(bound.last_transition_time.as_deref()?))
+                .unwrap_or(created_ms),
+            is_never_suspect: meta.says(names::SUSPECT, names::NEVER),
             terminating: meta.deletion_timestamp.is_some(),
             due_ms: meta.deletion_timestamp.as_deref().and_then(milliseconds),
             finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
@@ -301,6 +304,23 @@ mod tests {
     use detector_core::remediation::api::objects::PodRef;
     use serde_json::json;
     use std::net::IpAddr;
+
+    #[test]
+    fn binding_and_exemption_are_read_for_the_rule_about_suspects() {
+        let mut json = json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:01Z"}});
+        let pod = read::<PodView>(&json).pod();
+        assert_eq!((pod.bound_ms, pod.is_never_suspect), (1_000, false));
+        json["metadata"]["annotations"] = json!({"node-failure-detector.io/suspect": " Never"});
+        json["status"] = json!({"conditions": [
+            {"type": "PodScheduled", "status": "True", "lastTransitionTime": "1970-01-01T00:05:00Z"},
+            {"type": "Ready", "status": "False", "lastTransitionTime": null},
+        ]});
+        let pod = read::<PodView>(&json).pod();
+        assert_eq!(
+            (pod.created_ms, pod.bound_ms, pod.is_never_suspect),
+            (1_000, 300_000, true)
+        );
+    }
 
     #[test]
     fn mark_can_be_undone_only_if_all_parts_are_ready() {

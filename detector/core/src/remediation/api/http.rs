@@ -1,6 +1,8 @@
 //! HTTP method, path and body of each call. These functions are pure: tests compare their results, and the
 //! writer only sends them.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -11,6 +13,7 @@ use crate::names;
 use crate::remediation::api::objects::{EventObject, Owner, PodRef, Taint};
 use crate::remediation::api::{Call, CostChange, NodeChange, PodChange};
 use crate::remediation::ledger;
+use crate::remediation::suspects::history;
 use crate::verdict::Verdict;
 
 /// One HTTP request, without its connection.
@@ -154,14 +157,13 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
         Call::Ledger {
             resource_version,
             ledger,
-        } => patch(
-            config_map(names::LEDGER),
-            MERGE,
-            json!({
-                "metadata": {"resourceVersion": resource_version},
-                "data": {ledger::KEY: ledger.text()},
-            }),
-        ),
+            history,
+        } => {
+            let mut data = BTreeMap::from([(ledger::KEY, ledger.text())]);
+            data.extend(history.clone().map(|text| (history::KEY, text)));
+            let body = json!({"metadata": {"resourceVersion": resource_version}, "data": data});
+            patch(config_map(names::LEDGER), MERGE, body)
+        }
         Call::Taints {
             node: name,
             uid,

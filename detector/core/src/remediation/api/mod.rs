@@ -166,6 +166,8 @@ pub enum Call {
         resource_version: String,
         /// The new content.
         ledger: Ledger,
+        /// The new text of the history of workloads. None: it stays as it is.
+        history: Option<String>,
     },
     /// Write the whole list of taints, if the Node still has this UID and version. This sets and removes both
     /// of our taints.
@@ -535,6 +537,8 @@ pub struct LedgerObject {
     pub resource_version: String,
     /// The text below the key [`crate::remediation::ledger::KEY`]. None: nobody has written it yet.
     pub text: Option<String>,
+    /// The same for the key [`crate::remediation::suspects::history::KEY`].
+    pub history: Option<String>,
 }
 
 /// How a call ended.

@@ -463,6 +463,10 @@ pub struct Pod {
     pub opted_out: bool,
     /// The creationTimestamp, as wall clock in ms since the epoch. 0: it is not known.
     pub created_ms: u64,
+    /// When it was bound to its node, in the same way. Without the condition `PodScheduled`, it is its creation.
+    pub bound_ms: u64,
+    /// Whether the annotation [`names::SUSPECT`] is `never`.
+    pub is_never_suspect: bool,
     /// Whether the pod has a deletionTimestamp.
     pub terminating: bool,
     /// The deletionTimestamp, as wall clock in ms since the epoch. It includes the grace period, so the pod

@@ -241,7 +241,8 @@ impl ApiServer {
             Call::Ledger {
                 resource_version,
                 ledger,
-            } => self.write_ledger(resource_version, ledger),
+                history,
+            } => self.write_ledger(resource_version, ledger, history.clone()),
             Call::Taints {
                 node,
                 uid,
@@ -320,11 +321,12 @@ impl ApiServer {
         Ok(Answer::Nothing)
     }
 
-    fn write_ledger(&mut self, version: &str, ledger: &Ledger) -> Executed {
+    fn write_ledger(&mut self, version: &str, ledger: &Ledger, history: Option<String>) -> Executed {
         require(self.ledger.resource_version == version, Rejection::Conflict)?;
         self.ledger = LedgerObject {
             resource_version: self.next_version(),
             text: Some(ledger.text()),
+            history: history.or(self.ledger.history.take()),
         };
         self.events.push(ApiEvent::Ledger(self.ledger.clone()));
         Ok(Answer::Ledger(self.ledger.clone()))

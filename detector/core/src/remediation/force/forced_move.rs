@@ -9,22 +9,23 @@ use thiserror::Error;
 use crate::fence::{BootTaint, Fence, FenceRequest, Proof};
 use crate::incident::Step;
 use crate::leases::Lease;
-use crate::message::MAX_DRILL;
 use crate::names;
 use crate::remediation::api::objects::{Node, Pod};
 use crate::remediation::api::{Answer, Call, NodeChange, Outcome, RequiredVerdict};
 use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::force::coverage::{AssessedPod, Cover, Coverage, Role};
+use crate::remediation::force::coverage::{AssessedPod, Cover, Coverage, Gap, Role};
 use crate::remediation::force::gate_proof::{GateProof, Poll};
 use crate::remediation::force::heartbeat::Heartbeat;
 use crate::remediation::force::off::{self, OffTaint};
 use crate::remediation::force::survey::Survey;
-use crate::remediation::node::failed_node::FailedNode;
+use crate::remediation::node::failed_node::{DRILL_OVER, FailedNode};
 use crate::remediation::placement::{self, Candidates};
 use crate::remediation::pods::writes::{self, MarkForm};
+use crate::remediation::policy::StayReason;
 use crate::remediation::purpose::{ForceCall, ForceWrite, NodeCall};
 use crate::remediation::schedule::{self, SLOW_TURN};
+use crate::remediation::suspects;
 use crate::time::Instant;
 
 /// The first survey starts this long before the first write may follow.
@@ -38,9 +39,6 @@ const NEXT_LOOK: Duration = Duration::from_millis(100);
 
 /// While pods wait, the first steward looks at this interval whether their owners have changed something.
 const WAITING_LOOK: Duration = Duration::from_secs(30);
-
-/// Stewards may start a drill for 30 s after its request. Nothing is forced until it must have ended.
-const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
 
 /// Maximum number of pods, and of reasons, in a record.
 const MAX_RECORDED: usize = 32;
@@ -159,12 +157,12 @@ impl ForcedMove {
                 self.start_round(incident, context);
             }
             Stage::Surveying(survey, _) if survey.is_over() && context.now >= self.due => {
-                self.decide(incident, context);
+                self.decide(node, context);
             }
             Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
         }
         if self.open == 0 {
-            self.write(incident, context);
+            self.write(node, context);
         }
         if standing.obstacle == Some(Obstacle::KubeletRuns) {
             self.heartbeat.check(incident, context);
@@ -253,7 +251,8 @@ impl ForcedMove {
     }
 
     /// Chooses the goal of a round whose survey is over, and sends its marks.
-    fn decide(&mut self, incident: &Incident, context: &mut Context) {
+    fn decide(&mut self, node: &FailedNode, context: &mut Context) {
+        let incident = &node.incident;
         let Stage::Surveying(survey, started_at) = std::mem::replace(&mut self.stage, Stage::Ending) else {
             return;
         };
@@ -268,6 +267,7 @@ impl ForcedMove {
         }
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
+        hold_suspects(&mut pods, node, context);
         let fenced_by = self.fenced_by(incident, context);
         let proof = self.proof(&pods, fenced_by, context.now);
         let leases = held_leases(&survey, proof, incident, context);
@@ -394,7 +394,8 @@ impl ForcedMove {
     }
 
     /// Runs the confirmation of a round, and then sends its next writes.
-    fn write(&mut self, incident: &Incident, context: &mut Context) {
+    fn write(&mut self, failed: &FailedNode, context: &mut Context) {
+        let incident = &failed.incident;
         let Stage::Writing(round) = &mut self.stage else {
             return;
         };
@@ -443,6 +444,9 @@ impl ForcedMove {
                     .0
                     .iter()
                     .filter(|assessed| is_forcible(assessed, proof));
+                for assessed in pods.clone().filter(|assessed| assessed.role == Role::Waits) {
+                    suspects::note_move(&assessed.pod, failed, context);
+                }
                 writes.extend(pods.filter_map(|assessed| force(&assessed.pod, &node)));
                 writes.extend(round.leases.into_iter().map(|lease| {
                     let call = Call::ReleaseLease {
@@ -580,6 +584,17 @@ impl ForcedMove {
     }
 }
 
+/// Keeps the young pods of suspect workloads from being forced. A forced delete that has begun is finished.
+fn hold_suspects(pods: &mut Coverage, node: &FailedNode, context: &mut Context) {
+    suspects::note_death(pods.waiting().map(|assessed| &assessed.pod), node, context);
+    for assessed in &mut pods.0 {
+        let may_hold = assessed.role == Role::Waits && !assessed.pod.is_forced;
+        if may_hold && suspects::held(&assessed.pod, node, context).is_some() {
+            assessed.role = Role::Held(Gap::Stays(StayReason::Suspect));
+        }
+    }
+}
+
 /// When it is this steward's turn to write. The waits that give a host time to return do not apply to one that is off.
 fn due(off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Instant {
     let config = &context.config;
@@ -587,12 +602,7 @@ fn due(off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Inst
     // At the verdict, the host has been silent for a window.
     let silent = node.failed_at + after.unwrap_or_default().saturating_sub(config.profile.window);
     let waited = off_since.unwrap_or_else(|| node.confirmation_due(&config.profile));
-    let drill_ms = context
-        .nodes
-        .get(node.incident.subject)
-        .and_then(|node| node.drill_ms);
-    let since_drill = drill_ms.map(|ms| Duration::from_millis(context.wall_ms(node.failed_at).abs_diff(ms)));
-    let in_drill = since_drill.is_some_and(|since| since < DRILL_OVER);
+    let in_drill = node.is_drill(context);
     let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
     silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
 }

@@ -11,6 +11,7 @@ use crate::remediation::api::{Answer, Call, LedgerObject, Outcome};
 use crate::remediation::ledger::budget::{self, ClusterSize};
 use crate::remediation::ledger::{Ledger, LedgerEntry, LedgerError};
 use crate::remediation::schedule::{RETRY, conflict_wait};
+use crate::remediation::suspects::store::HistoryStore;
 use crate::time::Instant;
 
 /// The ConfigMap is missing in this many answers in a row: it is not just being created.
@@ -56,7 +57,10 @@ pub(crate) struct LedgerStore {
     /// `read` with `dry_run_changes`. Empty if the text is invalid.
     current: Ledger,
     queued: BTreeMap<MemberId, LedgerChange>,
-    in_flight: BTreeMap<MemberId, LedgerChange>,
+    /// The changes in the write that is in flight. None: there is no such write.
+    in_flight: Option<BTreeMap<MemberId, LedgerChange>>,
+    /// The history of workloads. It has a key of the same ConfigMap, so the same writes store it.
+    pub(crate) history: HistoryStore,
     /// Whether the ledger must be read before the next write. Somebody else has changed it, or may have.
     is_stale: bool,
     /// The known version when the read that is in flight was sent. None: no read is in flight.
@@ -94,16 +98,17 @@ impl LedgerStore {
 
     /// Whether a change of this member's entry is queued or in flight.
     pub(crate) fn is_busy(&self, subject: MemberId) -> bool {
-        self.queued.contains_key(&subject) || self.in_flight.contains_key(&subject)
+        self.changes_of(subject).next().is_some()
+    }
+
+    fn changes_of(&self, subject: MemberId) -> impl Iterator<Item = &LedgerChange> {
+        let all = std::iter::once(&self.queued).chain(&self.in_flight);
+        all.filter_map(move |changes| changes.get(&subject))
     }
 
     /// Whether a member has a place in the budget for dead nodes, and no change on its way gives it up.
     pub(crate) fn has_death_budget(&self, subject: MemberId) -> bool {
-        let mut changes = self
-            .queued
-            .get(&subject)
-            .into_iter()
-            .chain(self.in_flight.get(&subject));
+        let mut changes = self.changes_of(subject);
         self.get(subject).is_some_and(budget::needs_death_budget)
             && changes
                 .all(|change| matches!(change, LedgerChange::Put(entry) if budget::needs_death_budget(entry)))
@@ -133,9 +138,25 @@ impl LedgerStore {
     }
 
     /// When the next call is due.
-    pub(crate) fn deadline(&self) -> Instant {
-        let waits = (!self.queued.is_empty() && self.in_flight.is_empty()) || self.needs_reading();
-        if waits { self.retry_at } else { Instant::NEVER }
+    pub(crate) fn deadline(&self, is_dry_run: bool) -> Instant {
+        if self.needs_reading() {
+            self.retry_at
+        } else {
+            self.write_at(is_dry_run)
+        }
+    }
+
+    /// When the next write is due.
+    fn write_at(&self, is_dry_run: bool) -> Instant {
+        if self.in_flight.is_some() {
+            Instant::NEVER
+        } else if !self.queued.is_empty() {
+            self.retry_at
+        } else if self.is_readable() && !is_dry_run {
+            self.retry_at.max(self.history.save_at())
+        } else {
+            Instant::NEVER
+        }
     }
 
     const fn needs_reading(&self) -> bool {
@@ -177,7 +198,7 @@ impl LedgerStore {
         now: Instant,
     ) -> (Option<Call>, Vec<MemberId>) {
         let mut refused = Vec::new();
-        if self.queued.is_empty() || !self.in_flight.is_empty() || now < self.retry_at {
+        if now < self.write_at(is_dry_run) {
             return (None, refused);
         }
         let queued = std::mem::take(&mut self.queued);
@@ -185,6 +206,7 @@ impl LedgerStore {
             return (None, refused);
         }
         let mut ledger = self.basis(is_dry_run).clone();
+        let mut applied = BTreeMap::new();
         for (subject, change) in queued {
             let is_applied = match &change {
                 LedgerChange::Put(entry) => is_allowed(&ledger, size, entry) && ledger.put(entry.clone()),
@@ -194,21 +216,29 @@ impl LedgerStore {
                 }
             };
             if is_applied {
-                self.in_flight.insert(subject, change);
+                applied.insert(subject, change);
             } else {
                 refused.push(subject);
             }
         }
-        let call = (!self.in_flight.is_empty()).then(|| Call::Ledger {
+        let history = self.history.unsaved_text().filter(|_| !is_dry_run);
+        if history.is_some() {
+            self.history.note_sent(now);
+        } else if applied.is_empty() {
+            return (None, refused);
+        }
+        self.in_flight = Some(applied);
+        let call = Call::Ledger {
             resource_version: self.version.clone(),
             ledger,
-        });
-        (call, refused)
+            history,
+        };
+        (Some(call), refused)
     }
 
     /// The members in the write that is in flight.
     pub(crate) fn members_in_flight(&self) -> Vec<MemberId> {
-        self.in_flight.keys().copied().collect()
+        self.in_flight.iter().flat_map(BTreeMap::keys).copied().collect()
     }
 
     /// Handles a state of the ledger, unless a newer one is known.
@@ -221,7 +251,10 @@ impl LedgerStore {
 
     /// Stores a new state of the ledger.
     fn store(&mut self, state: &LedgerObject) -> LedgerNews {
-        let mut news = LedgerNews::default();
+        let mut news = LedgerNews {
+            alarm: self.history.handle_text(state.history.as_deref()),
+            ..LedgerNews::default()
+        };
         let read = Ledger::parse(state.text.as_deref());
         if let Err(error) = &read
             && self.read.as_ref() != Some(&read)
@@ -253,7 +286,7 @@ impl LedgerStore {
     ) -> LedgerNews {
         let known = self.reading.take_if(|_| call == LedgerCall::Read);
         let changes = match call {
-            LedgerCall::Write => std::mem::take(&mut self.in_flight),
+            LedgerCall::Write => self.in_flight.take().unwrap_or_default(),
             LedgerCall::Read => BTreeMap::new(),
         };
         let write = WriteKind::Ledger;
@@ -335,7 +368,7 @@ impl LedgerStore {
 
     /// Handles a write of a dry run: it counts as done.
     pub(crate) fn handle_dry_run(&mut self) -> LedgerNews {
-        let changes = std::mem::take(&mut self.in_flight);
+        let changes = self.in_flight.take().unwrap_or_default();
         self.apply_dry_run(changes)
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::message::GoodbyeReason;
+use crate::message::{GoodbyeReason, MAX_DRILL};
 use crate::profile::Profile;
 use crate::remediation::api::objects::{OwnTaint, Taint};
 use crate::remediation::api::{Call, Outcome};
@@ -14,6 +14,9 @@ use crate::remediation::schedule::{self, RETRY};
 use crate::remediation::stores::verdicts::Verdicts;
 use crate::time::Instant;
 use crate::verdict::Verdict;
+
+/// Stewards may start a drill for 30 s after its request. It must have ended by this time.
+pub(crate) const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
 
 /// A node that is suspected, in remediation or in recovery.
 #[derive(Clone, Debug)]
@@ -106,6 +109,15 @@ impl FailedNode {
         self.has_lasted
             || self.is_rebooting()
             || matches!(self.verdict(), Some(Verdict::Leaving | Verdict::Deaf))
+    }
+
+    /// Whether the silence may be a drill, as it began soon after the request for one.
+    pub(crate) fn is_drill(&self, context: &Context) -> bool {
+        let node = context.nodes.get(self.incident.subject);
+        let drill_ms = node.and_then(|node| node.drill_ms);
+        drill_ms.is_some_and(|ms| {
+            Duration::from_millis(context.wall_ms(self.failed_at).abs_diff(ms)) < DRILL_OVER
+        })
     }
 
     /// Whether the host announced a reboot.

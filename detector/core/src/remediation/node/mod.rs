@@ -34,6 +34,7 @@ use crate::remediation::pods::restore::Restore;
 use crate::remediation::purpose::{FactCall, NodeCall, TaintChange};
 use crate::remediation::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, RETRY};
 use crate::remediation::stores::slices::LastEndpoints;
+use crate::remediation::suspects;
 use crate::time::Instant;
 use crate::verdict::{Hold, JudgeEvent, Verdict};
 
@@ -376,6 +377,7 @@ impl NodeRemediation {
         }
         if !self.node.needs_remediation() || is_gone {
             self.refusals.end(&self.node.incident, context);
+            suspects::note_return(&self.node, context);
             if !self.ownership.revoke(&self.node, context) && context.now >= self.node.retry_at {
                 self.recovery.step(&mut self.node, &mut self.pods.facts, context);
             }

@@ -37,13 +37,13 @@ impl Remediations {
         self.by_member.keys().copied()
     }
 
-    /// The members that are suspected or worse.
-    pub(crate) fn suspected(&self) -> impl Iterator<Item = MemberId> {
+    /// The members that are suspected or worse, each with the time of its suspicion or verdict.
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = (MemberId, Instant)> {
         let suspected = self.by_member.iter().filter(|(_, remediation)| {
             let verdict = remediation.node.verdict();
             verdict.is_none_or(|verdict| verdict >= Verdict::Partial)
         });
-        suspected.map(|(&subject, _)| subject)
+        suspected.map(|(&subject, remediation)| (subject, remediation.node.failed_at))
     }
 
     /// Whether there is a remediation of this member.

@@ -131,11 +131,13 @@ pub enum StayReason {
     BoundToHost,
     /// The node affinity of one of its volumes names this host.
     VolumeOnHost,
+    /// It is young, and hosts have died soon after they got replacements of its workload.
+    Suspect,
 }
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
@@ -159,6 +161,7 @@ impl StayReason {
         Self::ToleratesUnreachable,
         Self::BoundToHost,
         Self::VolumeOnHost,
+        Self::Suspect,
     ];
 
     /// Whether the pod is marked all the same. Otherwise nothing is written to it.
@@ -187,7 +190,8 @@ impl StayReason {
             | Self::OnlyWriter
             | Self::ToleratesUnreachable
             | Self::BoundToHost
-            | Self::VolumeOnHost => true,
+            | Self::VolumeOnHost
+            | Self::Suspect => true,
         }
     }
 
@@ -222,6 +226,7 @@ impl StayReason {
             Self::ToleratesUnreachable => "tolerates an unreachable node without a time limit",
             Self::BoundToHost => "bound to this host: it can run on no other node",
             Self::VolumeOnHost => "has a volume that is bound to this host",
+            Self::Suspect => "its workload may kill its hosts",
         }
     }
 

@@ -28,7 +28,7 @@ use crate::remediation::api::{Answer, Outcome, RequestId, RequiredVerdict};
 use crate::remediation::context::Context;
 use crate::remediation::ledger::Progress;
 use crate::remediation::node::failed_node::FailedNode;
-use crate::remediation::pods::action::{DeleteWait, PodAction};
+use crate::remediation::pods::action::{DeleteWait, PodAction, StayReason};
 use crate::remediation::pods::facts::{LIST_VALID, PodFacts};
 use crate::remediation::pods::summary::Summary;
 use crate::remediation::pods::work::{PodWork, Write};
@@ -36,6 +36,7 @@ use crate::remediation::policy;
 use crate::remediation::purpose::{FactCall, PodWrite};
 use crate::remediation::schedule::{self, BUDGET_KEPT};
 use crate::remediation::stores::webhooks::NeededWebhook;
+use crate::remediation::suspects;
 use crate::time::Instant;
 use crate::verdict::Verdict;
 
@@ -189,6 +190,10 @@ impl NodePods {
 
     /// Decides about each pod whose facts are there, and notes the results that need no write.
     fn decide(&mut self, is_dead: bool, node: &FailedNode, context: &mut Context) {
+        if is_dead {
+            let open = self.pods.iter().filter(|work| work.replace == Write::Due);
+            suspects::note_death(open.map(|work| &work.pod), node, context);
+        }
         for work in &mut self.pods {
             if work.is_undecided()
                 && let Some(action) = self.facts.decide(
@@ -218,7 +223,17 @@ impl NodePods {
                 let handover = work.pod.handover.as_ref();
                 if work.was_offered || handover.map(|handover| handover.incident) == of_this_death {
                     context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
+                    suspects::note_move(&work.pod, node, context);
                 }
+            } else if let Some(suspect) = work
+                .is_open()
+                .then(|| suspects::held(&work.pod, node, context))
+                .flatten()
+            {
+                (work.replace, work.action) = (Write::Over, Some(PodAction::Stay(StayReason::Suspect)));
+                let reason = format!("{}: {suspect}", StayReason::Suspect.text());
+                record_stay(work, &reason, node, context);
+                self.summary.note_suspect(work.pod.id.clone(), suspect);
             } else if work.cannot_be_deleted() {
                 work.replace = Write::Over;
             } else if let Some(PodAction::Stay(reason)) = work.action {
@@ -303,6 +318,7 @@ impl NodePods {
             if let Some(work) = self.pods.get_mut(position)
                 && let Some(PodAction::HandOver(deployment)) = &work.action
             {
+                suspects::note_move(&work.pod, node, context);
                 writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
                 (work.replace, work.was_offered) = (Write::Sent(context.now), true);
             }
@@ -357,6 +373,7 @@ impl NodePods {
         for position in self.due_deletes(node, context) {
             if let Some(work) = self.pods.get_mut(position) {
                 work.replace = Write::Sent(context.now);
+                suspects::note_move(&work.pod, node, context);
                 let purpose = work.call(PodWrite::Delete);
                 writes::delete(
                     &work.pod,
@@ -420,6 +437,9 @@ impl NodePods {
         }
         if !self.pods.iter().any(PodWork::is_busy) {
             self.summary.report_handovers(&node.incident, context);
+        }
+        if node.is_confirmed() {
+            self.summary.report_suspects(&node.incident, context);
         }
         let now = context.now;
         // Until then, only this steward's patches keep the endpoints out. So the next steward must take over quickly.

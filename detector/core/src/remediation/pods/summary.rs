@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use crate::remediation::api::objects::{EventObject, Owner, PodRef};
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::pods::action::StayReason;
+use crate::remediation::suspects::Suspect;
 
 /// The results so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
     /// Pods that were handed over to these Deployments, and have no Event yet.
     unreported: Vec<(PodRef, Owner)>,
+    /// Pods that stay because of these suspicions, and have no Event yet.
+    suspects: Vec<(PodRef, Suspect)>,
     handed_over: usize,
     deleted: usize,
     spared: BTreeMap<StayReason, usize>,
@@ -29,6 +32,22 @@ impl Summary {
 
     pub(super) fn note_spared(&mut self, reason: StayReason) {
         *self.spared.entry(reason).or_default() += 1;
+    }
+
+    pub(super) fn note_suspect(&mut self, pod: PodRef, suspect: Suspect) {
+        self.note_spared(StayReason::Suspect);
+        self.suspects.push((pod, suspect));
+    }
+
+    /// Creates the Events about the pods that have stayed as suspects since the last call.
+    pub(super) fn report_suspects(&mut self, incident: &Incident, context: &mut Context) {
+        for (pod, suspect) in std::mem::take(&mut self.suspects) {
+            let note = format!(
+                "left to Kubernetes, because {}: {suspect}",
+                StayReason::Suspect.text()
+            );
+            context.create_event_about(EventObject::pod(pod), incident, true, "WorkloadSuspect", note);
+        }
     }
 
     /// Creates the Events about the pods that were handed over since the last call.

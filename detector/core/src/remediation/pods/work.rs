@@ -225,6 +225,15 @@ impl PodWork {
         self.action = Some(action);
     }
 
+    /// Whether it is decided, and stewards may write to it.
+    pub(super) const fn is_open(&self) -> bool {
+        match self.action {
+            None => false,
+            Some(PodAction::Stay(reason)) => reason.is_marked(),
+            Some(PodAction::HandOver(_) | PodAction::Delete(_)) => true,
+        }
+    }
+
     /// Whether its handover is the next write.
     pub(super) fn needs_handover(&self) -> bool {
         self.replace == Write::Due

@@ -88,6 +88,7 @@ impl RemediationHarness {
             Call::Ledger {
                 resource_version,
                 ledger,
+                ..
             } if *resource_version == self.api.ledger.resource_version => self.check_budget(ledger),
             Call::Taints { node, taints, .. } => self.check_taints(node, taints),
             Call::Slice { node, .. } => self.assert_listed(node, "slice"),

@@ -70,6 +70,7 @@ fn control_plane_node_with_ordinary_pods_is_remediated() {
 fn unreadable_ledger_stops_all_writes_and_raises_an_alarm() {
     let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
     harness.api.ledger = LedgerObject {
+        history: None,
         resource_version: "2".into(),
         text: Some("{\"v\":99,\"entries\":[]}".into()),
     };
@@ -85,6 +86,7 @@ fn unreadable_ledger_stops_all_writes_and_raises_an_alarm() {
         harness.stewards[0].alarms
     );
     harness.api.ledger = LedgerObject {
+        history: None,
         resource_version: "3".into(),
         text: None,
     };

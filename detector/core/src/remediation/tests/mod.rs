@@ -24,6 +24,7 @@ mod scope;
 mod signs_of_life;
 mod slow_api;
 mod stuck;
+mod suspects;
 mod takeover;
 mod traffic;
 mod webhooks;

@@ -158,6 +158,7 @@ fn living_kubelet_undoes_marks_and_stops_late_deletes() {
 fn stale_versions_and_other_uids_are_refused() {
     let mut api = api();
     let stale = Call::Ledger {
+        history: None,
         resource_version: "0".to_owned(),
         ledger: detector_core::remediation::ledger::Ledger::default(),
     };

@@ -6,6 +6,7 @@ mod off;
 mod races;
 mod release;
 mod storage;
+mod suspects;
 
 use std::time::Duration;
 
