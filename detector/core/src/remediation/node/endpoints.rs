@@ -2,6 +2,8 @@
 //!
 //! The EndpointSlice controller undoes a patch after 1 s, and at each change of a pod, as long as the pods are ready. So
 //! a mistaken patch heals by itself, and a right one is repeated until the pods are marked.
+//!
+//! No endpoint is patched before its pod and its namespace are known not to have opted out, however long these reads take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,6 +12,8 @@ use crate::profile::WRITE_TIMEOUT;
 use crate::remediation::api::objects::Endpoint;
 use crate::remediation::api::{Call, Outcome, RequiredVerdict};
 use crate::remediation::context::{Context, Incident};
+use crate::remediation::pods::NodePods;
+use crate::remediation::pods::facts::PodFacts;
 use crate::remediation::purpose::NodeCall;
 use crate::remediation::schedule;
 use crate::remediation::stores::slices::SliceKey;
@@ -20,6 +24,9 @@ const AFTER_MARKS: Duration = Duration::from_secs(2);
 
 /// Pause before the second patch of an EndpointSlice. It doubles with each further one, up to [`WRITE_TIMEOUT`].
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
+
+/// Shortest pause before the pods are listed again, because their opt-outs are still unknown.
+const LIST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The patches of one EndpointSlice.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +45,10 @@ struct SlicePatches {
 pub(crate) struct EndpointPatches {
     until: Instant,
     slices: BTreeMap<SliceKey, SlicePatches>,
+    /// UIDs of the pods that were found to allow remediation. They stay here while the facts are read anew.
+    open_pods: BTreeSet<String>,
+    /// While the opt-outs are unknown: when the next list is due, and the number of such lists so far.
+    next_list: Option<(Instant, u32)>,
 }
 
 impl EndpointPatches {
@@ -46,6 +57,30 @@ impl EndpointPatches {
         Self {
             until: now + AFTER_MARKS,
             slices: BTreeMap::new(),
+            open_pods: BTreeSet::new(),
+            next_list: Some((now + LIST_PAUSE, 0)),
+        }
+    }
+
+    /// Takes in which pods allow remediation. The patches wait for that. With `must_list`, nobody else repeats a failed read.
+    pub(crate) fn note_facts(
+        &mut self,
+        facts: &mut PodFacts,
+        must_list: bool,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
+        (self.open_pods).extend(facts.open_pods().into_iter().map(str::to_owned));
+        let Some((due, lists)) = self.next_list else {
+            return;
+        };
+        self.prolong(context.now);
+        if facts.knows_opt_outs() {
+            self.next_list = None;
+        } else if must_list && context.now >= due && !facts.is_listing() {
+            facts.list(incident, context);
+            let pause = schedule::retry_pause(lists).max(LIST_PAUSE);
+            self.next_list = Some((context.now + pause, lists.saturating_add(1)));
         }
     }
 
@@ -55,11 +90,11 @@ impl EndpointPatches {
     }
 
     /// Patches each EndpointSlice in which the node still serves. It leaves out the EndpointSlices in `spared`, and the
-    /// pods (UIDs) that `may_patch` does not allow. Without `may_repeat`, it only sends first patches.
+    /// pods that may have opted out. Without `may_repeat`, it only sends first patches.
     pub(crate) fn step(
         &mut self,
         spared: &BTreeSet<SliceKey>,
-        may_patch: impl Fn(&str) -> bool,
+        pods: &NodePods,
         may_repeat: bool,
         incident: &Incident,
         context: &mut Context,
@@ -77,8 +112,11 @@ impl EndpointPatches {
             }
             let with_serving = !patches.is_serving_refused;
             let serves = |endpoint: &Endpoint| {
-                (endpoint.ready || (with_serving && endpoint.serving))
-                    && endpoint.pod.as_deref().is_none_or(&may_patch)
+                let is_open = endpoint.pod.as_ref().map_or_else(
+                    || pods.facts.is_open(&slice.namespace),
+                    |uid| self.open_pods.contains(uid) && !pods.opted_out().contains(uid),
+                );
+                is_open && (endpoint.ready || (with_serving && endpoint.serving))
             };
             let positions = context.slices.positions(slice, &incident.node, serves);
             if !positions.is_empty() {
@@ -124,6 +162,7 @@ impl EndpointPatches {
 
     /// When the next pause ends.
     pub(crate) fn deadline(&self, context: &Context) -> Instant {
-        context.first_timer(self.slices.values().map(|patches| patches.next_at))
+        let patches = self.slices.values().map(|patches| patches.next_at);
+        context.first_timer(patches.chain(self.next_list.map(|(due, _)| due)))
     }
 }

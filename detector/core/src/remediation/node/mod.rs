@@ -41,10 +41,6 @@ use crate::verdict::{Hold, JudgeEvent, Verdict};
 /// A suspicion that led to nothing is forgotten after this time.
 const SUSPICION_MEMORY: Duration = Duration::from_secs(10);
 
-/// For this time, the endpoint of a pod is only patched if the pod is known not to have opted out. Later, the lists seem
-/// to fail, and clients must not wait for them.
-const FACTS_WAIT: Duration = Duration::from_secs(1);
-
 /// Longest wait of a repeated patch before the start of the first confirmation, and after it.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
@@ -505,7 +501,6 @@ impl NodeRemediation {
             times.extend([
                 work.since + BUDGET_KEPT,
                 work.endpoints.deadline(context),
-                work.since + FACTS_WAIT,
                 work.first_confirmation_due(node, context),
                 work.patch_pause(node, context).end,
                 work.leases.read_at(),
@@ -564,13 +559,13 @@ impl Work {
         if node.verdict() != Some(Verdict::Leaving) && !is_lost && !pods.are_marked() {
             self.endpoints.prolong(context.now);
         }
-        let open = (context.now < self.since + FACTS_WAIT).then(|| pods.facts.open_pods());
-        let may_patch = |uid: &str| {
-            !pods.opted_out().contains(uid) && open.as_ref().is_none_or(|open| open.contains(uid))
-        };
+        // The work on the pods repeats failed reads, but it starts only after the taint, and never for a leaving node.
+        let must_list = !self.is_taint_written || node.verdict() == Some(Verdict::Leaving);
+        self.endpoints
+            .note_facts(&mut pods.facts, must_list, &node.incident, context);
         let may_repeat = node.is_confirmed() || !self.patch_pause(node, context).contains(&context.now);
         self.endpoints
-            .step(&spared.slices, may_patch, may_repeat, &node.incident, context);
+            .step(&spared.slices, pods, may_repeat, &node.incident, context);
         if self.taint(node, context) {
             pods.step(&spared.pods, node, context);
         }

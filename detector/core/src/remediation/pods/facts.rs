@@ -258,6 +258,11 @@ impl PodFacts {
             .is_some_and(|known| known.policy == NamespacePolicy::Open)
     }
 
+    /// Whether there is a list, and an answer about the namespace of each of its pods.
+    pub(crate) fn knows_opt_outs(&self) -> bool {
+        self.list.is_some() && self.listed().iter().all(|pod| self.namespace(pod).is_some())
+    }
+
     /// UIDs of the pods that are known to allow remediation.
     pub(crate) fn open_pods(&self) -> BTreeSet<&str> {
         let open = self

@@ -1,11 +1,11 @@
-//! Tests of the options that limit the remediation to some nodes. All others are observed at the same time.
+//! Tests of the options that limit the remediation to some nodes, while all others are observed, and of the opt-out.
 
 use super::judge::INCIDENT;
 use super::world::{RemediationHarness, kind, ms, uid};
 use crate::incident::Step;
 use crate::remediation::Mode;
 use crate::remediation::api::objects::OwnTaint;
-use crate::remediation::api::{ApiEvent, Call};
+use crate::remediation::api::{ApiEvent, Call, Outcome};
 use crate::verdict::{Cause, Hold, Verdict};
 
 /// Nine nodes. Only the remediation of `n0` is written.
@@ -188,4 +188,45 @@ fn observed_node_without_kubelet_takes_no_place_from_others() {
     harness.degrade("n0", &[Cause::Kubelet]);
     harness.run(ms(20_000));
     assert_eq!(harness.tainted(OwnTaint::Degraded), ["n0"]);
+}
+
+/// Each kind of read that says whether the pods of `n0` have opted out, with each way to fail.
+const FAILED_READS: [fn(&Call, usize) -> Option<Outcome>; 3] = [
+    |call, _| matches!(call, Call::ListPods { .. }).then(|| Outcome::GaveUp("timeout".into())),
+    |call, _| matches!(call, Call::ReadNamespace { .. }).then(|| Outcome::GaveUp("timeout".into())),
+    |call, _| matches!(call, Call::ReadNamespace { .. }).then(|| Outcome::Refused("403".into())),
+];
+
+#[test]
+fn no_endpoint_is_patched_while_the_opt_out_is_unknown() {
+    for (case, fault) in FAILED_READS.into_iter().enumerate() {
+        let mut harness = cluster();
+        harness.api.namespaces.get_mut("shop").unwrap().opted_out = true;
+        harness.fault = fault;
+        harness.kill_node("n0");
+        harness.run(ms(20_000));
+        harness.fault = |_, _| None;
+        harness.run(ms(20_000));
+        assert_eq!(
+            (harness.count("taint"), harness.count("slice")),
+            (1, 0),
+            "case {case}"
+        );
+    }
+}
+
+#[test]
+fn endpoints_are_patched_once_the_opt_out_is_known() {
+    for verdict in [Verdict::Dead, Verdict::Leaving, Verdict::Deaf] {
+        for fault in FAILED_READS.into_iter().take(2) {
+            let mut harness = cluster();
+            harness.fault = fault;
+            harness.verdict("n0", verdict, None);
+            harness.run(ms(5_000));
+            assert_eq!(harness.count("slice"), 0, "{verdict:?}");
+            harness.fault = |_, _| None;
+            harness.run(ms(11_000));
+            assert_ne!(harness.count("slice"), 0, "{verdict:?}");
+        }
+    }
 }

@@ -63,14 +63,17 @@ fn endpoint_is_not_patched_before_its_pod_is_known() {
 }
 
 #[test]
-fn endpoints_are_patched_after_a_second_without_a_list() {
+fn endpoints_wait_for_a_list_that_hangs() {
     let mut harness = cluster();
     harness
         .api
         .faults
         .add(ApiFault::new(Resource::Pods, Effect::Hang).on(Verb::Read));
     harness.kill_node("n0");
-    harness.run(ms(1_020));
+    harness.run(ms(5_000));
+    assert_eq!(harness.endpoint("web-n0"), (true, true));
+    harness.api.faults.clear();
+    harness.run(ms(20_000));
     assert_eq!(harness.endpoint("web-n0"), (false, false));
 }
 
