@@ -156,14 +156,14 @@ steward:
     # With force: seconds of silence before pods are forced or a fence is asked for, 2-3600. It should outlast the
     # longest gap of your network.
     #   force-after: 3.5
-    # With force: CSI drivers whose detach takes a host's access away, for the proof Storage. A driver that does not
-    # gives a volume two writers. Example: ebs.csi.aws.com
+    # With force: CSI drivers whose attach fails while another host has access, for the proof Storage. Any other driver
+    # can give a volume two writers. Example: ebs.csi.aws.com
     #   force-drivers: ""
     # With force: keys of taints that prove that a host is off, beside node.kubernetes.io/out-of-service. Example:
     # node.cloudprovider.kubernetes.io/shutdown
     #   force-off-taints: ""
     # With force: namespaces in which stewards release the leader election Leases of a host that is off, such as that of
-    # a CSI attacher. Only the Helm chart grants the permission. Example: ceph-csi
+    # a CSI attacher. Only the Helm chart grants the permission. Example: vmware-system-csi
     #   force-lease-namespaces: ""
 
   resources:

@@ -1,6 +1,9 @@
 # Lets medik8s power-cycle a dead machine as soon as the stewards ask for it, for the option `force`. It needs the operators
 # node-healthcheck-operator and fence-agents-remediation. The fields are checked against their schemas, but the operators were not run.
 #
+# Use fence-agents-remediation v0.7.0 or later. Up to v0.6.1, it sets a NoExecute taint before it cuts the power. Kubernetes then
+# replaces the pods of Deployments while the old ones can still write.
+#
 # 1. A steward sets the condition FenceWanted, because pods on a dead node wait for a proof.
 # 2. The fence agent resets the machine. When it has succeeded, the operator sets the taint node.kubernetes.io/out-of-service.
 # 3. That taint is the proof, and the steward forces the pods.

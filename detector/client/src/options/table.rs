@@ -158,8 +158,8 @@ pub const TABLE: &[OptionSpec] = &[
         Role::Steward,
         Kind::Keys,
         "",
-        "With force: CSI drivers whose detach takes a host's access away, for the proof Storage. A driver that does not \
-         gives a volume two writers. Example: ebs.csi.aws.com",
+        "With force: CSI drivers whose attach fails while another host has access, for the proof Storage. Any other \
+         driver can give a volume two writers. Example: ebs.csi.aws.com",
     ),
     option(
         "force-off-taints",
@@ -175,7 +175,7 @@ pub const TABLE: &[OptionSpec] = &[
         Kind::Namespaces,
         "",
         "With force: namespaces in which stewards release the leader election Leases of a host that is off, such as that \
-         of a CSI attacher. Only the Helm chart grants the permission. Example: ceph-csi",
+         of a CSI attacher. Only the Helm chart grants the permission. Example: vmware-system-csi",
     ),
     option(
         "echo",

@@ -14,6 +14,9 @@ use detector_core::remediation::Force;
 
 const DOCS: &str = "deploy/cluster.md#fence";
 
+/// End of the names of ceph-csi's drivers. Rook puts its namespace before them.
+const CEPH_DRIVERS: &str = ".csi.ceph.com";
+
 /// The policies that have other rules with the option. Each then has a variable whose name begins with `force`.
 pub(super) const POLICIES: [&str; 4] = [
     "node-failure-detector-node-status",
@@ -111,6 +114,15 @@ fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
         return Some(Finding::fine(
             CHECK,
             "none is listed, so pods wait for the proof Off",
+            DOCS,
+        ));
+    }
+    if let Some(name) = options.drivers.iter().find(|name| name.ends_with(CEPH_DRIVERS)) {
+        return Some(Finding::new(
+            CHECK,
+            Level::Degraded,
+            format!("{name} attaches a volume although its detach has failed, which can give it two writers"),
+            "remove it from force-drivers, and use the gate or the proof Off: see deploy/databases.md",
             DOCS,
         ));
     }
