@@ -17,8 +17,11 @@ use detector_core::names;
 use detector_core::profile::Profile;
 use detector_core::rehearsal::report::{self, Report};
 use detector_core::remediation::api::http::{Http, build_request};
-use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, Node, Owner, Pod, PodRef};
+use detector_core::remediation::api::objects::{
+    Endpoint, EndpointSlice, ForceConsent, Node, Owner, Pod, PodRef,
+};
 use detector_core::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, Request};
+use detector_core::remediation::node_plan::PlannedForce;
 use detector_core::remediation::scope::Scope;
 use detector_core::remediation::stores::verdicts;
 use detector_core::remediation::{Config, Remediator, Settings, ledger};
@@ -181,6 +184,37 @@ fn opt_out_protects_node_namespace_and_pod() {
     let excluded = json!({"metadata": {"labels": {"node.kubernetes.io/exclude-disruption": ""}}});
     let node: NodeView = serde_json::from_value(excluded).unwrap();
     assert!(node.node(&Scope::default()).spared.is_some());
+}
+
+#[test]
+fn annotation_force_keeps_its_values() {
+    for (value, consent) in [
+        ("gate", ForceConsent::Gate),
+        ("true", ForceConsent::True),
+        (" True", ForceConsent::True),
+        ("always", ForceConsent::Always),
+        ("false", ForceConsent::Unset),
+        ("yes", ForceConsent::Unset),
+    ] {
+        let pod = json!({"metadata": {"annotations": {"node-failure-detector.io/force": value}}});
+        let pod: PodView = serde_json::from_value(pod).unwrap();
+        assert_eq!(pod.pod().force_consent, consent, "{value}");
+    }
+}
+
+#[test]
+fn plan_of_a_forced_move_keeps_its_fields() {
+    let force = PlannedForce {
+        proof: None,
+        blocks_storage: true,
+        why: "so".to_owned(),
+        blocks_gate: Some("thus".to_owned()),
+        starts_empty: true,
+    };
+    assert_eq!(
+        serde_json::to_string(&force).unwrap(),
+        r#"{"proof":null,"blocks_storage":true,"why":"so","blocks_gate":"thus"}"#
+    );
 }
 
 #[test]

@@ -129,6 +129,10 @@ fn reasons_of_pods_that_cannot_move_keep_their_texts() {
             "has a volume that is bound to this host",
         ),
         (
+            StayReason::DataOnHost,
+            "keeps data in a hostPath volume, and may be the only pod of its owner",
+        ),
+        (
             StayReason::ToleratesUnreachable,
             "tolerates an unreachable node without a time limit",
         ),

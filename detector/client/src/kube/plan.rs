@@ -181,7 +181,31 @@ impl PlanReport {
                 blockers.join("\n  ")
             ));
         }
-        text
+        let blockers = self.force_rows();
+        let blockers =
+            blockers.filter_map(|(pod, force)| Some(format!("{pod}: {}", force.blocks_gate.as_ref()?)));
+        let blockers: Vec<String> = blockers.collect();
+        if !blockers.is_empty() {
+            text.push_str(&format!(
+                "These pods block the proof Gate for the whole node:\n  {}\n",
+                blockers.join("\n  ")
+            ));
+        }
+        text + &self.data_warning()
+    }
+
+    /// Names the pods that lose their data by a fence. Empty: there is none.
+    #[must_use]
+    pub fn data_warning(&self) -> String {
+        let pods = self.force_rows().filter(|(_, force)| force.starts_empty);
+        let pods: Vec<&str> = pods.map(|(pod, _)| pod).collect();
+        if pods.is_empty() {
+            return String::new();
+        }
+        format!(
+            "If the node stays down after a fence, Kubernetes starts these pods elsewhere without their hostPath data:\n  {}\n",
+            pods.join("\n  ")
+        )
     }
 
     fn count(&self, action: PlannedAction) -> usize {

@@ -542,10 +542,7 @@ impl Remediator {
             Purpose::EndHandover(call) => self.handovers.handle_answer(&incident, call, &outcome, context),
             Purpose::Rebalance | Purpose::Evict => self.rebalancer.handle_answer(&outcome, context),
             Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
-            Purpose::FindWaitingPods => {
-                self.gate_notices
-                    .handle_list(incident.subject, &outcome, context.now);
-            }
+            Purpose::FindWaitingPods => self.gate_notices.handle_answer(&outcome, context.now),
         }
     }
 

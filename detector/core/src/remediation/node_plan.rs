@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::fence::Proof;
+use crate::gate::Label;
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::profile::Profile;
 use crate::remediation::api::objects::{Node, Pod};
@@ -76,10 +77,16 @@ pub struct PlannedForce {
     pub blocks_storage: bool,
     /// The reason, or what is missing, for people.
     pub why: String,
+    /// Why this pod keeps the proof Gate from holding for its node, for people. None: it does not, or no gate is wanted there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocks_gate: Option<String>,
+    /// Whether Kubernetes would start it without the data on its host, once somebody has fenced the Node.
+    #[serde(skip)]
+    pub starts_empty: bool,
 }
 
 impl PlannedForce {
-    fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool) -> Option<Self> {
+    fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool, wants_gate: bool) -> Option<Self> {
         let (proof, why) = match (&assessed.role, &assessed.cover) {
             (Role::Held(gap), _) | (Role::Replaced | Role::Other, Cover::Missing(gap)) => {
                 (None, gap.to_string())
@@ -107,6 +114,11 @@ impl PlannedForce {
             proof,
             blocks_storage: matches!(assessed.cover, Cover::Missing(_)),
             why,
+            blocks_gate: assessed
+                .gate_gap()
+                .filter(|_| wants_gate)
+                .map(|gap| gap.to_string()),
+            starts_empty: assessed.starts_empty,
         })
     }
 }
@@ -353,12 +365,14 @@ impl NodePlan {
         // Without a pod that waits, no proof is needed, and so no pod blocks one.
         let is_needed = coverage.0.iter().any(AssessedPod::is_concerned);
         let node = self.context.nodes.get(self.incident.subject);
-        let has_gate = node.is_some_and(|node| node.boot.and_then(|boot| node.armed_gate(boot)).is_some())
-            && coverage.allows_gate();
+        let is_armed = node.is_some_and(|node| node.boot.and_then(|boot| node.armed_gate(boot)).is_some());
+        // A gate is switched off while a pod blocks it.
+        let wants_gate = is_armed || node.is_some_and(|node| node.gate_label() != Label::Off);
+        let has_gate = is_armed && coverage.allows_gate();
         for assessed in coverage.0.iter().filter(|_| is_needed) {
             let name = assessed.pod.id.to_string();
             if let Some(planned) = planned.iter_mut().find(|planned| planned.pod == name) {
-                planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate);
+                planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate, wants_gate);
             }
         }
         planned.sort_by(|a, b| a.pod.cmp(&b.pod));
@@ -495,6 +509,9 @@ fn why_deleted(pod: &Pod, reason: &DeleteReason) -> String {
     };
     let owner = pod.owner.clone().unwrap_or_default();
     let why = match reason {
+        DeleteReason::NoSurge(name) if owner.is_replication_controller() => {
+            &format!("DeploymentConfig {name} allows no new pod beside the old one")
+        }
         DeleteReason::NoSurge(name) => &format!("Deployment {name} allows no new pod beside the old one"),
         DeleteReason::NoDeployment => &format!("{} {} belongs to no Deployment", owner.kind, owner.name),
         DeleteReason::HandoverRefused => "the API server refuses the handover",

@@ -3,7 +3,7 @@
 
 use crate::names;
 use crate::remediation::api::Answer;
-use crate::remediation::api::objects::{Node, Owner, Pod, ReplicaSet, Toleration};
+use crate::remediation::api::objects::{ForceConsent, HostContent, Node, Owner, Pod, ReplicaSet, Toleration};
 use crate::remediation::placement::{self, Fit};
 pub use crate::remediation::pods::action::{DeleteReason, DeleteWait, PodAction, StayReason};
 use crate::remediation::scope::is_reserved;
@@ -153,6 +153,14 @@ pub fn held_by_volume(pod: &Pod, set: Option<&ReplicaSet>, access: VolumeAccess)
     }
 }
 
+/// Whether a pod stays because its replacement would start without the data on its host. A pod with a twin is taken for
+/// a cache, and the annotations that allow a move count here too.
+pub(crate) fn is_held_by_host_data(pod: &Pod, set: Option<&ReplicaSet>) -> bool {
+    pod.host_content == HostContent::Data
+        && pod.force_consent < ForceConsent::True
+        && held_by_volume(pod, set, VolumeAccess::Shared).is_some()
+}
+
 /// How a pod that need not stay gets its replacement. `may_hand_over` is false once the API server has refused that.
 /// `fit` looks at all Nodes, so it is not called for an ordinary pod.
 pub(crate) fn how_to_move(
@@ -178,6 +186,9 @@ pub(crate) fn how_to_move(
         }
         PodOwner::Known(_, Some(_)) => DeleteReason::MovesEarly,
         _ if allows_early(false) => DeleteReason::MovesEarly,
+        PodOwner::Known(set, None) if set.forbids_surge => {
+            DeleteReason::NoSurge(set.owner.clone().unwrap_or_default().name)
+        }
         PodOwner::Known(_, None) => DeleteReason::NoDeployment,
         PodOwner::Gone => DeleteReason::OwnerGone,
         PodOwner::Unreadable => DeleteReason::OwnerUnreadable,

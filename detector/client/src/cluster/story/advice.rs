@@ -170,6 +170,10 @@ pub fn explain_spared(text: &str) -> Advice {
             "The pod is the only one of its owner, and it can write to a volume. It may be a database that still runs.",
             "If two of them at once do no harm, set the annotation node-failure-detector.io/move-with-volumes to true.",
         ),
+        StayReason::DataOnHost => (
+            "The pod is the only one of its owner, and it can write to a hostPath directory. Its replacement would start without that data.",
+            "If it does not need the data, set the annotation node-failure-detector.io/move-with-volumes to true.",
+        ),
         StayReason::ToleratesUnreachable => (
             "The pod tolerates node.kubernetes.io/unreachable without a time limit, so Kubernetes would never evict it either.",
             "If you want it to be moved, give this toleration tolerationSeconds.",

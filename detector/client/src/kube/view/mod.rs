@@ -22,6 +22,7 @@ macro_rules! object {
     };
 }
 
+mod host_path;
 mod lease;
 mod node;
 mod pod;

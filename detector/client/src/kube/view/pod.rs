@@ -6,10 +6,13 @@ use std::net::IpAddr;
 use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 
+use super::host_path::HostPath;
 use super::{ConditionView, Meta, Object};
 use detector_core::names;
 use detector_core::remediation::api::http;
-use detector_core::remediation::api::objects::{Handover, Pod, PodRef, Toleration};
+use detector_core::remediation::api::objects::{
+    ForceConsent, Handover, HostContent, Pod, PodRef, Toleration,
+};
 use detector_core::remediation::placement::{Affinity, Placement, Spread};
 
 /// Annotation with the source from which the kubelet got the pod.
@@ -73,6 +76,7 @@ struct Container {
 #[serde(rename_all = "camelCase", default)]
 struct VolumeUse {
     name: String,
+    mount_path: String,
     read_only: bool,
 }
 
@@ -83,13 +87,14 @@ struct Volume {
     persistent_volume_claim: Option<ClaimSource>,
     /// An inline volume of a CSI driver. Most have secrets or certificates.
     csi: Option<CsiSource>,
+    host_path: Option<HostPath>,
     /// All other sources.
     #[serde(flatten)]
     source: BTreeMap<String, serde::de::IgnoredAny>,
 }
 
-/// Volume sources that are local to one host, that belong to one pod alone, or that no pod can write to.
-const LOCAL: [&str; 9] = [
+/// The other volume sources that are local to one host, that belong to one pod alone, or that no pod can write to.
+const LOCAL: [&str; 8] = [
     "emptyDir",
     "ephemeral",
     "gitRepo",
@@ -98,7 +103,6 @@ const LOCAL: [&str; 9] = [
     "downwardAPI",
     "projected",
     "image",
-    "hostPath",
 ];
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -152,13 +156,28 @@ impl PodView {
         handover.owner.is_replica_set().then_some(handover)
     }
 
+    /// The mounts and devices by which a container can write to this volume.
+    fn writers<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = &'a VolumeUse> {
+        let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
+        let uses = containers.flat_map(|container| {
+            let mounts = container.volume_mounts.iter().filter(|mount| !mount.read_only);
+            mounts.chain(&container.volume_devices)
+        });
+        uses.filter(|used| used.name == volume.name)
+    }
+
     /// Whether a container can write to this volume, as far as the containers decide.
     fn is_written(&self, volume: &Volume) -> bool {
-        let containers = || self.spec.containers.iter().chain(&self.spec.init_containers);
-        let mut mounts = containers().flat_map(|container| &container.volume_mounts);
-        let mut devices = containers().flat_map(|container| &container.volume_devices);
-        mounts.any(|mount| mount.name == volume.name && !mount.read_only)
-            || devices.any(|device| device.name == volume.name)
+        self.writers(volume).next().is_some()
+    }
+
+    fn host_content(&self) -> HostContent {
+        let contents = self.spec.volumes.iter().filter_map(|volume| {
+            let host_path = volume.host_path.as_ref()?;
+            let writers = self.writers(volume);
+            writers.map(|used| host_path.content(&used.mount_path)).max()
+        });
+        contents.max().unwrap_or_default()
     }
 
     /// The claims that no container can write to.
@@ -216,6 +235,11 @@ impl PodView {
         let claims = claims.filter_map(|volume| volume.persistent_volume_claim.as_ref());
         let created = meta.creation_timestamp.as_deref();
         let created_ms = created.and_then(milliseconds).unwrap_or_default();
+        let read_only_claims = self.read_only_claims();
+        let read_only_mounts = (claims.clone())
+            .filter(|claim| !claim.read_only && read_only_claims.contains(&claim.claim_name))
+            .map(|claim| claim.claim_name.clone())
+            .collect();
         Pod {
             id: PodRef {
                 namespace: meta.namespace.clone(),
@@ -255,7 +279,8 @@ impl PodView {
             moves_with_volumes: meta.moves_with_volumes(),
             moves_early: meta.allows(names::MOVE_EARLY),
             claims: claims.map(|claim| claim.claim_name.clone()).collect(),
-            read_only_claims: self.read_only_claims(),
+            read_only_claims,
+            read_only_mounts,
             writes_inline_volume: self.spec.volumes.iter().any(|volume| {
                 let csi = volume.csi.as_ref();
                 csi.is_some_and(|csi| !csi.read_only) && self.is_written(volume)
@@ -265,9 +290,9 @@ impl PodView {
                 sources.any(|source| !LOCAL.contains(&source.as_str()))
             }),
             host_network: self.spec.host_network,
-            writes_host_path: (self.spec.volumes.iter())
-                .any(|volume| volume.source.contains_key("hostPath") && self.is_written(volume)),
-            allows_force: meta.allows(names::FORCE) == Some(true),
+            host_content: self.host_content(),
+            force_consent: (meta.annotations.get(names::FORCE))
+                .map_or(ForceConsent::Unset, |value| ForceConsent::parse(value)),
             is_forced: meta.deletion_grace_period_seconds == Some(0),
             has_finalizer: !meta.finalizers.is_empty(),
             has_no_grace: self.spec.termination_grace_period_seconds == Some(0),

@@ -13,6 +13,9 @@ use detector_core::remediation::placement::Placement;
 /// Annotation with the revision of a Deployment, also on its ReplicaSets.
 const REVISION: &str = "deployment.kubernetes.io/revision";
 
+/// Annotation of a ReplicationController of OpenShift: its DeploymentConfig as JSON. Stewards thus need no right to read that.
+const ENCODED_CONFIG: &str = "openshift.io/encoded-deployment-config";
+
 /// `apps/v1/ReplicaSet`, or `v1/ReplicationController`, which has the same fields.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
@@ -49,13 +52,49 @@ struct Template {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Strategy {
+    r#type: String,
     rolling_update: Option<RollingUpdate>,
+    /// The same in a DeploymentConfig.
+    rolling_params: Option<RollingUpdate>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct RollingUpdate {
     max_surge: Option<IntOrString>,
+    max_unavailable: Option<IntOrString>,
+}
+
+/// `apps.openshift.io/v1/DeploymentConfig`.
+#[derive(Debug, Deserialize)]
+struct DeploymentConfig {
+    spec: ConfigSpec,
+}
+
+#[derive(Debug, Deserialize)]
+struct ConfigSpec {
+    strategy: Strategy,
+}
+
+impl DeploymentConfig {
+    /// Whether a new pod may run beside an old one. Nobody knows that of the strategy `Custom`.
+    fn surges(self) -> bool {
+        let strategy = self.spec.strategy;
+        let limits = strategy.rolling_params.unwrap_or_default();
+        // Without `maxSurge`, a rollout that may take pods away need not add any.
+        let surges = (limits.max_surge.as_ref()).map_or_else(
+            || !limits.max_unavailable.as_ref().is_some_and(is_above_zero),
+            is_above_zero,
+        );
+        strategy.r#type == "Rolling" && surges
+    }
+}
+
+fn is_above_zero(pods: &IntOrString) -> bool {
+    match pods {
+        IntOrString::Int(pods) => *pods > 0,
+        IntOrString::String(share) => share.trim_end_matches('%') != "0",
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -77,8 +116,17 @@ impl ReplicaSetView {
             has_surplus: self.status.replicas > self.spec.replicas,
             revision: revision(&self.metadata),
             moves_with_volumes: self.metadata.moves_with_volumes(),
+            forbids_surge: self.forbids_surge(),
             template: self.spec.template.spec.clone(),
         }
+    }
+
+    /// A DeploymentConfig whose strategy cannot be read may forbid it, too.
+    fn forbids_surge(&self) -> bool {
+        let allows = |text: &String| serde_json::from_str(text).is_ok_and(DeploymentConfig::surges);
+        let owner = self.metadata.controller();
+        owner.is_some_and(|owner| owner.kind == "DeploymentConfig")
+            && !self.metadata.annotations.get(ENCODED_CONFIG).is_some_and(allows)
     }
 }
 
@@ -92,11 +140,7 @@ impl DeploymentView {
         let surge = surge.and_then(|update| update.max_surge.as_ref());
         Deployment {
             uid: self.metadata.uid.clone(),
-            surges: match surge {
-                Some(IntOrString::Int(pods)) => *pods > 0,
-                Some(IntOrString::String(share)) => share.trim_end_matches('%') != "0",
-                None => false,
-            },
+            surges: surge.is_some_and(is_above_zero),
             // Not the copy on the ReplicaSet: that one stays when the user removes the annotation.
             moves_early: self.metadata.allows(names::MOVE_EARLY) == Some(true),
             revision: revision(&self.metadata),

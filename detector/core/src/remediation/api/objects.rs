@@ -268,6 +268,18 @@ impl Owner {
         (self.api_version.as_str(), self.kind.as_str()) == ("batch/v1", "Job")
     }
 
+    /// Whether the controller is a StatefulSet: that of Kubernetes, or a variant such as OpenKruise's.
+    #[must_use]
+    pub fn is_stateful_set(&self) -> bool {
+        self.kind == "StatefulSet"
+    }
+
+    /// Whether the controller is another pod.
+    #[must_use]
+    pub fn is_pod(&self) -> bool {
+        self.kind == "Pod"
+    }
+
     /// Whether the controller is a Kubernetes Deployment.
     #[must_use]
     pub fn is_deployment(&self) -> bool {
@@ -354,6 +366,8 @@ pub struct ReplicaSet {
     pub revision: String,
     /// Value of the annotation [`names::MOVE_WITH_VOLUMES`]. The Deployment controller copies it from the Deployment.
     pub moves_with_volumes: Option<bool>,
+    /// Whether it belongs to a DeploymentConfig of OpenShift that allows no new pod beside an old one.
+    pub forbids_surge: bool,
     /// The Nodes that its template allows.
     pub template: Box<Placement>,
 }
@@ -443,6 +457,48 @@ pub struct Toleration {
     pub toleration_seconds: Option<i64>,
 }
 
+/// What a pod keeps in the `hostPath` volumes that it can write to, as far as their paths and types show it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostContent {
+    /// It has no such volume.
+    #[default]
+    Nothing,
+    /// Sockets, logs or files of the system, which it does not miss on another host.
+    Disposable,
+    /// Usually the same. But a directory with the name `logs` may be Kafka's, and `/dev` has the host's disks.
+    Unclear,
+    /// Anything else.
+    Data,
+}
+
+/// Value of the annotation [`names::FORCE`]. Each one allows all that those before it allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ForceConsent {
+    /// There is none, or it has another value.
+    #[default]
+    Unset,
+    /// `gate`: the block devices that the pod shares with other nodes are on the network, so a shut gate stops its writes.
+    Gate,
+    /// `true`: the pod may move without the data on its host, and although it tolerates an unreachable node. If it needs
+    /// the annotation for none of these, the proof Storage covers it whatever its volumes are.
+    True,
+    /// `always`: the proof Storage covers it in any case.
+    Always,
+}
+
+impl ForceConsent {
+    /// Reads the annotation. An unknown value allows nothing.
+    #[must_use]
+    pub fn parse(value: &str) -> Self {
+        match value.trim().to_ascii_lowercase().as_str() {
+            "gate" => Self::Gate,
+            "true" => Self::True,
+            "always" => Self::Always,
+            _ => Self::Unset,
+        }
+    }
+}
+
 /// A pod from the list of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
@@ -499,17 +555,19 @@ pub struct Pod {
     pub claims: Vec<String>,
     /// Those of these claims that the pod mounts read-only.
     pub read_only_claims: Vec<String>,
+    /// Those of the read-only claims that lack `readOnly` in the pod's `volumes`, so that the node mounts them for writing.
+    pub read_only_mounts: Vec<String>,
     /// Whether the pod can write to an inline CSI volume. Some drivers mount a bucket or a network share in this way.
     pub writes_inline_volume: bool,
     /// Whether the pod has another volume that is neither a claim nor local to its node. Two nodes can write to such
     /// a volume, and nothing locks it.
     pub shared_volume: bool,
-    /// Whether the pod can write to a `hostPath` volume.
-    pub writes_host_path: bool,
+    /// What the pod keeps on its host.
+    pub host_content: HostContent,
     /// Whether the pod uses the host's network.
     pub host_network: bool,
-    /// Whether the annotation [`names::FORCE`] is `true`.
-    pub allows_force: bool,
+    /// Value of the annotation [`names::FORCE`].
+    pub force_consent: ForceConsent,
     /// Whether the pod was deleted with a grace period of 0. A finalizer keeps it, or that delete was cut off halfway.
     pub is_forced: bool,
     /// Whether it has a finalizer.

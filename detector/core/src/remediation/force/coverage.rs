@@ -7,7 +7,7 @@ use thiserror::Error;
 
 use crate::fence::Proof;
 use crate::names;
-use crate::remediation::api::objects::{Owner, Pod, Volume, VolumeSource};
+use crate::remediation::api::objects::{ForceConsent, HostContent, Owner, Pod, Volume, VolumeSource};
 use crate::remediation::force::survey::Survey;
 use crate::remediation::placement::{self, Candidates};
 use crate::remediation::policy::{self, StayReason, VolumeAccess};
@@ -18,12 +18,21 @@ use crate::remediation::settings::Force;
 pub(crate) enum Gap {
     #[error("{}", .0.text())]
     Stays(StayReason),
-    #[error("can write to a folder of its host, which would be empty elsewhere")]
+    #[error(
+        "can write to a hostPath directory, which would be empty elsewhere; the annotation {}: \"true\" accepts that",
+        names::FORCE
+    )]
     HostPath,
+    #[error(
+        "would start without the data in its hostPath directory, as Kubernetes forces it from a fenced Node"
+    )]
+    StartsEmpty,
     #[error("uses the host's network, some of whose ports pass a shut gate")]
     HostNetwork,
     #[error(
-        "shares the block device of the claim {0} with other nodes, perhaps by a hypervisor and past the gate"
+        "shares the block device of the claim {0} with other nodes, perhaps by a hypervisor and past the gate; if it is on \
+         the network, set the annotation {force}: gate",
+        force = names::FORCE
     )]
     SharedDisk(String),
     #[error("the claim {0} or its volume could not be read")]
@@ -42,6 +51,8 @@ pub(crate) enum Gap {
     ManyNodes(String),
     #[error("the volume of the claim {0} has no VolumeAttachment that can be read, so no detach revokes it")]
     NotAttached(String),
+    #[error("{0}; its annotation {force} may have another purpose, and accepts a second writer only as `always`", force = names::FORCE)]
+    NotWaived(Box<Self>),
 }
 
 /// What the forced move has to do with a pod.
@@ -80,6 +91,8 @@ pub(crate) struct AssessedPod {
     pub(super) is_open: bool,
     /// How it could write while the gate is shut.
     past_gate: Option<Gap>,
+    /// Whether it loses its data if the Node is fenced, although stewards do not force it.
+    pub(crate) starts_empty: bool,
 }
 
 impl AssessedPod {
@@ -88,17 +101,13 @@ impl AssessedPod {
         matches!(self.role, Role::Waits | Role::Held(_))
     }
 
-    /// Whether it waits, and is no steward. Two stewards at once do no harm, so one neither needs nor blocks a gate.
-    fn waits_for_gate(&self) -> bool {
-        self.role == Role::Waits && self.pod.id.namespace != names::NAMESPACE
-    }
-
     /// Why it blocks the proof Gate. The reboot that follows would also hit a pod that has opted out.
     pub(crate) fn gate_gap(&self) -> Option<Gap> {
         let could_move =
-            self.waits_for_gate() || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
+            self.role == Role::Waits || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
         match &self.cover {
             Cover::Missing(gap) if !self.is_open => Some(gap.clone()),
+            _ if self.starts_empty => Some(Gap::StartsEmpty),
             _ => self.past_gate.clone().filter(|_| could_move),
         }
     }
@@ -122,7 +131,17 @@ pub(crate) struct Coverage(pub(crate) Vec<AssessedPod>);
 impl Coverage {
     /// Assesses the pods of a survey that is over.
     pub(crate) fn of(survey: &Survey, candidates: Candidates<'_>, force: &Force) -> Self {
-        let assess = |pod| PodSurvey { pod, survey, force }.assess(candidates);
+        let helpers: Vec<&Pod> = survey.pods().filter(|pod| is_helper(pod, candidates)).collect();
+        let assess = |pod| {
+            let own = helpers.iter().copied().filter(|helper| helps(helper, pod));
+            let surveyed = PodSurvey {
+                pod,
+                helpers: own.chain(is_helper(pod, candidates).then_some(pod)).collect(),
+                survey,
+                force,
+            };
+            surveyed.assess(candidates)
+        };
         Self(survey.pods().map(assess).collect())
     }
 
@@ -133,8 +152,7 @@ impl Coverage {
 
     /// Whether a pod waits, and none blocks the proof Gate.
     pub(crate) fn allows_gate(&self) -> bool {
-        self.0.iter().any(AssessedPod::waits_for_gate)
-            && self.0.iter().all(|assessed| assessed.gate_gap().is_none())
+        self.waiting().next().is_some() && self.0.iter().all(|assessed| assessed.gate_gap().is_none())
     }
 
     /// Whether no pod blocks the proof Storage, and one waits because of a volume that a detach revokes.
@@ -153,19 +171,37 @@ fn is_unique(pod: &Pod) -> bool {
     pod.own_controller().is_some_and(|owner| !is_anonymous(owner))
 }
 
-/// Whether the proof Gate could move one of a node's pods, as far as the pods alone show it.
-pub(super) fn may_use_gate(pods: &[Pod]) -> bool {
-    let may_wait = |pod: &Pod| {
-        let has_volume = !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume;
-        let can_move = pod.own_controller().is_some() && !policy::belongs_to_node(pod);
-        can_move && !pod.host_network && (has_volume || is_unique(pod))
-    };
-    let mut running = pods.iter().filter(|pod| !pod.finished);
-    running.clone().any(may_wait) && !running.any(|pod| pod.opted_out)
+/// Whether a pod is bound to the host on behalf of another pod. KubeVirt gives a VM a hot-plugged disk in this way. The VM
+/// writes to it, even if the helper does not mount it, and gets it again on its next host.
+fn is_helper(pod: &Pod, candidates: Candidates<'_>) -> bool {
+    pod.owner.as_ref().is_some_and(Owner::is_pod) && candidates.is_bound(&pod.placement)
+}
+
+/// Whether the claims of a helper count for this pod. A pod of another pod may be a helper itself, and never move.
+fn helps(helper: &Pod, pod: &Pod) -> bool {
+    helper.id.namespace == pod.id.namespace
+        && helper.owner.as_ref().is_some_and(|owner| owner.uid == pod.id.uid)
+        && !pod.owner.as_ref().is_some_and(Owner::is_pod)
+}
+
+/// Whether a pod has a volume that may be on the network.
+const fn has_volume(pod: &Pod) -> bool {
+    !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume
+}
+
+/// Whether a pod has neither a volume nor a name that only a proof could move. No gate is worth its price for such a pod.
+pub(super) fn is_stateless(pod: &Pod) -> bool {
+    !has_volume(pod) && !is_unique(pod)
+}
+
+const fn is_shared_disk(volume: &Volume) -> bool {
+    volume.is_block && !volume.is_for_one_node
 }
 
 struct PodSurvey<'a> {
     pod: &'a Pod,
+    /// The [helpers](is_helper) whose claims count as written by this pod. A helper has itself here.
+    helpers: Vec<&'a Pod>,
     survey: &'a Survey,
     force: &'a Force,
 }
@@ -179,13 +215,16 @@ impl PodSurvey<'_> {
             (None | Some(StayReason::NamespaceObserved), true) => (Role::Other, Cover::Harmless),
             (Some(reason), _) => (Role::Other, Cover::Missing(Gap::Stays(reason))),
             (None, false) => match (self.role(), self.bound_reason(candidates)) {
-                (Role::Waits, Some(reason)) => (Role::Held(Gap::Stays(reason)), Cover::Harmless),
+                (Role::Waits, Some(reason)) => (Role::Held(Gap::Stays(reason)), self.cover_of_bound()),
                 (role, Some(_)) => (role, Cover::Harmless),
                 (Role::Waits, None) => (self.hindrance().map_or(Role::Waits, Role::Held), self.cover()),
                 (role, None) => (role, self.cover()),
             },
         };
         AssessedPod {
+            starts_empty: matches!(role, Role::Held(_))
+                && cover != Cover::Harmless
+                && self.would_start_empty(),
             pod: pod.clone(),
             role,
             cover,
@@ -200,18 +239,39 @@ impl PodSurvey<'_> {
         if self.pod.host_network {
             return Some(Gap::HostNetwork);
         }
-        let is_shared_disk = |volume: &Volume| volume.is_block && !volume.is_for_one_node;
         self.written()
             .find(|(_, volume)| volume.is_some_and(|(_, volume)| is_shared_disk(volume)))
-            .filter(|_| !self.pod.allows_force)
+            .filter(|_| self.pod.force_consent < ForceConsent::Gate)
             .map(|(claim, _)| Gap::SharedDisk(claim.clone()))
+    }
+
+    /// Whether Kubernetes would take a database from its data by forcing this pod. The `hostPath` of an operator's pod does
+    /// not count, because Longhorn and others have such a pod on each node, and set its `nodeName` themselves.
+    fn would_start_empty(&self) -> bool {
+        let pod = self.pod;
+        let is_evicted = pod.terminating || !placement::tolerates_unreachable(pod);
+        let has_data = if pod.own_controller().is_some_and(Owner::is_stateful_set) {
+            self.has_data_on_host()
+        } else {
+            is_unique(pod) && self.writes_host_path_claim()
+        };
+        has_data && is_evicted && !self.is_allowed()
+    }
+
+    const fn is_allowed(&self) -> bool {
+        matches!(self.pod.force_consent, ForceConsent::True | ForceConsent::Always)
+    }
+
+    /// The claims of its helpers.
+    fn lent_claims(&self) -> impl Iterator<Item = &String> {
+        self.helpers.iter().flat_map(|helper| &helper.claims)
     }
 
     /// The claims that the pod can write to, each with the name and the content of its volume.
     fn written(&self) -> impl Iterator<Item = (&String, Option<(&str, &Volume)>)> {
         let claims = self.pod.claims.iter();
         let written = claims.filter(|claim| !self.pod.read_only_claims.contains(claim));
-        written.map(|claim| (claim, self.survey.volume(self.pod, claim)))
+        (written.chain(self.lent_claims())).map(|claim| (claim, self.survey.volume(self.pod, claim)))
     }
 
     fn role(&self) -> Role {
@@ -224,7 +284,8 @@ impl PodSurvey<'_> {
         let waits = if policy::has_replacement(pod) {
             return Role::Replaced;
         } else if !policy::replaces_at_once(owner) {
-            is_unique(self.pod) || is_exclusive || writes || pod.shared_volume
+            let is_own = pod.id.namespace == names::NAMESPACE;
+            (is_unique(pod) && !is_own) || is_exclusive || writes || pod.shared_volume
         } else if pod.terminating && !is_exclusive {
             return Role::Replaced;
         } else {
@@ -234,10 +295,16 @@ impl PodSurvey<'_> {
             } else {
                 VolumeAccess::ReadOnly
             };
+            let forbids_surge = set.is_some_and(|set| set.forbids_surge)
+                || deployment.is_some_and(|deployment| !deployment.surges);
+            // Routers and our own stewards allow no surge only because two of them cannot share the ports of one host.
+            let bears_twin = pod.host_network
+                || (pod.moves_early)
+                    .unwrap_or_else(|| deployment.is_some_and(|deployment| deployment.moves_early));
             is_exclusive
                 || pod.shared_volume
                 || policy::held_by_volume(pod, set, access).is_some()
-                || deployment.is_some_and(|deployment| !deployment.surges)
+                || (forbids_surge && (writes || !bears_twin))
         };
         if waits { Role::Waits } else { Role::Other }
     }
@@ -259,72 +326,108 @@ impl PodSurvey<'_> {
             .then_some(StayReason::VolumeOnHost)
     }
 
-    fn writes_host_path(&self) -> bool {
+    fn writes_host_path_claim(&self) -> bool {
         let mut volumes = self.written().filter_map(|(_, volume)| volume);
-        self.pod.writes_host_path || volumes.any(|(_, volume)| volume.source == VolumeSource::HostPath)
+        volumes.any(|(_, volume)| volume.source == VolumeSource::HostPath)
+    }
+
+    fn has_data_on_host(&self) -> bool {
+        self.pod.host_content >= HostContent::Unclear || self.writes_host_path_claim()
     }
 
     /// Why no proof moves a pod that waits and could run elsewhere.
     fn hindrance(&self) -> Option<Gap> {
         let pod = self.pod;
-        if let Some(claim) = pod
-            .claims
-            .iter()
-            .find(|claim| self.survey.volume(pod, claim).is_none())
-        {
+        let mut claims = pod.claims.iter().chain(self.lent_claims());
+        if let Some(claim) = claims.find(|claim| self.survey.volume(pod, claim).is_none()) {
             Some(Gap::Unreadable(claim.clone()))
         } else if pod.tolerations.iter().any(policy::tolerates_our_taint) {
             Some(Gap::Stays(StayReason::ToleratesTaint))
-        } else if pod.allows_force {
+        } else if self.is_allowed() {
             None
         } else if placement::tolerates_unreachable(pod) {
             Some(Gap::Stays(StayReason::ToleratesUnreachable))
         } else {
-            self.writes_host_path().then_some(Gap::HostPath)
+            self.has_data_on_host().then_some(Gap::HostPath)
+        }
+    }
+
+    /// A pod that cannot leave the host does no harm. But a helper whose owner is gone may hold the disk of a VM that still runs.
+    fn cover_of_bound(&self) -> Cover {
+        let is_helper = self.helpers.iter().any(|helper| helper.id == self.pod.id);
+        if is_helper && !self.survey.pods().any(|pod| helps(self.pod, pod)) {
+            self.count_revoked()
+                .map_or_else(Cover::Missing, |_| Cover::Harmless)
+        } else {
+            Cover::Harmless
         }
     }
 
     fn cover(&self) -> Cover {
-        match self.count_revoked() {
-            Ok(1..) => Cover::Revoked,
-            _ if self.pod.allows_force => Cover::Allowed,
-            Ok(0) if is_unique(self.pod) => Cover::Missing(Gap::NoVolume),
-            Ok(0) => Cover::Harmless,
-            Err(gap) => Cover::Missing(gap),
+        match (self.count_revoked(), self.pod.force_consent) {
+            (Ok(1..), _) => Cover::Revoked,
+            (Err(gap), ForceConsent::True) if self.has_other_use_for_annotation() => {
+                Cover::Missing(Gap::NotWaived(Box::new(gap)))
+            }
+            _ if self.is_allowed() => Cover::Allowed,
+            (Ok(0), _) if is_unique(self.pod) => Cover::Missing(Gap::NoVolume),
+            (Ok(0), _) => Cover::Harmless,
+            (Err(gap), _) => Cover::Missing(gap),
         }
     }
 
-    /// Number of network volumes that the pod can write to, if a detach revokes each of them.
+    /// Whether its owner may have written `true` only to let another proof move it, and never accepted a second writer.
+    /// Builds without the values `gate` and `always` ask for `true` on each pod with a shared disk or a writable `hostPath`.
+    fn has_other_use_for_annotation(&self) -> bool {
+        self.pod.host_content != HostContent::Nothing
+            || self.writes_host_path_claim()
+            || placement::tolerates_unreachable(self.pod)
+            || (self.written()).any(|(_, volume)| volume.is_none_or(|(_, volume)| is_shared_disk(volume)))
+    }
+
+    /// Number of network volumes that the pod can write to, if a detach revokes each that its node can write to.
     fn count_revoked(&self) -> Result<usize, Gap> {
-        if self.pod.shared_volume || self.pod.writes_inline_volume {
+        let pod = self.pod;
+        if pod.shared_volume || pod.writes_inline_volume {
             return Err(Gap::NoClaim);
         }
-        if is_unique(self.pod) && self.writes_host_path() && !self.pod.allows_force {
+        if is_unique(pod) && self.has_data_on_host() && !self.is_allowed() {
             return Err(Gap::HostPath);
         }
         let mut revoked = 0;
-        for (claim, volume) in self.written() {
-            let claim = claim.clone();
-            let Some((name, volume)) = volume else {
-                return Err(Gap::Unreadable(claim));
-            };
-            let driver = match &volume.source {
-                VolumeSource::Csi(driver) => driver.clone(),
-                VolumeSource::Local | VolumeSource::HostPath => continue,
-                VolumeSource::Other => return Err(Gap::NoDriver(claim)),
-            };
-            if !self.force.lists(&driver) {
-                return Err(Gap::Unlisted { claim, driver });
-            } else if !self.survey.is_installed(&driver) {
-                return Err(Gap::NotInstalled(driver));
-            } else if !volume.is_for_one_node {
-                // Kubernetes attaches such a volume without waiting for the detach.
-                return Err(Gap::ManyNodes(claim));
-            } else if !self.survey.is_attached(name) {
-                return Err(Gap::NotAttached(claim));
-            }
-            revoked += 1;
+        for (claim, _) in self.written() {
+            revoked += usize::from(self.is_revoked(claim)?);
+        }
+        // A node writes to ext4 or XFS at the unmount, whatever its containers may do. Nodes share only file protocols.
+        for claim in (pod.read_only_mounts.iter()).filter(|claim| !self.survey.is_shared(pod, claim)) {
+            self.is_revoked(claim)?;
         }
         Ok(revoked)
+    }
+
+    /// Whether a detach revokes the volume of this claim. False: it is on the host, and needs none.
+    fn is_revoked(&self, claim: &str) -> Result<bool, Gap> {
+        let found = self.survey.volume(self.pod, claim);
+        let claim = claim.to_owned();
+        let Some((name, volume)) = found else {
+            return Err(Gap::Unreadable(claim));
+        };
+        let driver = match &volume.source {
+            VolumeSource::Csi(driver) => driver.clone(),
+            VolumeSource::Local | VolumeSource::HostPath => return Ok(false),
+            VolumeSource::Other => return Err(Gap::NoDriver(claim)),
+        };
+        if !volume.is_for_one_node {
+            // Kubernetes attaches such a volume without waiting for the detach, so listing its driver would not help.
+            Err(Gap::ManyNodes(claim))
+        } else if !self.force.lists(&driver) {
+            Err(Gap::Unlisted { claim, driver })
+        } else if !self.survey.is_installed(&driver) {
+            Err(Gap::NotInstalled(driver))
+        } else if !self.survey.is_attached(name) {
+            Err(Gap::NotAttached(claim))
+        } else {
+            Ok(true)
+        }
     }
 }

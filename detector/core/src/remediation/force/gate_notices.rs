@@ -1,15 +1,17 @@
 //! Tells the agents of Nodes with a [gate](crate::gate) what they cannot see: the stewards' mode, whether a pod could be forced
 //! there, and whether their Node has changed.
 
+mod pod_check;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::gate::{GateNotice, Label};
 use crate::identity::{BootId, IncidentId, MemberId};
+use crate::remediation::api::Outcome;
 use crate::remediation::api::objects::Node;
-use crate::remediation::api::{Answer, Call, Outcome};
 use crate::remediation::context::Context;
-use crate::remediation::force::coverage::may_use_gate;
+use crate::remediation::force::gate_notices::pod_check::{PodCheck, RecentAnswers};
 use crate::remediation::purpose::Purpose;
 use crate::remediation::settings::Mode;
 use crate::time::Instant;
@@ -19,6 +21,7 @@ use crate::verdict::JudgeRequest;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Notices go out in batches of at most this size, with this pause, so that they delay no verdict. 5,000 take 2.5 s.
+/// The reads for the check of the pods keep the same pause.
 const BATCH: usize = 100;
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 
@@ -41,8 +44,11 @@ pub(crate) struct GateNotices {
     /// None: there is no such Node.
     due: Option<Instant>,
     sent_at: Instant,
-    /// Whether a list request is in flight.
-    is_listing: bool,
+    /// The check of one Node's pods that is under way.
+    check: Option<PodCheck>,
+    recent: RecentAnswers,
+    /// Whether a read is in flight.
+    is_reading: bool,
     listed_at: Instant,
 }
 
@@ -83,13 +89,14 @@ impl GateNotices {
             .map_or(Instant::NEVER, |due| due.max(self.sent_at + BATCH_PAUSE))
     }
 
-    /// Sends the notices and the list request that are due.
+    /// Sends the notices and the read that are due.
     pub(crate) fn send(&mut self, context: &mut Context) {
         let now = context.now;
         if now < self.due() {
             return;
         }
         self.sent_at = now;
+        let read_at = self.check_pods(context);
         let mut due: Vec<_> = self
             .nodes
             .iter_mut()
@@ -111,39 +118,62 @@ impl GateNotices {
         if !notices.is_empty() {
             context.ask(JudgeRequest::SendGateNotices(notices));
         }
-        let list_at = self.list_pods(context);
         self.due = self
             .nodes
             .values()
-            .map(|gated| gated.notice_at.min(list_at))
+            .map(|gated| gated.notice_at.min(read_at))
             .min();
     }
 
-    /// Lists the pods of the Node that has waited longest, if that is due. Returns when to call it again.
-    fn list_pods(&mut self, context: &mut Context) -> Instant {
+    /// Sends the next read of the present check, or starts that of the Node that has waited longest. Returns when to call it
+    /// again.
+    fn check_pods(&mut self, context: &mut Context) -> Instant {
+        if self.is_reading {
+            return Instant::NEVER;
+        }
+        if context.rank != 0 {
+            self.check = None;
+            return Instant::NEVER;
+        }
+        self.continue_check(context);
         let next = self.nodes.iter_mut().min_by_key(|(_, gated)| gated.list_at);
-        let Some((&subject, gated)) = next.filter(|_| context.rank == 0 && !self.is_listing) else {
+        let Some((&subject, gated)) = next.filter(|_| !self.is_reading) else {
             return Instant::NEVER;
         };
         let due = gated.list_at.max(self.listed_at + LIST_PAUSE);
         if context.now < due {
             return due;
         }
-        (gated.list_at, self.listed_at, self.is_listing) = (context.now + LIST_INTERVAL, context.now, true);
-        let incident = context.incident(IncidentId(0), subject, BootId(0));
-        let node = incident.node.clone();
-        context.send(&incident, None, Call::ListPods { node }, Purpose::FindWaitingPods);
+        (gated.list_at, self.listed_at) = (context.now + LIST_INTERVAL, context.now);
+        self.recent.forget_old(context.now);
+        self.check = Some(PodCheck::new(context.incident(IncidentId(0), subject, BootId(0))));
+        self.continue_check(context);
         Instant::NEVER
     }
 
-    /// Handles the answer to a list request.
-    pub(crate) fn handle_list(&mut self, subject: MemberId, outcome: &Outcome, now: Instant) {
-        (self.is_listing, self.due) = (false, Some(now));
-        if let (Some(gated), Outcome::Done(Answer::Pods(pods))) = (self.nodes.get_mut(&subject), outcome) {
-            let has_one = Some(may_use_gate(pods));
-            if std::mem::replace(&mut gated.has_waiting_pod, has_one) != has_one {
-                gated.notice_at = now;
-            }
+    /// Sends the next read of the check, or takes its result. After a failed check, the last result stays.
+    fn continue_check(&mut self, context: &mut Context) {
+        let Some(mut check) = self.check.take() else {
+            return;
+        };
+        let Some(gated) = self.nodes.get_mut(&check.incident.subject) else {
+            return;
+        };
+        if let Some(call) = check.next_call(&self.recent) {
+            context.send(&check.incident, None, call, Purpose::FindWaitingPods);
+            (self.check, self.is_reading) = (Some(check), true);
+        } else if let Some(allows) = check.allows_gate(context)
+            && gated.has_waiting_pod.replace(allows) != Some(allows)
+        {
+            gated.notice_at = context.now;
+        }
+    }
+
+    /// Handles the answer to a read.
+    pub(crate) fn handle_answer(&mut self, outcome: &Outcome, now: Instant) {
+        (self.is_reading, self.due) = (false, Some(now));
+        if let Some(check) = &mut self.check {
+            check.handle_answer(outcome, &mut self.recent, now);
         }
     }
 }

@@ -18,7 +18,7 @@ pub enum PodAction {
 /// Why a pod is deleted, and not handed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeleteReason {
-    /// The Deployment with this name has the strategy `Recreate`, or `maxSurge: 0`.
+    /// The Deployment or DeploymentConfig with this name has the strategy `Recreate`, or `maxSurge: 0`.
     NoSurge(String),
     /// Its controller belongs to no Deployment.
     NoDeployment,
@@ -125,6 +125,8 @@ pub enum StayReason {
     PerhapsOnlyWriter,
     /// It writes to a volume, and has no twin.
     OnlyWriter,
+    /// It keeps data in a `hostPath` volume, and has no twin.
+    DataOnHost,
     /// It tolerates a lost Node without a time limit.
     ToleratesUnreachable,
     /// Its template, selector or affinity names this host.
@@ -158,6 +160,7 @@ impl StayReason {
         Self::MoveForbidden,
         Self::PerhapsOnlyWriter,
         Self::OnlyWriter,
+        Self::DataOnHost,
         Self::ToleratesUnreachable,
         Self::BoundToHost,
         Self::VolumeOnHost,
@@ -188,6 +191,7 @@ impl StayReason {
             | Self::MoveForbidden
             | Self::PerhapsOnlyWriter
             | Self::OnlyWriter
+            | Self::DataOnHost
             | Self::ToleratesUnreachable
             | Self::BoundToHost
             | Self::VolumeOnHost
@@ -223,6 +227,7 @@ impl StayReason {
                 "can write to a persistent volume, and may be the only pod of its owner"
             }
             Self::OnlyWriter => "can write to a persistent volume, and its owner wants only one pod",
+            Self::DataOnHost => "keeps data in a hostPath volume, and may be the only pod of its owner",
             Self::ToleratesUnreachable => "tolerates an unreachable node without a time limit",
             Self::BoundToHost => "bound to this host: it can run on no other node",
             Self::VolumeOnHost => "has a volume that is bound to this host",

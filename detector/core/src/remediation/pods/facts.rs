@@ -379,6 +379,8 @@ impl PodFacts {
             PodAction::Stay(StayReason::BoundToHost)
         } else if (self.volume_nodes(pod).flatten()).any(|nodes| candidates.selects_only_host(nodes)) {
             PodAction::Stay(StayReason::VolumeOnHost)
+        } else if policy::is_held_by_host_data(pod, set) {
+            PodAction::Stay(StayReason::DataOnHost)
         } else {
             policy::how_to_move(pod, &owner, may_hand_over, || self.fit(pod, candidates))
         })

@@ -1,6 +1,7 @@
 //! The forced move in a plan.
 
 use super::*;
+use detector_core::identity::BootId;
 
 /// The usual objects, but only with the pod `db-0` and these. Its disk is attached by the driver `disk.example`.
 fn with_disk(pods: &[Value]) -> Vec<Value> {
@@ -100,6 +101,10 @@ fn pods_that_block_the_proof_are_named() {
         table.contains("whole node:\n  shop/local-0\n  shop/on-nfs-0\n"),
         "{table}"
     );
+    assert!(
+        table.contains("without their hostPath data:\n  shop/local-0\n"),
+        "{table}"
+    );
     assert_eq!(
         report.forced().collect::<Vec<_>>(),
         ["shop/db-0", "shop/on-nfs-0"]
@@ -112,4 +117,106 @@ fn missing_objects_of_a_proof_are_named() {
     objects.retain(|object| object["kind"] != "CSIDriver");
     let hint = plan_with(&objects, Some(&["disk.example"])).hint.unwrap();
     assert!(hint.contains("`kubectl get csidrivers -A -o json`"), "{hint}");
+}
+
+const GATE: &str = "node-failure-detector.io/gate";
+
+/// A KubeVirt VM with a root disk, and with a shared raw disk that a helper pod holds for it.
+fn with_hot_plugged_disk() -> Vec<Value> {
+    let launcher =
+        json!([{"apiVersion": "v1", "kind": "Pod", "name": "db-0", "uid": "uid-db-0", "controller": true}]);
+    let claim = json!([{"name": "extra", "persistentVolumeClaim": {"claimName": "extra"}}]);
+    let mut helper = pod("hp-volume-k2j4d", "worker-1", &launcher, &claim);
+    let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["worker-1"]});
+    helper["spec"]["affinity"] = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution":
+        {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}});
+    let mut objects = with_disk(&[
+        helper,
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "extra", "namespace": "shop"},
+            "spec": {"accessModes": ["ReadWriteMany"], "volumeName": "pv-2"}}),
+        json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-2"},
+            "spec": {"accessModes": ["ReadWriteMany"], "volumeMode": "Block", "csi": {"driver": "disk.example"}}}),
+    ]);
+    objects[5]["metadata"]["ownerReferences"] = json!([{"apiVersion": "kubevirt.io/v1",
+        "kind": "VirtualMachineInstance", "name": "vm", "uid": "uid-vm", "controller": true}]);
+    objects
+}
+
+fn arm_gate(objects: &mut [Value]) {
+    let guards = [1, 2].map(|member| format!("{member:016x}/0000000000000001"));
+    let record =
+        json!({"boot": BootId::of("boot"), "epoch": 5, "mode": "enforce", "pauseMs": 0, "guards": guards});
+    objects[0]["metadata"]["labels"][GATE] = json!("on");
+    objects[0]["metadata"]["annotations"][GATE] = json!(record.to_string());
+    objects[0]["status"]["nodeInfo"] = json!({"bootID": "boot"});
+}
+
+fn proof_of_db(objects: &[Value]) -> Option<Proof> {
+    let report = plan_with(objects, Some(&["disk.example"]));
+    let mut rows = report.force_rows();
+    rows.find(|(pod, _)| *pod == "shop/db-0").unwrap().1.proof
+}
+
+#[test]
+fn hot_plugged_shared_disk_keeps_its_vm_from_both_proofs() {
+    let mut objects = with_hot_plugged_disk();
+    assert_eq!(proof_of_db(&objects), Some(Proof::Off));
+    arm_gate(&mut objects);
+    assert_eq!(proof_of_db(&objects), Some(Proof::Off));
+    objects[5]["metadata"]["annotations"] = json!({"node-failure-detector.io/force": "gate"});
+    assert_eq!(proof_of_db(&objects), Some(Proof::Gate));
+}
+
+#[test]
+fn pods_that_block_the_gate_are_named() {
+    let mut spared = pod("spared", "worker-1", &owner("DaemonSet", "spared"), &json!([]));
+    spared["metadata"]["annotations"] = json!({"node-failure-detector.io/remediation": "off"});
+    let mut objects = with_disk(&[spared]);
+    objects[7]["spec"]["accessModes"] = json!(["ReadWriteMany"]);
+    objects[7]["spec"]["volumeMode"] = json!("Block");
+    assert!(!plan_with(&objects, Some(&[])).table().contains("Gate"));
+
+    let mut armed = objects.clone();
+    arm_gate(&mut armed);
+    // Stewards switch a gate off while a pod blocks it, so the label is enough.
+    objects[0]["metadata"]["labels"][GATE] = json!("on");
+    for objects in [armed, objects] {
+        let report = plan_with(&objects, Some(&[]));
+        let table = report.table();
+        let (_, blockers) = table
+            .split_once("block the proof Gate for the whole node:\n")
+            .unwrap();
+        assert!(
+            blockers.starts_with("  shop/db-0: shares the block device of the claim disk")
+                && blockers.contains("\n  shop/spared: opted out")
+                && !table.contains("--force-drivers"),
+            "{table}"
+        );
+        let json = report.texts(true).unwrap().0;
+        assert!(
+            json.contains(r#","blocks_gate":"shares the block device"#),
+            "{json}"
+        );
+    }
+}
+
+#[test]
+fn read_only_mount_of_a_disk_is_not_enough_for_the_proof_storage() {
+    let proof = |claim: Value| {
+        let volumes = json!([{"name": "data", "persistentVolumeClaim": claim}]);
+        let mut reader = pod("reader", "worker-1", &owner("ReplicaSet", "web-5d9c"), &volumes);
+        reader["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = json!(true);
+        proof_of_db(&with_disk(&[
+            reader,
+            json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "lun", "namespace": "shop"},
+                "spec": {"accessModes": ["ReadWriteOnce"], "volumeName": "pv-2"}}),
+            json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv-2"},
+                "spec": {"accessModes": ["ReadWriteOnce"], "iscsi": {}}}),
+        ]))
+    };
+    assert_eq!(proof(json!({"claimName": "lun"})), Some(Proof::Off));
+    assert_eq!(
+        proof(json!({"claimName": "lun", "readOnly": true})),
+        Some(Proof::Storage)
+    );
 }

@@ -420,3 +420,75 @@ async fn nodes_of_a_cluster_are_listed_in_pages() {
         assert_eq!(server.requests().contains(&second_page), may_list);
     }
 }
+
+#[test]
+fn only_pod_with_data_on_its_host_stays() {
+    let cluster = |path: &str, replicas: u32| {
+        let mut cluster = Cluster::new(&json!({"volumes": [{"name": "data", "hostPath": {"path": path}}]}));
+        cluster.set["spec"]["replicas"] = json!(replicas);
+        cluster
+    };
+    for (path, replicas, action) in [
+        ("/srv/store", 1, "stay"),
+        ("/srv/store", 2, "move"),
+        ("/var/lib/kubelet/plugins/disk.example", 1, "move"),
+        ("/var/log/shop", 1, "move"),
+        ("/data/logs", 1, "move"),
+    ] {
+        assert_eq!(cluster(path, replicas).action(), action, "{path} {replicas}");
+    }
+    let changes: [fn(&mut Cluster); 3] = [
+        |cluster| cluster.pod["spec"]["containers"][0]["volumeMounts"][0]["readOnly"] = json!(true),
+        |cluster| cluster.pod["metadata"]["annotations"] = json!({"node-failure-detector.io/force": "true"}),
+        |cluster| {
+            cluster.set["metadata"]["annotations"] =
+                json!({"node-failure-detector.io/move-with-volumes": "true"});
+        },
+    ];
+    for (case, change) in changes.into_iter().enumerate() {
+        let mut cluster = cluster("/srv/store", 1);
+        change(&mut cluster);
+        assert_eq!(cluster.action(), "move", "case {case}");
+    }
+}
+
+#[test]
+fn deployment_config_without_surge_gets_no_twin() {
+    use DeleteWait::{Confirmation, Kubernetes, TenSeconds};
+    let cluster = |strategy: &Value| {
+        let mut cluster = Cluster::new(&json!({}));
+        cluster.pod["metadata"]["ownerReferences"] = owner("ReplicationController", "web-5d9c");
+        cluster.pod["metadata"]["ownerReferences"][0]["apiVersion"] = json!("v1");
+        (cluster.set["apiVersion"], cluster.set["kind"]) = (json!("v1"), json!("ReplicationController"));
+        let config = json!({"kind": "DeploymentConfig", "spec": {"strategy": strategy}}).to_string();
+        cluster.set["metadata"]["annotations"] = json!({"openshift.io/encoded-deployment-config": config});
+        cluster.set["metadata"]["ownerReferences"] = owner("DeploymentConfig", "web");
+        cluster.set["metadata"]["ownerReferences"][0]["apiVersion"] = json!("apps.openshift.io/v1");
+        cluster
+    };
+    let rolling = |limits: Value| json!({"type": "Rolling", "rollingParams": limits});
+    let recreate = json!({"type": "Recreate"});
+    for (strategy, wait) in [
+        (recreate.clone(), Kubernetes),
+        (json!({"type": "Custom"}), Kubernetes),
+        (json!("unreadable"), Kubernetes),
+        (rolling(json!({"maxSurge": 0, "maxUnavailable": 1})), Kubernetes),
+        (rolling(json!({"maxUnavailable": "50%"})), Kubernetes),
+        (
+            rolling(json!({"maxSurge": "25%", "maxUnavailable": "25%"})),
+            TenSeconds,
+        ),
+        (json!({"type": "Rolling"}), TenSeconds),
+    ] {
+        assert_eq!(cluster(&strategy).row().wait, Some(wait), "{strategy}");
+    }
+    let mut cluster = cluster(&recreate);
+    assert!(
+        cluster
+            .row()
+            .why
+            .contains("DeploymentConfig web allows no new pod")
+    );
+    cluster.pod["metadata"]["annotations"] = json!({"node-failure-detector.io/move-early": "true"});
+    assert_eq!(cluster.row().wait, Some(Confirmation));
+}

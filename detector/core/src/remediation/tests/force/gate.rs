@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use detector_common::gate::GuardId;
 
+use super::coverage::{add_helper, share_disk};
 use super::{BOOT, DISKS, NEXT_BOOT, SHARES, objects};
 use crate::fence::Proof;
 use crate::gate::{GateNotice, Record, Terms};
 use crate::leases::LeaseName;
 use crate::names;
 use crate::remediation::Mode;
-use crate::remediation::api::{ApiEvent, Call};
+use crate::remediation::api::objects::{ForceConsent, HostContent, VolumeSource};
+use crate::remediation::api::{ApiEvent, Call, Outcome};
 use crate::remediation::double::Namespace;
 use crate::remediation::tests::world::{RemediationHarness, id, kind, ms, uid};
 use crate::verdict::JudgeRequest;
+
+type Change = fn(&mut RemediationHarness);
 
 /// `n0` has the label, and an armed gate.
 fn gated(driver: &str, mode: Mode) -> RemediationHarness {
@@ -32,6 +36,22 @@ fn gated(driver: &str, mode: Mode) -> RemediationHarness {
         },
     });
     harness
+}
+
+/// The proof after a death of `n0`, whose database no driver covers.
+fn proof_with(change: impl FnOnce(&mut RemediationHarness)) -> Option<Proof> {
+    let mut harness = gated(SHARES, Mode::Enforce);
+    change(&mut harness);
+    let mut harness = harness.start();
+    harness.kill_for(ms(10_000));
+    harness.proof()
+}
+
+/// Adds a pod without a volume that uses the host's network, and whose Deployment allows no surge.
+fn add_router(harness: &mut RemediationHarness) {
+    harness.deployment().surges = false;
+    let router = harness.add_pod("n0", "router", "ReplicaSet");
+    (router.host_network, router.moves_early) = (true, None);
 }
 
 impl RemediationHarness {
@@ -133,33 +153,160 @@ fn nobody_is_asked_while_anything_else_stands_before_the_commit() {
 
 #[test]
 fn block_device_for_several_nodes_needs_the_annotation() {
-    for (is_for_one_node, allows_force, is_proven) in
-        [(false, false, false), (false, true, true), (true, false, true)]
-    {
-        let mut harness = gated(SHARES, Mode::Enforce);
-        for volume in harness.api.volumes.values_mut() {
-            (volume.is_block, volume.is_for_one_node) = (true, is_for_one_node);
-        }
-        harness.db().allows_force = allows_force;
-        let mut harness = harness.start();
-        harness.kill_for(ms(10_000));
-        assert_eq!(harness.proof() == Some(Proof::Gate), is_proven);
+    for (is_for_one_node, consent, is_proven) in [
+        (false, ForceConsent::Unset, false),
+        (false, ForceConsent::Gate, true),
+        (false, ForceConsent::True, true),
+        (false, ForceConsent::Always, true),
+        (true, ForceConsent::Unset, true),
+    ] {
+        let proof = proof_with(|harness| {
+            for volume in harness.api.volumes.values_mut() {
+                (volume.is_block, volume.is_for_one_node) = (true, is_for_one_node);
+            }
+            harness.db().force_consent = consent;
+        });
+        assert_eq!(proof == Some(Proof::Gate), is_proven, "{consent:?}");
     }
 }
 
 #[test]
+fn annotated_shared_disk_waits_for_the_votes_beside_a_revoked_volume() {
+    let mut harness = gated(DISKS, Mode::Enforce);
+    harness.record_mut().terms.pause = ms(10_000);
+    harness
+        .add_writer("vm", "VirtualMachineInstance", SHARES)
+        .force_consent = ForceConsent::True;
+    share_disk(&mut harness, "vm");
+    let mut harness = harness.start();
+    harness.kill_for(ms(15_000));
+    assert_eq!((harness.proof(), harness.has_pod("vm")), (None, true));
+    harness.run(ms(5_000));
+    assert_eq!(
+        (harness.proof(), harness.has_pod("vm")),
+        (Some(Proof::Gate), false)
+    );
+}
+
+#[test]
+fn shared_disk_of_a_helper_needs_the_annotation_on_its_owner() {
+    for (owner, consent, proof) in [
+        ("db", ForceConsent::Unset, None),
+        ("db", ForceConsent::Gate, Some(Proof::Gate)),
+        ("gone", ForceConsent::Gate, None),
+    ] {
+        let found = proof_with(|harness| {
+            add_helper(harness, owner, SHARES);
+            share_disk(harness, "files");
+            harness.db().force_consent = consent;
+        });
+        assert_eq!(found, proof, "{owner} {consent:?}");
+    }
+}
+
+/// Five minutes after the commit, Kubernetes would force it, and it would start on an empty directory.
+#[test]
+fn database_with_data_on_its_host_blocks_the_proof() {
+    let gate = Some(Proof::Gate);
+    for (kind, content, consent, proof) in [
+        ("StatefulSet", HostContent::Data, ForceConsent::Unset, None),
+        ("StatefulSet", HostContent::Data, ForceConsent::Gate, None),
+        ("StatefulSet", HostContent::Unclear, ForceConsent::Unset, None),
+        ("StatefulSet", HostContent::Data, ForceConsent::True, gate),
+        ("StatefulSet", HostContent::Disposable, ForceConsent::Unset, gate),
+        ("InstanceManager", HostContent::Data, ForceConsent::Unset, gate),
+    ] {
+        let found = proof_with(|harness| {
+            let pod = harness.add_pod("n0", "local", kind);
+            (pod.host_content, pod.force_consent) = (content, consent);
+        });
+        assert_eq!(found, proof, "{kind} {content:?} {consent:?}");
+    }
+    for (source, proof) in [(VolumeSource::HostPath, None), (VolumeSource::Local, gate)] {
+        let found = proof_with(|harness| {
+            harness.add_writer("local", "Cluster", SHARES);
+            harness.api.volumes.get_mut("shop/local").unwrap().source = source;
+        });
+        assert_eq!(found, proof);
+    }
+}
+
+#[test]
+fn router_in_the_hosts_network_neither_blocks_nor_waits() {
+    assert_eq!(proof_with(add_router), Some(Proof::Gate));
+    let mut harness = gated(SHARES, Mode::Enforce);
+    add_router(&mut harness);
+    harness.db().finished = true;
+    let mut harness = harness.start();
+    harness.kill_for(ms(10_000));
+    assert_eq!(harness.forcing(), [""; 0]);
+}
+
+#[test]
 fn no_gate_is_wanted_where_pods_block_the_proof() {
-    let obstacles: [fn(&mut RemediationHarness); 2] = [
+    let obstacles: [Change; 9] = [
         |harness| harness.db().host_network = true,
         |harness| harness.add_pod("n0", "spared", "Job").opted_out = true,
+        |harness| harness.add_pod("n0", "spared", "DaemonSet").id.namespace = "quiet".into(),
+        |harness| harness.add_pod("n0", "spared", "ReplicaSet").id.namespace = "observed".into(),
+        |harness| share_disk(harness, "db"),
+        |harness| harness.api.volumes.get_mut("shop/db").unwrap().source = VolumeSource::Local,
+        |harness| {
+            harness.db().finished = true;
+            harness.add_pod("n0", "engine", "InstanceManager").host_content = HostContent::Data;
+        },
+        |harness| harness.add_pod("n0", "local", "StatefulSet").host_content = HostContent::Data,
+        |harness| harness.add_pod("n0", "queue", "StatefulSet").host_network = true,
     ];
-    for obstacle in obstacles {
+    let wanted = |change: Change| {
         let mut harness = gated(SHARES, Mode::Enforce);
-        obstacle(&mut harness);
+        change(&mut harness);
         let mut harness = harness.start();
         harness.run(ms(2_100));
-        assert_eq!(harness.notice().unwrap().has_waiting_pod, Some(false));
+        harness.notice().unwrap().has_waiting_pod
+    };
+    assert_eq!(obstacles.map(wanted), [Some(false); 9]);
+    assert_eq!(wanted(add_router), Some(true));
+    assert_eq!(wanted(|harness| harness.force = None), Some(true));
+}
+
+#[test]
+fn gate_follows_a_namespace_within_a_minute_and_outlasts_failed_reads() {
+    let mut harness = gated(DISKS, Mode::Enforce).start();
+    harness.run(ms(50_000));
+    let reads = |harness: &RemediationHarness, wanted: fn(&Call) -> bool| {
+        harness.tries.iter().filter(|(.., call)| wanted(call)).count()
+    };
+    let is_detail =
+        |call: &Call| !matches!(call, Call::ListPods { .. } | Call::ReadLedger) && !call.is_write();
+    assert_eq!(reads(&harness, is_detail), 3, "namespace, claim and volume");
+
+    harness.api.namespaces.get_mut("shop").unwrap().opted_out = true;
+    harness.fault =
+        |call, _| matches!(call, Call::ReadNamespace { .. }).then(|| Outcome::GaveUp("503".into()));
+    harness.run(ms(60_000));
+    assert_eq!(harness.notice().unwrap().has_waiting_pod, Some(true));
+    assert!(reads(&harness, |call| matches!(call, Call::ReadNamespace { .. })) <= 13);
+    assert_eq!(harness.stewards[0].alarms, [""; 0]);
+    harness.fault = |_, _| None;
+    harness.run(ms(6_000));
+    assert_eq!(harness.notice().unwrap().has_waiting_pod, Some(false));
+}
+
+#[test]
+fn reads_for_the_gate_keep_their_distance() {
+    let mut harness = gated(SHARES, Mode::Enforce);
+    for n in 0..30 {
+        harness.add_writer(&format!("db-{n}"), "StatefulSet", SHARES);
     }
+    let mut harness = harness.start();
+    harness.run(ms(4_000));
+    let reads = harness.tries.iter();
+    let reads = reads.filter(|(.., call)| matches!(call, Call::ReadClaim { .. } | Call::ReadVolume { .. }));
+    let times: Vec<_> = reads.map(|(at, ..)| *at).collect();
+    assert_eq!(times.len(), 62);
+    assert!(times.is_sorted_by(|earlier, later| *earlier + ms(50) <= *later));
+    assert_eq!(harness.notice().unwrap().has_waiting_pod, Some(true));
 }
 
 #[test]
