@@ -139,7 +139,7 @@ pub enum StayReason {
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
