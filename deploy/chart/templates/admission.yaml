@@ -174,7 +174,7 @@ spec:
 # restores a marked pod only if it was ready before, and still is by the kubelet's last report. It never writes the phase, as
 # phase=Failed is as strong as a forced delete. Evictions pass this policy, but need the role of the option `rebalance`.
 {{- if $force }}
-# The option `force` makes one exception: a marked pod that only finalizers keep after a forced delete may become Failed.
+# The option `force` makes one exception: a marked pod may become Failed if policy 4 allows its forced delete.
 {{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -208,7 +208,7 @@ spec:
   - {name: wasReady, expression: "variables.marks.exists(m, m.type == 'Ready' && has(m.message) && m.message.contains(variables.phrase))"}
   - {name: saysReady, expression: "variables.nc.exists(c, c.type == 'Ready' && has(c.message) && c.message.contains(variables.phrase))"}
   {{- if $force }}
-  - {name: forcePhase, expression: "has(oldObject.metadata.deletionGracePeriodSeconds) && oldObject.metadata.deletionGracePeriodSeconds == 0 && has(oldObject.metadata.finalizers) && variables.marks.exists(m, m.type == 'DisruptionTarget' && m.status == 'True')"}
+  - {name: forcePhase, expression: "variables.isStatus && has(object.status.phase) && object.status.phase == 'Failed' && !(has(oldObject.status.phase) && oldObject.status.phase in ['Failed', 'Succeeded']) && variables.marks.exists(m, m.type == 'DisruptionTarget' && m.status == 'True')"}
   {{- end }}
   validations:
   - {expression: "variables.isStatus || variables.isEviction", message: "status and evictions only"}
@@ -216,7 +216,10 @@ spec:
   - {expression: "!variables.isStatus || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "labels"}
   - {expression: "!variables.isStatus || (has(object.metadata.annotations) ? object.metadata.annotations : {}) == (has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {})", message: "annotations"}
   - {expression: "!variables.isStatus || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "finalizers"}
-  - {expression: "!variables.isStatus || (has(object.status.phase) ? object.status.phase : '') == (has(oldObject.status.phase) ? oldObject.status.phase : ''){{ if $force }} || (variables.forcePhase && has(object.status.phase) && object.status.phase == 'Failed'){{ end }}", message: "phase"}
+  - {expression: "!variables.isStatus || (has(object.status.phase) ? object.status.phase : '') == (has(oldObject.status.phase) ? oldObject.status.phase : ''){{ if $force }} || variables.forcePhase{{ end }}", message: "phase"}
+  {{- if $force }}
+  - {expression: "!variables.forcePhase || (has(oldObject.metadata.ownerReferences) && !oldObject.metadata.ownerReferences.exists(o, has(o.controller) && o.controller && o.kind == 'DaemonSet') && !(has(oldObject.metadata.annotations) && 'kubernetes.io/config.mirror' in oldObject.metadata.annotations))", message: "Failed only for a pod that its owner replaces on another node"}
+  {{- end }}
   - {expression: "!variables.isStatus || (has(object.status.podIPs) ? object.status.podIPs : []) == (has(oldObject.status.podIPs) ? oldObject.status.podIPs : [])", message: "addresses"}
   - {expression: "!variables.isStatus || (has(object.status.containerStatuses) ? object.status.containerStatuses : []) == variables.containers", message: "containers"}
   - {expression: "!variables.isStatus || (has(object.status.initContainerStatuses) ? object.status.initContainerStatuses : []) == variables.initContainers", message: "init containers"}

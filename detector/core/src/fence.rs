@@ -40,6 +40,12 @@ impl Proof {
     }
 }
 
+/// Whether a record about a boot still holds on a Node that shows this one. Only another boot ends it: a Node without a
+/// `bootID` says nothing about a reboot.
+fn holds(recorded: BootId, shown: Option<BootId>) -> bool {
+    shown.is_none_or(|shown| shown == recorded)
+}
+
 /// The content of the annotation [`names::FENCED`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence {
@@ -59,6 +65,12 @@ impl Fence {
             boot: boot.parse().ok()?,
             proof: known.find(|proof| proof.word() == word).unwrap_or(Proof::Unknown),
         })
+    }
+
+    /// Whether a Node with this record is fenced, if it shows this boot.
+    #[must_use]
+    pub fn holds_in(self, shown: Option<BootId>) -> bool {
+        holds(self.boot, shown)
     }
 }
 
@@ -97,6 +109,12 @@ impl BootTaint {
         match self {
             Self::Steward(boot) | Self::Operator(boot) => boot,
         }
+    }
+
+    /// Whether it must stay on a Node that shows this boot.
+    #[must_use]
+    pub fn holds_in(self, shown: Option<BootId>) -> bool {
+        holds(self.boot(), shown)
     }
 
     /// The taint in the API's format.

@@ -88,6 +88,11 @@ hex_id! {
 const MARK_BITS: u64 = 0xffff_ffff;
 const KEEPS_FENCES: u64 = 0xfe9c_e001;
 
+/// The same for [`MemberId::finishes_failed_pods`]. Older stewards compare all of [`MARK_BITS`], so this mark needs other
+/// bits. It is short, because the 24 that remain must keep the ids of stewards apart.
+const SECOND_MARK_BITS: u64 = 0xff << 40;
+const FINISHES_FAILED_PODS: u64 = 0xfa << 40;
+
 impl MemberId {
     /// The id of the member whose Node has this UID.
     #[must_use]
@@ -101,19 +106,28 @@ impl MemberId {
         Self(hash64("steward", instance).max(1))
     }
 
-    /// This id of a steward, with the mark of [`Self::keeps_fences`].
+    /// This id of a steward, with the marks of this version: [`Self::keeps_fences`] and [`Self::finishes_failed_pods`].
     #[must_use]
     pub const fn keeping_fences(self) -> Self {
-        Self(self.0 & !MARK_BITS | KEEPS_FENCES)
+        Self(self.0 & !(MARK_BITS | SECOND_MARK_BITS) | KEEPS_FENCES | FINISHES_FAILED_PODS)
     }
 
-    /// Whether the steward with this id leaves the taint on a fenced host. One of version 0.1.0 removes it.
+    /// Whether the steward with this id leaves the taint on a fenced host. A build without the forced move removes it.
     ///
     /// The mark is in the id because older stewards drop each other field when they write the list of stewards, and
     /// because all versions must compute the same hash of a roster. One in 2³² of their random ids has it by chance.
     #[must_use]
     pub const fn keeps_fences(self) -> bool {
         self.0 & MARK_BITS == KEEPS_FENCES
+    }
+
+    /// Whether the steward with this id deletes a pod that another one has set to `Failed`. Older ones skip it.
+    ///
+    /// One in 256 of their ids has this mark by chance. Such a pod then stays until its owner or a newer steward deletes
+    /// it, and no kubelet starts it meanwhile.
+    #[must_use]
+    pub const fn finishes_failed_pods(self) -> bool {
+        self.keeps_fences() && self.0 & SECOND_MARK_BITS == FINISHES_FAILED_PODS
     }
 }
 
@@ -123,6 +137,12 @@ impl BootId {
     pub fn of(text: &str) -> Self {
         Self(hash64("boot", text.trim()).max(1))
     }
+
+    /// The boot that a Node shows with this `bootID`. None: the field is empty.
+    #[must_use]
+    pub fn shown(text: &str) -> Option<Self> {
+        (!text.is_empty()).then(|| Self::of(text))
+    }
 }
 
 impl IncidentId {
@@ -131,5 +151,19 @@ impl IncidentId {
     #[must_use]
     pub fn mint(observer: MemberId, boot: BootId, sequence: u64) -> Self {
         Self(hash64("incident", &format!("{observer} {boot} {sequence}")).max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_of_stewards_keep_their_bits() {
+        let released = MemberId(0x1234_5678_fe9c_e001);
+        assert!(released.keeps_fences() && !released.finishes_failed_pods());
+        let own = MemberId(0x1234_5678_9abc_def0).keeping_fences();
+        assert_eq!(own, MemberId(0x1234_fa78_fe9c_e001));
+        assert!(own.keeps_fences() && own.finishes_failed_pods());
     }
 }

@@ -49,8 +49,8 @@ pub fn read(call: &Call, code: u16, body: &[u8], scope: &Scope) -> TryResult {
     }
 }
 
-/// Longest pause that a server gets. An overloaded API server asks for up to 32 s, and a proxy may ask for more.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(5);
+/// Longest pause that a server gets. An overloaded API server asks for no more, but a proxy may.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(32);
 
 /// Pause for a busy server that does not say how long it needs. The API server starts with the same value.
 const BUSY: Duration = Duration::from_secs(1);
@@ -119,13 +119,12 @@ fn answer(call: &Call, body: &[u8], scope: &Scope) -> Result<Answer, String> {
         }
         Call::ReadDeployment { .. } => Answer::Deployment(parse::<DeploymentView>(body)?.deployment()),
         Call::Slice { .. } => Answer::Slice(parse::<SliceView>(body)?.slice()),
-        Call::Mark { .. } | Call::Restore { .. } | Call::ChangePod { .. } => {
+        Call::Mark { .. } | Call::Restore { .. } | Call::ChangePod { .. } | Call::FailPod { .. } => {
             Answer::Pod(Box::new(parse::<PodView>(body)?.pod()))
         }
         Call::ReadDriver { .. }
         | Call::Delete { .. }
         | Call::Force { .. }
-        | Call::FailPod { .. }
         | Call::ReleaseLease { .. }
         | Call::Evict { .. }
         | Call::Condition { .. }
@@ -206,8 +205,8 @@ mod tests {
             (429, Some("2"), Some(2)),
             (429, None, Some(1)),
             (429, Some("Thu, 01 Jan 2026 00:02:00 GMT"), Some(1)),
-            (429, Some("32"), Some(5)),
-            (503, Some("18446744073709551615"), Some(5)),
+            (429, Some("32"), Some(32)),
+            (503, Some("18446744073709551615"), Some(32)),
             (503, Some("-1"), None),
             (503, None, None),
         ] {

@@ -369,7 +369,8 @@ impl OpenReport {
             WriteKind::HandOver => self.handle_pod(object, PodOutcome::Moved, step, at_ms),
             WriteKind::Delete => self.handle_pod(object, PodOutcome::Deleted, step, at_ms),
             WriteKind::Lease => self.handle_release(object, step, at_ms),
-            WriteKind::Force => {
+            // The owner of a failed pod may delete it before a steward does.
+            WriteKind::Force | WriteKind::FailPod => {
                 self.handle_pod(object, PodOutcome::Deleted, step, at_ms);
                 if let Some(pod) = self.report.pods.get_mut(object) {
                     WriteReport::merge(&mut pod.force, report());
@@ -385,7 +386,6 @@ impl OpenReport {
             | WriteKind::Restore
             | WriteKind::GiveBack
             | WriteKind::Evict
-            | WriteKind::FailPod
             | WriteKind::Unfence
             | WriteKind::Event => {}
             WriteKind::Ledger

@@ -235,6 +235,12 @@ impl Context {
         !self.stewards.is_empty() && self.stewards.iter().all(|steward| steward.id.keeps_fences())
     }
 
+    /// Whether each steward in the roster would delete a pod that another one has set to `Failed`.
+    pub(super) fn do_all_stewards_finish_failed_pods(&self) -> bool {
+        let mut stewards = self.stewards.iter();
+        stewards.all(|steward| steward.id.finishes_failed_pods())
+    }
+
     /// Why this steward does not act on this node.
     pub(super) fn hold_of(&self, subject: MemberId) -> Option<Hold> {
         let member = self.members.get(&subject)?;

@@ -131,6 +131,20 @@ fn replacement_with_the_name_of_the_forced_pod_is_followed() {
 }
 
 #[test]
+fn pod_that_its_owner_deletes_as_soon_as_it_has_failed_counts_as_forced() {
+    let mut world = World::with_waiting_pod(true);
+    world.steward.record(4_000, decided(WriteKind::FailPod, DB, true));
+    world.steward.record(4_010, written(WriteKind::FailPod, DB));
+    world.steward.record(4_010, decided(WriteKind::Force, DB, true));
+    world.steward.record(4_020, failed(WriteKind::Force, DB, "404"));
+    let report = world.written(10_000).unwrap();
+    assert_eq!(
+        (report.pods_moved, &report.pods[DB].force),
+        (1, &done(4_000, Some(4_010)))
+    );
+}
+
+#[test]
 fn request_for_a_reboot_is_no_request_for_a_fence() {
     let mut world = World::new();
     world.steward.death(true, &[]);

@@ -202,7 +202,7 @@ pub enum Call {
         node: String,
         /// Positions of the endpoints in the EndpointSlice, in ascending order.
         positions: Vec<usize>,
-        /// Whether `serving` becomes false too. The admission policy of version 0.1.0 refuses that.
+        /// Whether `serving` becomes false too. The admission policy of a build that never writes it refuses that.
         with_serving: bool,
     },
     /// Set `Ready=False` and `DisruptionTarget` on a pod in one write, if the pod still has this UID.
@@ -213,7 +213,7 @@ pub enum Call {
         at_ms: u64,
         /// The boot in which the pod was ready before any mark. Only in this boot may [`Self::Restore`] undo the mark.
         ready_in: Option<BootId>,
-        /// Whether `ContainersReady` becomes false too. The admission policy of version 0.1.0 refuses that.
+        /// Whether `ContainersReady` becomes false too. The admission policy of a build that never writes it refuses that.
         with_containers: bool,
     },
     /// Undo our mark, if the pod still has this UID and version.
@@ -258,9 +258,9 @@ pub enum Call {
         /// The version that showed our mark.
         resource_version: String,
     },
-    /// Set the phase of a forced pod to `Failed`, if it still has this UID and version.
+    /// Set the phase of a pod of a fenced Node to `Failed`, if it still has this UID and version.
     FailPod {
-        /// The pod that a finalizer keeps.
+        /// The pod that is about to be deleted, or that a finalizer keeps.
         pod: PodRef,
         /// The version that this change is based on.
         resource_version: String,
@@ -614,6 +614,6 @@ pub enum Answer {
     Deployment(Deployment),
     /// Answer to [`Call::Slice`].
     Slice(EndpointSlice),
-    /// Answer to [`Call::Mark`], [`Call::Restore`] and [`Call::ChangePod`]: the pod after the write.
+    /// Answer to [`Call::Mark`], [`Call::Restore`], [`Call::ChangePod`] and [`Call::FailPod`]: the pod after the write.
     Pod(Box<Pod>),
 }

@@ -51,8 +51,10 @@ pub struct ApiServer {
     pub slices: BTreeMap<String, EndpointSlice>,
     /// The Services with `publishNotReadyAddresses`.
     pub publish_unready: BTreeSet<ServiceName>,
-    /// Whether the admission policies are those of version 0.1.0. They refuse `serving`, `ContainersReady`, and a restore.
+    /// Whether the admission policies are those of the first release. They refuse `serving`, `ContainersReady`, and a restore.
     pub has_old_policies: bool,
+    /// Whether the admission policy allows the phase `Failed` only for a pod that a finalizer keeps after its forced delete.
+    pub refuses_early_failure: bool,
     /// ReplicaSets and ReplicationControllers by [`key`].
     pub replica_sets: BTreeMap<String, ReplicaSet>,
     /// Deployments by [`key`].
@@ -216,10 +218,7 @@ impl ApiServer {
             Call::FailPod {
                 pod,
                 resource_version,
-            } => {
-                self.require_version(pod, resource_version)?;
-                self.patch_pod(pod, |pod| pod.finished = true)
-            }
+            } => self.fail(pod, resource_version),
             Call::ReleaseLease {
                 lease,
                 resource_version,
@@ -392,6 +391,16 @@ impl ApiServer {
             self.remove_pod(&id.uid);
         }
         Ok(Answer::Nothing)
+    }
+
+    fn fail(&mut self, id: &PodRef, version: &str) -> Executed {
+        self.require_version(id, version)?;
+        let pod = self.pod_named(id)?;
+        require(
+            pod.marked && (!self.refuses_early_failure || (pod.is_forced && pod.has_finalizer)),
+            Rejection::Invalid("admission: phase"),
+        )?;
+        self.patch_pod(id, |pod| pod.finished = true)
     }
 
     fn write_condition(&mut self, name: &str, uid: &str, verdict: Verdict) -> Executed {

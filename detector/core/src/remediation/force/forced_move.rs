@@ -10,17 +10,18 @@ use crate::fence::{BootTaint, Fence, FenceRequest, Proof};
 use crate::incident::Step;
 use crate::leases::Lease;
 use crate::names;
-use crate::remediation::api::objects::{Node, Pod};
+use crate::remediation::api::objects::{Node, Pod, PodRef};
 use crate::remediation::api::{Answer, Call, NodeChange, Outcome, RequiredVerdict};
 use crate::remediation::confirmation::Confirmation;
 use crate::remediation::context::{Context, Incident};
 use crate::remediation::force::coverage::{AssessedPod, Cover, Coverage, Gap, Role};
+use crate::remediation::force::ending;
 use crate::remediation::force::gate_proof::{GateProof, Poll};
 use crate::remediation::force::heartbeat::Heartbeat;
 use crate::remediation::force::off::{self, OffTaint};
 use crate::remediation::force::survey::Survey;
 use crate::remediation::node::failed_node::{DRILL_OVER, FailedNode};
-use crate::remediation::placement::{self, Candidates};
+use crate::remediation::placement::Candidates;
 use crate::remediation::pods::writes::{self, MarkForm};
 use crate::remediation::policy::StayReason;
 use crate::remediation::purpose::{ForceCall, ForceWrite, NodeCall};
@@ -128,6 +129,10 @@ pub(super) struct ForcedMove {
     written: BTreeSet<ForceWrite>,
     /// UID of each forced pod by its name. A successor with this name on this node is not forced again.
     forced: BTreeMap<String, String>,
+    /// The pods that the API server does not let fail before their delete, as an older admission policy does.
+    must_not_fail: BTreeSet<PodRef>,
+    /// Whether a survey has shown a pod that has failed and is not deleted, and the leftovers do not know it yet.
+    pub(super) has_seen_leftover: bool,
     recorded: Option<Step>,
 }
 
@@ -265,6 +270,7 @@ impl ForcedMove {
             self.rest(context.now);
             return;
         }
+        self.has_seen_leftover |= survey.finished_pods().any(ending::has_begun);
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
         hold_suspects(&mut pods, node, context);
@@ -447,7 +453,10 @@ impl ForcedMove {
                 for assessed in pods.clone().filter(|assessed| assessed.role == Role::Waits) {
                     suspects::note_move(&assessed.pod, failed, context);
                 }
-                writes.extend(pods.filter_map(|assessed| force(&assessed.pod, &node)));
+                writes.extend(pods.filter_map(|assessed| {
+                    let fails_first = self.fails_first(assessed, incident, context);
+                    ending::next_write(&assessed.pod, fails_first, &node)
+                }));
                 writes.extend(round.leases.into_iter().map(|lease| {
                     let call = Call::ReleaseLease {
                         lease: lease.id.clone(),
@@ -471,6 +480,15 @@ impl ForcedMove {
         if self.open == 0 {
             self.rest(context.now);
         }
+    }
+
+    /// Whether this pod is set to `Failed` before its delete. One with a replacement has no volume to itself, and a dry run
+    /// would have no answer for the delete to follow.
+    fn fails_first(&self, assessed: &AssessedPod, incident: &Incident, context: &Context) -> bool {
+        assessed.role == Role::Waits
+            && context.do_all_stewards_finish_failed_pods()
+            && !context.is_dry_run_on(incident.subject)
+            && !self.must_not_fail.contains(&assessed.pod.id)
     }
 
     /// Handles the result of a confirmation that ended at `at`.
@@ -506,6 +524,9 @@ impl ForcedMove {
             }
             (ForceCall::Write(write), _) => {
                 self.open = self.open.saturating_sub(1);
+                if let ForceWrite::Fail(pod) = &write {
+                    self.handle_failure(pod, &outcome, incident, context);
+                }
                 if matches!(outcome, Outcome::Done(_)) {
                     self.handle_written(write, incident, context);
                 } else {
@@ -536,6 +557,25 @@ impl ForcedMove {
             Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {
                 self.end_round(incident, context);
             }
+        }
+    }
+
+    /// Handles the answer to a write of the phase. The delete needs no new confirmation, as the pod has ended for good.
+    fn handle_failure(&mut self, id: &PodRef, outcome: &Outcome, incident: &Incident, context: &mut Context) {
+        match outcome {
+            Outcome::Done(Answer::Pod(pod)) if pod.finished => {
+                self.forced.insert(id.to_string(), id.uid.clone());
+                let node = context.nodes.get(incident.subject);
+                if let Some((write, call)) = node.and_then(|node| ending::next_write(pod, false, node)) {
+                    self.open += 1;
+                    let guard = incident.guard(RequiredVerdict::Dead, Instant::NEVER);
+                    let purpose = NodeCall::Force(ForceCall::Write(write));
+                    context.send(incident, Some(guard), call, purpose);
+                }
+            }
+            // A mutating webhook can undo the write.
+            Outcome::Done(_) | Outcome::Refused(_) => drop(self.must_not_fail.insert(id.clone())),
+            Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {}
         }
     }
 
@@ -635,31 +675,6 @@ fn commit(node: &Node, incident: &Incident, proof: Proof) -> Call {
     }
     let fence = Some(Fence { boot, proof });
     node.change(NodeChange::Fence { taints, fence })
-}
-
-/// The next write to a pod of a fenced Node. None: Kubernetes is about to delete it by its name, and would hit its
-/// successor.
-pub(super) fn force(pod: &Pod, node: &Node) -> Option<(ForceWrite, Call)> {
-    let (id, resource_version) = (pod.id.clone(), pod.resource_version.clone());
-    if pod.is_forced && pod.has_finalizer {
-        // The object keeps its volumes attached.
-        return Some((
-            ForceWrite::Fail(id.clone()),
-            Call::FailPod {
-                pod: id,
-                resource_version,
-            },
-        ));
-    }
-    (pod.terminating || !placement::is_evicted(pod, node)).then(|| {
-        (
-            ForceWrite::Delete(id.clone()),
-            Call::Force {
-                pod: id,
-                resource_version,
-            },
-        )
-    })
 }
 
 /// The Leases to release. The name of a pod is unique only in its namespace. Behind a gate, processes in the host's network

@@ -1,50 +1,84 @@
-//! Finishes the forced deletes that the return of a fenced host has cut off.
+//! Finishes the pods of a fenced Node whose [`ending`] has begun: they have failed and are not deleted, or their delete was
+//! cut off halfway. That needs no verdict, so it goes on when the host has returned.
 //!
-//! The API server deletes a pod in two transactions, and stops between them if the call is cancelled. A ReplicaSet replaces
-//! the pod after the first one. The kubelet of the next boot would find the old pod, and mount its volumes a second time.
+//! The work comes in passes: one list, and the writes that it calls for. A pass starts only after the last one has ended,
+//! so a slow API server gets fewer calls, and no write twice at once.
 
 use std::time::Duration;
 
 use crate::remediation::api::{Answer, Call, Outcome};
 use crate::remediation::context::{Context, Incident};
-use crate::remediation::force::{forced_move, release};
+use crate::remediation::force::{ending, release};
 use crate::remediation::node::failed_node::FailedNode;
 use crate::remediation::purpose::{LeftoverCall, NodeCall};
 use crate::time::Instant;
 
-/// The pause between two lists starts with this time, and doubles up to 12.8 s.
+/// The pause between two passes starts with this time, and doubles up to 12.8 s.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_DOUBLINGS: u32 = 7;
 
-/// A cancelled call can still take effect, so the lists go on for at least 1.5 s.
-const MIN_LISTS: u32 = 5;
+/// A cancelled call can still take effect, so the passes go on for at least 1.5 s.
+const MIN_PASSES: u32 = 5;
 
-/// The lists of one node's pods. Each steward sends them, and no verdict stops them: the host is dead again while it reboots.
+/// How far a fenced host has come back. Each step stops the forced move, perhaps in the middle of a pod.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Return {
+    is_not_dead: bool,
+    shows_next_boot: bool,
+}
+
+/// The passes over one node's pods. Each steward makes them, and no verdict stops them: the host is dead again while it reboots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leftovers {
-    was_heard: bool,
-    /// Number of lists so far, and when the next one is due.
-    next: Option<(u32, Instant)>,
+    seen: Return,
+    /// When the next pass is due, or the present one was. None: nothing is left.
+    due: Option<Instant>,
+    /// Number of passes that have ended.
+    passes: u32,
+    /// Number of calls in flight.
+    open: usize,
 }
 
 impl Leftovers {
+    /// Starts the passes, unless they are under way.
+    pub(super) const fn start(&mut self, now: Instant) {
+        if self.due.is_none() {
+            (self.due, self.passes) = (Some(now), 0);
+        }
+    }
+
+    /// Handles that all calls were cancelled. Their pass is repeated.
+    pub(super) const fn stop(&mut self) {
+        self.open = 0;
+    }
+
+    /// Whether the end of the fence must wait, as it also ends this work. It waits only for the first passes, or a pod that
+    /// cannot be deleted would keep a healthy host empty.
+    pub(super) const fn keeps_fence(&self) -> bool {
+        self.due.is_some() && self.passes < MIN_PASSES
+    }
+
     /// Sends the list that is due.
     pub(super) fn step(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
-        let has_fence = context
-            .nodes
-            .get(subject)
-            .is_some_and(|node| node.fence.is_some());
-        if !has_fence || !release::may_write(subject, context) {
-            *self = Self::default();
+        let object = context.nodes.get(subject);
+        let object = object.filter(|object| object.fence.is_some() && release::may_write(subject, context));
+        let Some(object) = object else {
+            // No precondition stops the tries of these writes in a pause.
+            if std::mem::take(self).open > 0 {
+                context.cancel(subject, |call| matches!(call, NodeCall::Leftover(_)));
+            }
             return;
+        };
+        let seen = Return {
+            is_not_dead: !node.is_dead(),
+            shows_next_boot: !object.is_fenced(),
+        };
+        if std::mem::replace(&mut self.seen, seen) != seen && seen != Return::default() {
+            (self.due, self.passes) = (Some(context.now), 0);
         }
-        if !std::mem::replace(&mut self.was_heard, !node.is_dead()) && self.was_heard {
-            self.next = Some((0, context.now));
-        }
-        if let Some((lists, _)) = self.next.filter(|(_, at)| context.now >= *at) {
-            let pause = FIRST_PAUSE * (1 << lists.min(MAX_DOUBLINGS));
-            self.next = Some((lists.saturating_add(1), context.now + pause));
+        if context.now >= self.deadline() {
+            self.open = 1;
             let call = Call::ListPods {
                 node: node.incident.node.clone(),
             };
@@ -54,30 +88,30 @@ impl Leftovers {
 
     /// Handles the answer to a call. The next list shows what has come of a write.
     pub(crate) fn handle_answer(&mut self, outcome: Outcome, incident: &Incident, context: &mut Context) {
-        let (Outcome::Done(Answer::Pods(pods)), Some(node), Some((lists, _))) =
-            (outcome, context.nodes.get(incident.subject), self.next)
-        else {
-            return;
-        };
-        let left = pods
-            .iter()
-            .filter(|pod| pod.is_forced && pod.marked && !pod.finished);
-        let writes: Vec<_> = left.filter_map(|pod| forced_move::force(pod, node)).collect();
-        if writes.is_empty() && lists >= MIN_LISTS {
-            self.next = None;
+        self.open = self.open.saturating_sub(1);
+        let mut is_clean = false;
+        if let (Outcome::Done(Answer::Pods(pods)), Some(node)) =
+            (outcome, context.nodes.get(incident.subject))
+        {
+            let left = pods.iter().filter(|pod| ending::has_begun(pod));
+            let writes: Vec<_> = left
+                .filter_map(|pod| ending::next_write(pod, false, node))
+                .collect();
+            (self.open, is_clean) = (writes.len(), writes.is_empty());
+            for (write, call) in writes {
+                let purpose = NodeCall::Leftover(LeftoverCall::Write(write));
+                context.send(incident, None, call, purpose);
+            }
         }
-        for (write, call) in writes {
-            context.send(
-                incident,
-                None,
-                call,
-                NodeCall::Leftover(LeftoverCall::Write(write)),
-            );
+        if self.open == 0 {
+            let pause = FIRST_PAUSE * (1 << self.passes.min(MAX_DOUBLINGS));
+            self.passes = self.passes.saturating_add(1);
+            self.due = (!is_clean || self.passes < MIN_PASSES).then(|| context.now + pause);
         }
     }
 
     /// When the next list is due.
     pub(super) fn deadline(&self) -> Instant {
-        self.next.map_or(Instant::NEVER, |(_, at)| at)
+        self.due.filter(|_| self.open == 0).unwrap_or(Instant::NEVER)
     }
 }

@@ -5,13 +5,15 @@
 //! 1. A [`survey`] reads the pods and their volumes, and [`coverage`] says which of them wait and what covers them.
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
 //! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
-//!    The [`forced_move`] then deletes the pods. If the host returns meanwhile, [`leftovers`] ends the deletes that have begun.
+//!    The [`forced_move`] then sets the pods to `Failed` and deletes them ([`ending`]). If the host returns or the steward dies
+//!    meanwhile, [`leftovers`] finishes what has begun.
 //! 4. At the next boot, the [`release`] gives the Node back.
 //!
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
 //! who works: the stewards act in turn, each does what those before it have not done, and two at once do no harm.
 
 pub(super) mod coverage;
+mod ending;
 mod forced_move;
 pub(super) mod gate_notices;
 mod gate_proof;
@@ -57,6 +59,7 @@ impl NodeForce {
     /// Forgets all work, as its calls were cancelled.
     pub(crate) fn stop(&mut self) {
         (self.forced_move, self.release) = (None, Release::default());
+        self.leftovers.stop();
     }
 
     /// Does all that is due.
@@ -65,14 +68,18 @@ impl NodeForce {
             return;
         }
         self.off.note(node, context);
-        self.release.step(&node.incident, context);
-        self.leftovers.step(node, context);
         if is_in_remediation(node, context) {
             let forced_move = self.forced_move.get_or_insert_default();
             forced_move.step(&mut self.off, node, context);
+            if std::mem::take(&mut forced_move.has_seen_leftover) {
+                self.leftovers.start(context.now);
+            }
         } else if self.forced_move.take().is_some() {
             context.cancel(node.incident.subject, |call| matches!(call, NodeCall::Force(_)));
         }
+        self.leftovers.step(node, context);
+        let may_unfence = !self.leftovers.keeps_fence();
+        self.release.step(may_unfence, &node.incident, context);
     }
 
     /// Handles the result of a confirmation that ended at `at`.

@@ -46,8 +46,8 @@ pub(crate) struct Release {
 }
 
 impl Release {
-    /// Sends the call that is due.
-    pub(super) fn step(&mut self, incident: &Incident, context: &mut Context) {
+    /// Sends the call that is due. Without `may_unfence`, the annotation stays for now.
+    pub(super) fn step(&mut self, may_unfence: bool, incident: &Incident, context: &mut Context) {
         if self.is_busy {
             return;
         }
@@ -73,6 +73,11 @@ impl Release {
             };
         }
         if context.now < self.due() && !self.are_volumes_gone {
+            return;
+        }
+        if write == ReleaseWrite::Unfence && !may_unfence {
+            // The pods that are deleted now may start a detach.
+            self.are_volumes_gone = false;
             return;
         }
         let (call, purpose) = if write == ReleaseWrite::Unfence && !std::mem::take(&mut self.are_volumes_gone)
@@ -188,7 +193,7 @@ fn is_wrong(taint: &Taint, node: &Node, subject: MemberId, context: &Context) ->
     };
     let is_heard =
         context.verdicts.heard_boot(subject) == Some(boot) && !is_dead_in_ledger(subject, node.boot, context);
-    own.boot() != boot || (is_heard && !node.is_fenced())
+    !own.holds_in(node.boot) || (is_heard && !node.is_fenced())
 }
 
 fn next_write(node: &Node, subject: MemberId, context: &Context) -> Option<ReleaseWrite> {

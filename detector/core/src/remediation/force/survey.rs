@@ -120,13 +120,21 @@ impl Survey {
         self.has_failed
     }
 
+    fn all_pods(&self) -> &[Pod] {
+        match self.answers.get(&Read::Pods) {
+            Some(Answer::Pods(pods)) => pods,
+            _ => &[],
+        }
+    }
+
     /// The pods that may still run.
     pub(super) fn pods(&self) -> impl Iterator<Item = &Pod> {
-        let pods = match self.answers.get(&Read::Pods) {
-            Some(Answer::Pods(pods)) => pods.as_slice(),
-            _ => &[],
-        };
-        pods.iter().filter(|pod| !pod.finished)
+        self.all_pods().iter().filter(|pod| !pod.finished)
+    }
+
+    /// The other pods.
+    pub(super) fn finished_pods(&self) -> impl Iterator<Item = &Pod> {
+        self.all_pods().iter().filter(|pod| pod.finished)
     }
 
     pub(super) fn leases(&self) -> &[Lease] {

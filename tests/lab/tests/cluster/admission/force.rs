@@ -4,6 +4,7 @@
 use anyhow::Result;
 use detector_core::fence::FenceRequest;
 use detector_core::names::{DEAD_TAINT, FENCE_WANTED, FENCED, OUT_OF_SERVICE, REASON};
+use detector_core::remediation::api::objects::PodRef;
 use detector_core::remediation::api::{Call, NodeChange};
 use detector_lab::api::Cluster;
 use serde_json::{Value, json};
@@ -111,6 +112,10 @@ pub(super) fn prepare(admin: &Cluster) -> Result<Forced> {
     };
     pod("held", "StatefulSet", true, Some(0))?;
     pod("held-unmarked", "StatefulSet", false, Some(0))?;
+    pod("unmarked", "StatefulSet", false, None)?;
+    pod("succeeded", "Database", true, None)?;
+    let Write(method, status, content, succeeded) = phase("succeeded", "Succeeded");
+    admin.request(method, &status, content, &succeeded)?;
     Ok(Forced {
         waiting: pod("waiting", "StatefulSet", true, None)?,
         terminating: pod("terminating", "Database", true, Some(3_600))?,
@@ -193,6 +198,15 @@ fn phase(pod: &str, phase: &str) -> Write {
     Write("PATCH", format!("{}/status", path(pod)), STRATEGIC, body)
 }
 
+/// The write of the phase `Failed`, as stewards send it.
+fn fail(pod: &str) -> Write {
+    let call = Call::FailPod {
+        pod: PodRef::default(),
+        resource_version: String::new(),
+    };
+    Write("PATCH", format!("{}/status", path(pod)), STRATEGIC, body(&call))
+}
+
 fn release_of(lease: &str) -> Write {
     Write("PATCH", format!("{LEASES}/{lease}"), MERGE, release())
 }
@@ -230,7 +244,9 @@ fn writes(
         (delete(account, &on.terminating, 0)?, DELETES, "owner"),
         (delete(account, &pods.marked, 0)?, DELETES, not_enabled),
         (delete(account, &pods.moved, 0)?, DELETES, not_enabled),
-        (phase("held", "Failed"), POD_STATUS, "phase"),
+        (fail("waiting"), POD_STATUS, "phase"),
+        (fail("terminating"), POD_STATUS, "phase"),
+        (fail("held"), POD_STATUS, "phase"),
         (release_of("attacher"), "steward-leases", unlisted),
         (untaint("fenced"), NODES, OTHER_TAINTS),
         (untaint("by-operator"), NODES, OTHER_TAINTS),
@@ -360,12 +376,17 @@ fn forced_pods(account: &mut Account<'_>, pods: &Pods, on: &Forced) -> Result<()
         write.refused(account, DELETES, message);
     }
     for (pod, to) in [
-        ("waiting", "Failed"),
-        ("terminating", "Failed"),
+        ("unmarked", "Failed"),
         ("held-unmarked", "Failed"),
+        ("succeeded", "Failed"),
+        ("waiting", "Succeeded"),
         ("held", "Succeeded"),
     ] {
         phase(pod, to).refused(account, POD_STATUS, "phase");
+    }
+    let replaced = "Failed only for a pod that its owner replaces on another node";
+    for pod in [&pods.mirror, &pods.bare, &on.daemon] {
+        fail(text(pod, "/metadata/name")?).refused(account, POD_STATUS, replaced);
     }
     Ok(())
 }

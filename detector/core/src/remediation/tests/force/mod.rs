@@ -1,6 +1,7 @@
 //! Tests of the forced move, and the cluster that they share.
 
 mod coverage;
+mod finish;
 mod gate;
 mod off;
 mod races;
@@ -186,14 +187,13 @@ impl RemediationHarness {
         self.run(ms(30_000));
     }
 
-    /// The writes that only a forced move has, in their order.
+    /// The writes that only a forced move has, in their order. [`Self::endings_of`] also has those of the phase.
     fn forcing(&self) -> Vec<&'static str> {
         let own = [
             "ask",
             "commit",
             "lose",
             "force",
-            "fail",
             "in service",
             "withdraw",
             "unfence",

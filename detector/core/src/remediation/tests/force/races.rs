@@ -1,5 +1,6 @@
 //! Something happens between any two steps of a forced move.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{BOOT, DISKS, SHARES, cluster, objects};
@@ -99,6 +100,28 @@ fn at_each_step(
     forced.count()
 }
 
+/// When each pod got the first write that ends it. Only the delete of a pod that has failed may come later.
+fn beginnings(harness: &RemediationHarness) -> impl Iterator<Item = Duration> {
+    let mut failed = BTreeSet::new();
+    harness.writes.iter().filter_map(move |(at, _, call)| match call {
+        Call::FailPod { pod, .. } => {
+            failed.insert(pod);
+            Some(*at)
+        }
+        Call::Force { pod, .. } if !failed.contains(pod) => Some(*at),
+        _ => None,
+    })
+}
+
+/// Whether the database's pod is either gone or untouched.
+fn is_settled(harness: &RemediationHarness) -> bool {
+    harness
+        .api
+        .pods
+        .get(&uid("n0-db"))
+        .is_none_or(|pod| !pod.finished)
+}
+
 #[test]
 fn host_that_returns_at_any_step_is_fenced_or_has_lost_nothing() {
     let hear = |harness: &mut RemediationHarness| {
@@ -108,7 +131,7 @@ fn host_that_returns_at_any_step_is_fenced_or_has_lost_nothing() {
     let check = |harness: &RemediationHarness, at| {
         let node = harness.n0();
         assert!(
-            harness.times_of("force").iter().all(|forced| *forced <= at),
+            beginnings(harness).all(|began| began <= at) && is_settled(harness),
             "{at:?}"
         );
         assert!(node.is_fenced() || harness.has_pod("db"), "{at:?}");
@@ -138,10 +161,7 @@ fn host_that_reboots_at_any_step_loses_no_pod_of_its_new_boot() {
     let check = |harness: &RemediationHarness, at| {
         let node = harness.n0();
         assert!(
-            harness
-                .times_of("force")
-                .iter()
-                .all(|forced| *forced < at + ms(5)),
+            beginnings(harness).all(|began| began < at + ms(5)) && is_settled(harness),
             "{at:?}"
         );
         let left = [
@@ -160,7 +180,9 @@ fn host_that_reboots_at_any_step_loses_no_pod_of_its_new_boot() {
 #[test]
 fn recorded_word_that_the_host_has_disproved_forces_nothing_at_its_next_death() {
     let mut harness = cluster(SHARES);
-    harness.fault = |call, _| matches!(call, Call::Force { .. }).then(|| Outcome::GaveUp("503".into()));
+    harness.fault = |call, _| {
+        matches!(call, Call::FailPod { .. } | Call::Force { .. }).then(|| Outcome::GaveUp("503".into()))
+    };
     harness.kill_for(ms(5_000));
     prove(&mut harness, SHARES);
     harness.run(ms(1_000));

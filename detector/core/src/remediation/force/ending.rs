@@ -1,0 +1,46 @@
+//! The writes that end one pod of a fenced Node.
+//!
+//! The API server deletes a pod in two transactions, and stops between them if the call is cancelled. A ReplicaSet replaces
+//! the pod after the first one, and the kubelet of the next boot would mount the volumes of the terminating pod a second
+//! time. So the phase becomes `Failed` first, as in Kubernetes' own garbage collector. That is one transaction, and each
+//! state after it is safe: a new kubelet neither starts a failed pod nor mounts its volumes, and their detach begins.
+
+use crate::remediation::api::Call;
+use crate::remediation::api::objects::{Node, Pod};
+use crate::remediation::purpose::ForceWrite;
+use crate::remediation::{placement, policy};
+
+/// Whether a steward has begun to end this pod, and a write is still missing.
+pub(super) fn has_begun(pod: &Pod) -> bool {
+    let has_ended = pod.is_forced && pod.finished && pod.has_finalizer;
+    let is_replaced = pod.own_controller().is_some_and(|owner| !owner.is_job());
+    let has_failed = pod.finished && is_replaced && !policy::belongs_to_node(pod);
+    pod.marked && (pod.is_forced || has_failed) && !has_ended
+}
+
+/// The next write. None: the pod has ended, or Kubernetes is about to delete it by its name and would hit its successor.
+pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<(ForceWrite, Call)> {
+    let is_kept = pod.is_forced && pod.has_finalizer;
+    if (is_kept && pod.finished) || (!pod.terminating && placement::is_evicted(pod, node)) {
+        return None;
+    }
+    let (id, resource_version) = (pod.id.clone(), pod.resource_version.clone());
+    // An object that a finalizer keeps also keeps its volumes attached, until it has failed.
+    Some(if is_kept || (fails_first && !pod.is_forced) {
+        (
+            ForceWrite::Fail(id.clone()),
+            Call::FailPod {
+                pod: id,
+                resource_version,
+            },
+        )
+    } else {
+        (
+            ForceWrite::Delete(id.clone()),
+            Call::Force {
+                pod: id,
+                resource_version,
+            },
+        )
+    })
+}
