@@ -184,10 +184,10 @@ impl Host {
         })
     }
 
-    /// The fence of the present boot.
+    /// The fence, unless the Node shows a later boot.
     fn fence(&self) -> Option<Fence> {
         let fence = Fence::parse(self.view.metadata.annotations.get(names::FENCED)?)?;
-        (Some(fence.boot) == self.view.boot()).then_some(fence)
+        fence.holds_in(self.view.boot()).then_some(fence)
     }
 
     /// Returns the boot that has ended. The error says why the host may live, or why the taint would lead to nothing.
@@ -289,17 +289,37 @@ async fn add_taint(
     bail!("no fence of {node}: others change the Node all the time; run this command again")
 }
 
+/// Repeats `look` until it finds something. None: the time is over, perhaps during a slow request.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a user waits for a change in the cluster"
+)]
+async fn poll_for<T>(
+    limit: Duration,
+    mut look: impl AsyncFnMut() -> anyhow::Result<Option<T>>,
+) -> anyhow::Result<Option<T>> {
+    let polls = async {
+        loop {
+            if let Some(found) = look().await? {
+                return Ok(found);
+            }
+            pause(POLL).await;
+        }
+    };
+    tokio::time::timeout(limit, polls).await.ok().transpose()
+}
+
 /// Waits for the commit of a steward.
 async fn await_fence(api: &ClusterApi, node: &str, boot: BootId, limit: Duration) -> anyhow::Result<Fence> {
-    for _ in 0..limit.as_secs() {
-        pause(POLL).await;
+    let look = async || {
         let host = Host::read(api, node).await?;
-        if host.view.boot() != Some(boot) {
+        if !BootTaint::Operator(boot).holds_in(host.view.boot()) {
             bail!("{node} has rebooted, so the stewards force no more pods, and remove the taint");
         }
-        if let Some(fence) = host.fence() {
-            return Ok(fence);
-        }
+        Ok(host.fence())
+    };
+    if let Some(fence) = poll_for(limit, look).await? {
+        return Ok(fence);
     }
     let missing = incident(api, node, boot).await?.force.unwrap_or_default().missing;
     let missing: String = missing.iter().map(|reason| format!(" {reason}.")).collect();
@@ -327,13 +347,11 @@ async fn await_recovery(
     pods: &[&str],
 ) -> anyhow::Result<NodeIncident> {
     let mut report = NodeIncident::default();
-    for _ in 0..RECOVERY_LIMIT.as_secs() {
+    let look = async || {
         report = incident(api, node, boot).await?;
-        if has_recovered(&report, pods) {
-            break;
-        }
-        pause(POLL).await;
-    }
+        Ok(has_recovered(&report, pods).then_some(()))
+    };
+    poll_for(RECOVERY_LIMIT, look).await?;
     Ok(report)
 }
 

@@ -134,6 +134,27 @@ fn fence_of_an_earlier_boot_does_not_count() {
 }
 
 #[test]
+fn fence_counts_while_the_node_shows_no_boot() {
+    let host = host(|node| {
+        node["metadata"]["annotations"][names::FENCED] = json!(format!("{}/off", BootId::of("first")));
+        node["status"]["nodeInfo"]["bootID"] = json!("");
+    });
+    assert!(host.view.node(&Scope::default()).is_fenced() && host.fence().is_some());
+}
+
+#[tokio::test]
+async fn slow_answers_do_not_prolong_a_wait() {
+    let mut polls = 0;
+    let slow = async || {
+        polls += 1;
+        pause(POLL * 3).await;
+        Ok(None::<()>)
+    };
+    assert_eq!(poll_for(POLL * 2, slow).await.unwrap(), None);
+    assert_eq!(polls, 1);
+}
+
+#[test]
 fn stewards_must_be_able_to_force() {
     type Change = fn(&mut Installation, &mut MeshStatus, &mut Vec<String>);
     let check = |change: Change| {

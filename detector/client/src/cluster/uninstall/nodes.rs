@@ -66,17 +66,17 @@ fn boot_taint(taint: &Value) -> Option<BootTaint> {
     BootTaint::of(&serde_json::from_value(taint.clone()).ok()?)
 }
 
-/// The present boot, if a steward or an operator has fenced it. Old mounts may still be on the host, so it must get no pods.
+/// The boot that a steward or an operator has fenced, unless the Node shows a later one. Old mounts may still be on the
+/// host, so it must get no pods.
 fn fenced_boot(node: &Value) -> Option<BootId> {
-    let boot = BootId::of(node.pointer("/status/nodeInfo/bootID")?.as_str()?);
+    let shown = node.pointer("/status/nodeInfo/bootID").and_then(Value::as_str);
+    let shown = shown.and_then(BootId::shown);
     let annotations = node.pointer("/metadata/annotations");
     let fence = annotations.and_then(|all| Fence::parse(all.get(names::FENCED)?.as_str()?));
-    let of_taints = items(node, "/spec/taints")
-        .filter_map(boot_taint)
-        .map(BootTaint::boot);
-    of_taints
-        .chain(fence.map(|fence| fence.boot))
-        .find(|fenced| *fenced == boot)
+    let fence = fence.filter(|fence| fence.holds_in(shown));
+    let mut taints = items(node, "/spec/taints").filter_map(boot_taint);
+    let taint = taints.find(|taint| taint.holds_in(shown));
+    fence.map(|fence| fence.boot).or(taint.map(BootTaint::boot))
 }
 
 /// The request that removes our taints, but leaves a fenced host out of service. None: there is nothing to change.
@@ -268,6 +268,27 @@ mod tests {
                 "{node}"
             );
             assert_eq!(fenced(&[node]).len(), usize::from(present == "first"));
+        }
+    }
+
+    #[test]
+    fn fenced_host_stays_out_of_service_while_its_node_shows_no_boot() {
+        let boot = BootId::of("first");
+        let fence = json!({names::FENCED: format!("{boot}/off")});
+        for status in [json!({}), json!({"nodeInfo": {"bootID": ""}})] {
+            for (annotations, taint) in [
+                (&fence, BootTaint::Steward(boot)),
+                (&json!({}), BootTaint::Operator(boot)),
+            ] {
+                let node = json!({
+                    "metadata": {"name": "n1", "resourceVersion": "7", "annotations": annotations},
+                    "spec": {"taints": [{"key": names::DEAD_TAINT}, taint.taint()]},
+                    "status": status,
+                });
+                let left = &untaint(&node).unwrap().body["spec"]["taints"];
+                assert_eq!(*left, json!([taint.taint()]), "{node}");
+                assert_eq!(fenced(&[node]), ["n1"]);
+            }
         }
     }
 
