@@ -69,6 +69,7 @@ impl Api {
             }
             Call::Mark { pod, .. } | Call::Restore { pod, .. } => self.handle_foreign_status(pod, now),
             Call::ChangePod { pod, .. } => self.sync_replica_set_soon(pod, now),
+            Call::FailPod { pod, .. } => self.check_forced(&self.server.pods[&pod.uid]),
             Call::Delete { pod, .. } | Call::Evict { pod } => {
                 let node = self.server.pods[&pod.uid].node.clone();
                 self.deletions.push(Deletion {

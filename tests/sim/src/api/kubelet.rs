@@ -75,6 +75,7 @@ impl Api {
         if let Some(pod) = self.server.pods.get(uid)
             && let Some(kubelet) = self.kubelets.get_mut(&pod.node)
             && kubelet.cut_since.is_none()
+            && !pod.finished
             && !kubelet.running.contains_key(uid)
         {
             kubelet.running.insert(uid.to_owned(), now);
@@ -122,7 +123,8 @@ impl Api {
     /// Writes the status of a pod that is Ready since this time. This also removes our mark.
     fn write_ready(&mut self, id: &PodRef, since: u64, now: u64) {
         self.ready_since.insert(id.uid.clone(), since);
-        if !self.server.pods[&id.uid].ready {
+        let pod = &self.server.pods[&id.uid];
+        if !pod.ready && !pod.finished {
             self.server.update_pod(&id.uid, |pod| {
                 (pod.ready, pod.ready_in) = (true, None);
                 (pod.marked, pod.containers_marked) = (false, false);

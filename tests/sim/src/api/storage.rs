@@ -76,11 +76,11 @@ impl Api {
         self.workload(set_of(&pod.id)).volume == Some(Volume::ExclusiveClaim)
     }
 
-    /// Handles the forced delete of a pod that had this state.
+    /// Checks the forced delete of a pod that had this state, or the write of its phase `Failed`.
     ///
     /// # Panics
     /// If the pod runs, and something else than a fence of its disk keeps its successor from harm.
-    pub(super) fn handle_forced(&mut self, pod: &Pod, now: u64) {
+    pub(super) fn check_forced(&self, pod: &Pod) {
         let (node, kubelet) = (&self.server.nodes[&pod.node], &self.kubelets[&pod.node]);
         let fence = node.fence.expect("only pods of a fenced Node are forced");
         let workload = *self.workload(set_of(&pod.id));
@@ -91,6 +91,11 @@ impl Api {
             pod.id,
             kubelet.boot
         );
+    }
+
+    /// Handles the forced delete of a pod that had this state.
+    pub(super) fn handle_forced(&mut self, pod: &Pod, now: u64) {
+        self.check_forced(pod);
         self.forced.push(Deletion {
             at: now,
             pod: pod.id.clone(),

@@ -201,7 +201,7 @@ fn names_of(facts: &Facts, is_wanted: impl Fn(&NodeFacts) -> bool) -> Option<Str
 
 fn fenced_nodes(facts: &Facts) -> impl Iterator<Item = Finding> {
     let needs_reboot = |node: &NodeFacts| {
-        fence(node).is_some_and(|fence| fence.boot == BootId::of(&node.status.node_info.boot_id))
+        fence(node).is_some_and(|fence| fence.holds_in(BootId::shown(&node.status.node_info.boot_id)))
     };
     let fenced = names_of(facts, needs_reboot).map(|names| {
         (

@@ -151,8 +151,7 @@ impl NodeView {
     /// The boot of the host whose kubelet wrote the status last. None if the kubelet did not say it.
     #[must_use]
     pub fn boot(&self) -> Option<BootId> {
-        let text = &self.status.node_info.boot_id;
-        (!text.is_empty()).then(|| BootId::of(text))
+        BootId::shown(&self.status.node_info.boot_id)
     }
 
     /// Addresses of the host, in the order of the Node. These are its InternalIPs, or its ExternalIPs if there are none. The

@@ -262,6 +262,9 @@ impl PodView {
             terminating: meta.deletion_timestamp.is_some(),
             due_ms: meta.deletion_timestamp.as_deref().and_then(milliseconds),
             finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
+            is_failed_by_steward: self
+                .own_condition("DisruptionTarget", "True")
+                .is_some_and(|mark| mark.message == http::FAILED_MESSAGE),
             ready: self.condition("Ready", "True").is_some(),
             marked: self.own_condition("DisruptionTarget", "True").is_some(),
             ready_in: self

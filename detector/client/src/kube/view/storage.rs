@@ -52,6 +52,7 @@ pub struct VolumeView {
 struct VolumeSpec {
     access_modes: Vec<String>,
     volume_mode: Option<String>,
+    claim_ref: Option<Meta>,
     node_affinity: VolumeAffinity,
     csi: Option<CsiSource>,
     local: Option<IgnoredAny>,
@@ -77,6 +78,7 @@ impl VolumeView {
         let spec = self.spec;
         let is_for_one_node = |mode: &String| mode == "ReadWriteOnce" || mode == "ReadWriteOncePod";
         Volume {
+            claim: spec.claim_ref.map(|claim| (claim.namespace, claim.name)),
             nodes: spec.node_affinity.required,
             source: match (spec.csi, spec.local, spec.host_path) {
                 (Some(csi), ..) => VolumeSource::Csi(csi.driver),

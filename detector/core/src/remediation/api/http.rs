@@ -386,6 +386,9 @@ fn patch_status(pod: &PodRef, body: Value) -> Http {
 /// Message of the conditions of a mark.
 const MARK_MESSAGE: &str = "a quorum of observers found the node of this pod dead";
 
+/// Message of `DisruptionTarget` on a pod whose phase a steward has set. The kubelet would drop a `reason` beside the phase.
+pub const FAILED_MESSAGE: &str = "the node of this pod is fenced, so a steward has set the pod to Failed";
+
 /// In the message of `Ready`, this and a boot follow if the pod was ready before. A condition has no other field for it.
 /// The admission policy looks for these words.
 const READY_IN: &str = "; the pod was ready in boot ";

@@ -155,8 +155,7 @@ impl Node {
     /// Whether the Node is fenced, and shows no later boot.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        self.fence
-            .is_some_and(|fence| self.boot.is_none_or(|boot| boot == fence.boot))
+        self.fence.is_some_and(|fence| fence.holds_in(self.boot))
     }
 
     /// All that this state says about the gate.
@@ -392,6 +391,8 @@ pub struct Deployment {
 /// A PersistentVolume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Volume {
+    /// Namespace and name of its claim. None: it is not bound.
+    pub claim: Option<(String, String)>,
     /// The Nodes that can use it.
     pub nodes: NodeSelector,
     /// Where its data is.
@@ -530,6 +531,8 @@ pub struct Pod {
     pub due_ms: Option<u64>,
     /// Whether the phase is `Succeeded` or `Failed`.
     pub finished: bool,
+    /// Whether our mark says that a steward has set the phase to `Failed`.
+    pub is_failed_by_steward: bool,
     /// Whether the condition `Ready` is `True`.
     pub ready: bool,
     /// Whether the pod has our condition `DisruptionTarget`.
