@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{BootId, IncidentId};
 use crate::names;
-use crate::remediation::api::objects::Taint;
+use crate::remediation::api::objects::{Attachment, Pod, Taint, Volume};
 
 /// Why the old pods of a silent host can do no harm beside their replacements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -163,6 +163,30 @@ impl FenceRequest {
         let incident = message.rsplit(' ').next().and_then(|word| word.parse().ok());
         incident.map_or(Self::NeedsReboot, Self::PodsWait)
     }
+}
+
+impl Attachment {
+    /// Whether it is about a PersistentVolume, and a fence could start its detach.
+    #[must_use]
+    pub const fn can_wait(&self) -> bool {
+        !self.is_ending && !self.volume.is_empty()
+    }
+}
+
+/// The claim of a volume that is attached to a dead node, if none of the node's pods uses it any more. Another node gets
+/// it only after a detach, which a fence starts six minutes earlier.
+#[must_use]
+pub fn left_claim<'a>(volume: &'a Volume, pods: &[Pod]) -> Option<&'a (String, String)> {
+    let claim @ (namespace, name) = volume.claim.as_ref().filter(|_| volume.is_for_one_node)?;
+    // The claim of a generic ephemeral volume is named `POD-VOLUME`.
+    let is_named_after = |pod: &Pod| {
+        name.strip_prefix(&pod.id.name)
+            .is_some_and(|rest| rest.starts_with('-'))
+    };
+    let mut running = pods
+        .iter()
+        .filter(|pod| !pod.finished && pod.id.namespace == *namespace);
+    (!running.any(|pod| pod.claims.contains(name) || is_named_after(pod))).then_some(claim)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! `detector cluster fence`: an operator's word that a machine is off. It is a taint that names the boot, and stewards
 //! take it as the proof Off.
 
+mod volumes;
+
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -79,17 +81,20 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
         );
     }
     let pods: Vec<&str> = plan.forced().collect();
-    if pods.is_empty() {
+    let claims = if pods.is_empty() {
+        let claims = volumes::waiting(api, &node, &scope).await;
+        claims
+            .with_context(|| format!("no fence of {node}: no pod waits, and its volumes could not be read"))?
+    } else {
+        Vec::new()
+    };
+    let Some(announcement) = announce(&pods, &claims) else {
         print(&format!(
-            "no pod on {node} waits for a proof, so nothing was changed; `kubectl detector plan {node}` says why\n"
+            "no pod on {node} waits for a proof, nor does a volume, so nothing was changed; `kubectl detector plan {node}` says why\n"
         ))?;
         return Ok(ExitCode::SUCCESS);
-    }
-    print(&format!(
-        "The stewards will force {}:\n  {}\nThey also remove old pods that have a replacement already.\n",
-        count(pods.len(), "waiting pod"),
-        pods.join("\n  ")
-    ))?;
+    };
+    print(&announcement)?;
     let question = format!(
         "If {node} still runs, two pods write to one volume and can destroy its data. Is the machine off?"
     );
@@ -112,6 +117,25 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     let report = await_recovery(api, &node, boot, &pods).await?;
     print(&describe(&node, &report, &pods))?;
     Ok(ExitCode::from(u8::from(!unforced(&report, &pods).is_empty())))
+}
+
+/// What a fence would do to these pods, or else to the volumes of these claims. None: nothing.
+fn announce(pods: &[&str], claims: &[String]) -> Option<String> {
+    let first = match (pods, claims) {
+        ([], []) => return None,
+        ([], _) => format!(
+            "No pod waits. Kubernetes will detach the volumes of these claims, whose pods are gone:\n  {}\nThe stewards",
+            claims.join("\n  ")
+        ),
+        _ => format!(
+            "The stewards will force {}:\n  {}\nThey",
+            count(pods.len(), "waiting pod"),
+            pods.join("\n  ")
+        ),
+    };
+    Some(format!(
+        "{first} also remove old pods that have a replacement already.\n"
+    ))
 }
 
 /// Returns the options of the stewards if they would act on the taint. The error says why they would not.

@@ -133,12 +133,38 @@ fn answer(call: &Call, body: &[u8], scope: &Scope) -> Result<Answer, String> {
 }
 
 #[cfg(test)]
+#[expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
+    use detector_core::remediation::api::http::build_request;
     use detector_core::remediation::api::objects::{EventObject, Pod, PodRef};
 
     fn read_reply(call: &Call, code: u16, body: &[u8]) -> TryResult {
         read(call, code, body, &Scope::default())
+    }
+
+    #[test]
+    fn pod_that_a_steward_has_failed_is_told_from_one_that_has_failed_by_itself() {
+        let call = Call::FailPod {
+            pod: PodRef::default(),
+            resource_version: String::new(),
+        };
+        let mark = &build_request(&mark(), "").body["status"]["conditions"][1];
+        let patch = &build_request(&call, "").body["status"];
+        for (message, is_ours) in [
+            (&patch["conditions"][0]["message"], true),
+            (&mark["message"], false),
+        ] {
+            let mut condition = mark.clone();
+            condition["message"] = message.clone();
+            let pod = serde_json::json!({"status": {"phase": patch["phase"], "conditions": [condition]}});
+            let result = read_reply(&call, 200, pod.to_string().as_bytes());
+            assert!(
+                matches!(&result, TryResult::Final(Outcome::Done(Answer::Pod(pod)))
+                    if pod.finished && pod.marked && pod.is_failed_by_steward == is_ours),
+                "{result:?}"
+            );
+        }
     }
 
     fn mark() -> Call {

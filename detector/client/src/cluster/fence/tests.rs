@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::fixture::{WRITTEN_MS, mesh, stewards};
 use crate::cluster::incident_list::tests::incident;
+use crate::kube::operator::Answers;
 use detector_core::remediation::scope::Labels;
 use detector_core::verdict::Hold;
 
@@ -152,6 +153,40 @@ async fn slow_answers_do_not_prolong_a_wait() {
     };
     assert_eq!(poll_for(POLL * 2, slow).await.unwrap(), None);
     assert_eq!(polls, 1);
+}
+
+#[tokio::test]
+async fn volume_whose_pod_is_gone_is_a_reason_for_a_fence() {
+    let attachment = |node: &str, volume: &str| json!({"spec": {"nodeName": node, "source": {"persistentVolumeName": volume}}});
+    let volume = |namespace: &str, claim: &str| json!({"spec": {"accessModes": ["ReadWriteOnce"], "claimRef": {"namespace": namespace, "name": claim}}});
+    let daemon = json!({
+        "metadata": {"namespace": "shop", "name": "daemon"},
+        "spec": {"volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "cache"}}]},
+    });
+    let attached = [("n2", "far"), ("n1", "db"), ("n1", "cache"), ("n1", "quiet")];
+    let answers = [
+        json!({"items": attached.map(|(node, volume)| attachment(node, volume))}),
+        json!({"items": [daemon]}),
+        volume("shop", "data-db-0"),
+        json!({}),
+        volume("shop", "cache"),
+        volume("quiet", "data"),
+        json!({"metadata": {"annotations": {names::REMEDIATION: "off"}}}),
+    ];
+    let api = Answers::new(answers.map(|answer| (200, answer.to_string())));
+    let claims = volumes::waiting(&api, "n1", &Scope::default()).await.unwrap();
+    assert_eq!(claims, ["shop/data-db-0"]);
+    assert!(announce(&[], &claims).unwrap().contains("shop/data-db-0"));
+    assert_eq!(announce(&[], &[]), None);
+
+    let forbidden = Answers::new([(403, String::new())]);
+    let error = volumes::waiting(&forbidden, "n1", &Scope::default()).await;
+    assert!(
+        error
+            .unwrap_err()
+            .to_string()
+            .contains("volumeattachments: refused")
+    );
 }
 
 #[test]

@@ -232,7 +232,10 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
             pod,
             json!({
                 "metadata": {"uid": pod.uid, "resourceVersion": resource_version},
-                "status": {"phase": "Failed"},
+                "status": {
+                    "phase": "Failed",
+                    "conditions": [{"type": "DisruptionTarget", "message": FAILED_MESSAGE}],
+                },
             }),
         ),
         // A leader that steps down writes the same. Candidates then take the Lease at their next poll.

@@ -400,7 +400,7 @@ impl ApiServer {
             pod.marked && (!self.refuses_early_failure || (pod.is_forced && pod.has_finalizer)),
             Rejection::Invalid("admission: phase"),
         )?;
-        self.patch_pod(id, |pod| pod.finished = true)
+        self.patch_pod(id, |pod| (pod.finished, pod.is_failed_by_steward) = (true, true))
     }
 
     fn write_condition(&mut self, name: &str, uid: &str, verdict: Verdict) -> Executed {

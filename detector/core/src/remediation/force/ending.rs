@@ -7,14 +7,13 @@
 
 use crate::remediation::api::Call;
 use crate::remediation::api::objects::{Node, Pod};
+use crate::remediation::placement;
 use crate::remediation::purpose::ForceWrite;
-use crate::remediation::{placement, policy};
 
 /// Whether a steward has begun to end this pod, and a write is still missing.
 pub(super) fn has_begun(pod: &Pod) -> bool {
     let has_ended = pod.is_forced && pod.finished && pod.has_finalizer;
-    let is_replaced = pod.own_controller().is_some_and(|owner| !owner.is_job());
-    let has_failed = pod.finished && is_replaced && !policy::belongs_to_node(pod);
+    let has_failed = pod.finished && pod.is_failed_by_steward;
     pod.marked && (pod.is_forced || has_failed) && !has_ended
 }
 

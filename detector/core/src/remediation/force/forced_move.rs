@@ -20,6 +20,7 @@ use crate::remediation::force::gate_proof::{GateProof, Poll};
 use crate::remediation::force::heartbeat::Heartbeat;
 use crate::remediation::force::off::{self, OffTaint};
 use crate::remediation::force::survey::Survey;
+use crate::remediation::force::volumes::LeftVolumes;
 use crate::remediation::node::failed_node::{DRILL_OVER, FailedNode};
 use crate::remediation::placement::Candidates;
 use crate::remediation::pods::writes::{self, MarkForm};
@@ -79,6 +80,7 @@ enum Goal {
 struct Round {
     goal: Goal,
     pods: Coverage,
+    volumes: LeftVolumes,
     /// The Leases that the host or its pods hold, in the namespaces of the option.
     leases: Vec<Lease>,
     valid_until: Instant,
@@ -241,24 +243,31 @@ impl ForcedMove {
 
     /// The proof that holds now. A record of Off is not enough, as the host may have been heard since. Gate comes before
     /// Storage, because it also stops the answers of the old pods.
-    fn proof(&self, pods: &Coverage, fenced_by: Option<Proof>, now: Instant) -> Option<Proof> {
+    fn proof(
+        &self,
+        pods: &Coverage,
+        volumes: &LeftVolumes,
+        fenced_by: Option<Proof>,
+        now: Instant,
+    ) -> Option<Proof> {
         if fenced_by == Some(Proof::Unknown) {
             None
         } else if self.standing.off_since.is_some() {
-            (fenced_by.is_some() || pods.waiting().next().is_some()).then_some(Proof::Off)
+            (fenced_by.is_some() || pods.waiting().next().is_some() || volumes.wait()).then_some(Proof::Off)
         } else if fenced_by == Some(Proof::Gate)
-            || (fenced_by.is_none() && now >= self.gate.available_at() && pods.allows_gate())
+            || (fenced_by.is_none() && now >= self.gate.available_at() && volumes.allow_gate(pods))
         {
             Some(Proof::Gate)
         } else {
-            (fenced_by == Some(Proof::Storage) || pods.proves_storage()).then_some(Proof::Storage)
+            (fenced_by == Some(Proof::Storage) || volumes.prove_storage(pods)).then_some(Proof::Storage)
         }
     }
 
     /// Chooses the goal of a round whose survey is over, and sends its marks.
     fn decide(&mut self, node: &FailedNode, context: &mut Context) {
         let incident = &node.incident;
-        let Stage::Surveying(survey, started_at) = std::mem::replace(&mut self.stage, Stage::Ending) else {
+        let Stage::Surveying(mut survey, started_at) = std::mem::replace(&mut self.stage, Stage::Ending)
+        else {
             return;
         };
         let valid_until = started_at + SURVEY_VALID;
@@ -273,17 +282,24 @@ impl ForcedMove {
         self.has_seen_leftover |= survey.finished_pods().any(ending::has_begun);
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
+        let volumes = LeftVolumes::of(&survey, force);
         hold_suspects(&mut pods, node, context);
         let fenced_by = self.fenced_by(incident, context);
-        let proof = self.proof(&pods, fenced_by, context.now);
+        // The list of all attachments is expensive, so it is read only if it can cause a commit or prevent one.
+        let volumes_decide =
+            fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
+        if volumes_decide && survey.read_left_volumes(incident, context) {
+            self.stage = Stage::Surveying(survey, started_at);
+            return;
+        }
+        let proof = self.proof(&pods, &volumes, fenced_by, context.now);
         let leases = held_leases(&survey, proof, incident, context);
         // The proof Gate is recorded when its votes are there.
         if fenced_by.is_none() && (proof != Some(Proof::Gate) || self.standing.obstacle.is_some()) {
-            self.record(proof, &pods, incident, context);
+            self.record(proof, &pods, &volumes, incident, context);
         }
-        let Some(goal) = self.goal(proof, fenced_by, &pods, incident, context) else {
-            let looks_again =
-                self.standing.is_first && fenced_by.is_none() && pods.0.iter().any(AssessedPod::is_concerned);
+        let Some(goal) = self.goal(proof, fenced_by, &pods, &volumes, incident, context) else {
+            let looks_again = self.standing.is_first && fenced_by.is_none() && is_concerned(&pods, &volumes);
             let at = if looks_again {
                 (context.now + WAITING_LOOK).min(context.timer(self.gate.available_at()))
             } else {
@@ -309,6 +325,7 @@ impl ForcedMove {
         self.stage = Stage::Writing(Round {
             goal,
             pods,
+            volumes,
             leases,
             valid_until,
             confirmation: Confirmation::at(context.now),
@@ -327,6 +344,7 @@ impl ForcedMove {
         proof: Option<Proof>,
         fenced_by: Option<Proof>,
         pods: &Coverage,
+        volumes: &LeftVolumes,
         incident: &Incident,
         context: &Context,
     ) -> Option<Goal> {
@@ -344,7 +362,7 @@ impl ForcedMove {
             || self.is_in_dry_run(&ForceWrite::Ask, incident, context);
         // The request is the record that the Node had no such taint.
         let may_ask = fenced_by.is_none() && !self.standing.has_off_taint && !is_asked;
-        (may_ask && pods.waiting().next().is_some()).then_some(Goal::Ask)
+        (may_ask && (pods.waiting().next().is_some() || volumes.wait())).then_some(Goal::Ask)
     }
 
     fn is_in_dry_run(&self, write: &ForceWrite, incident: &Incident, context: &Context) -> bool {
@@ -360,7 +378,14 @@ impl ForcedMove {
     }
 
     /// Records who waits and what is missing, if that has changed.
-    fn record(&mut self, proof: Option<Proof>, pods: &Coverage, incident: &Incident, context: &mut Context) {
+    fn record(
+        &mut self,
+        proof: Option<Proof>,
+        pods: &Coverage,
+        volumes: &LeftVolumes,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
         let has_old_taint = self.standing.has_off_taint && proof.is_none();
         let obstacles = self
             .standing
@@ -387,13 +412,14 @@ impl ForcedMove {
         let missing = obstacles
             .map(|obstacle| obstacle.to_string())
             .chain(at_gate)
-            .chain(gaps);
+            .chain(gaps)
+            .chain(volumes.describe().filter(|_| proof.is_none()));
         let step = Step::Proof {
             proof: proof.filter(|_| self.standing.obstacle.is_none()),
             waiting: waiting.take(MAX_RECORDED).collect(),
             missing: missing.take(MAX_RECORDED).collect(),
         };
-        if pods.0.iter().any(AssessedPod::is_concerned) && self.recorded.as_ref() != Some(&step) {
+        if is_concerned(pods, volumes) && self.recorded.as_ref() != Some(&step) {
             self.recorded = Some(step.clone());
             context.record(incident, step, context.now);
         }
@@ -429,10 +455,15 @@ impl ForcedMove {
                 ));
                 self.stage = Stage::Ending;
             }
-            (Goal::Force(proof), None) if round.pods.waiting().any(|waiting| is_forcible(waiting, proof)) => {
+            (Goal::Force(proof), None)
+                if round.volumes.wait()
+                    || round.pods.waiting().any(|waiting| is_forcible(waiting, proof)) =>
+            {
                 if proof == Proof::Gate {
                     match self.gate.poll(&node, incident, context) {
-                        Poll::Proven => self.record(Some(proof), &round.pods, incident, context),
+                        Poll::Proven => {
+                            self.record(Some(proof), &round.pods, &round.volumes, incident, context);
+                        }
                         Poll::Pending => return,
                         Poll::Failed => return self.rest(context.now),
                     }
@@ -645,6 +676,11 @@ fn due(off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Inst
     let in_drill = node.is_drill(context);
     let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
     silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
+}
+
+/// Whether anything on the node could move only with a proof.
+fn is_concerned(pods: &Coverage, volumes: &LeftVolumes) -> bool {
+    pods.0.iter().any(AssessedPod::is_concerned) || volumes.wait()
 }
 
 /// The request for a fence in this death.

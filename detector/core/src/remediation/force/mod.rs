@@ -3,6 +3,7 @@
 //! Silence is no proof, as a host that is cut off still writes. So the order is:
 //!
 //! 1. A [`survey`] reads the pods and their volumes, and [`coverage`] says which of them wait and what covers them.
+//!    [`volumes`] whose pods are gone can wait too.
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
 //! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
 //!    The [`forced_move`] then sets the pods to `Failed` and deletes them ([`ending`]). If the host returns or the steward dies
@@ -22,6 +23,7 @@ mod leftovers;
 mod off;
 mod release;
 pub(super) mod survey;
+mod volumes;
 
 use crate::remediation::api::Outcome;
 use crate::remediation::api::objects::OwnTaint;

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::fence::left_claim;
 use crate::leases::Lease;
 use crate::remediation::api::objects::{Deployment, Owner, Pod, ReplicaSet, Volume};
 use crate::remediation::api::{Answer, Call, Outcome};
@@ -110,6 +111,16 @@ impl Survey {
         }
     }
 
+    /// Starts the next reads for [`Self::left_volumes`]. Returns false if none is missing.
+    pub(super) fn read_left_volumes(&mut self, incident: &Incident, context: &mut Context) -> bool {
+        let namespaces = self
+            .left_volumes()
+            .map(|((namespace, _), _)| Read::Namespace(namespace.clone()));
+        let reads = self.attached().chain(namespaces).chain([Read::Attachments]);
+        self.send(reads.collect::<Vec<_>>(), incident, context);
+        !self.is_over()
+    }
+
     /// Whether each read has ended.
     pub(crate) const fn is_over(&self) -> bool {
         self.open == 0
@@ -145,7 +156,29 @@ impl Survey {
     }
 
     pub(super) fn namespace(&self, pod: &Pod) -> NamespacePolicy {
-        NamespacePolicy::of(self.answers.get(&Read::Namespace(pod.id.namespace.clone())))
+        self.policy_of(&pod.id.namespace)
+    }
+
+    pub(super) fn policy_of(&self, namespace: &str) -> NamespacePolicy {
+        NamespacePolicy::of(self.answers.get(&Read::Namespace(namespace.to_owned())))
+    }
+
+    /// The reads of the volumes that are attached to the node, and whose detach has not begun.
+    fn attached(&self) -> impl Iterator<Item = Read> {
+        let attachments = match self.answers.get(&Read::Attachments) {
+            Some(Answer::Attachments(attachments)) => attachments.as_slice(),
+            _ => &[],
+        };
+        let attachments = attachments.iter().filter(|attachment| attachment.can_wait());
+        attachments.map(|attachment| Read::Volume(attachment.volume.clone()))
+    }
+
+    /// The attached volumes whose pods are gone, each after its claim.
+    pub(super) fn left_volumes(&self) -> impl Iterator<Item = (&(String, String), &Volume)> {
+        self.attached().filter_map(|read| match self.answers.get(&read)? {
+            Answer::Volume(volume) => Some((left_claim(volume, self.all_pods())?, volume)),
+            _ => None,
+        })
     }
 
     /// Name and content of the volume of a claim. None: one of the two could not be read.

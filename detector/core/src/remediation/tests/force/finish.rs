@@ -169,6 +169,7 @@ fn pods_that_have_finished_by_themselves_stay() {
     let mut harness = cluster(DISKS);
     for (name, kind, marked) in [
         ("old", "StatefulSet", false),
+        ("step", "Workflow", true),
         ("task", "Job", true),
         ("daemon", "DaemonSet", true),
     ] {
@@ -183,8 +184,8 @@ fn pods_that_have_finished_by_themselves_stay() {
     harness.recover();
     assert_eq!(harness.n0().fence.map(|fence| fence.boot), Some(BOOT));
     assert_eq!(
-        ["db", "old", "task", "daemon"].map(|pod| harness.has_pod(pod)),
-        [false, true, true, true]
+        ["db", "old", "step", "task", "daemon"].map(|pod| harness.has_pod(pod)),
+        [false, true, true, true, true]
     );
 }
 

@@ -8,6 +8,7 @@ mod races;
 mod release;
 mod storage;
 mod suspects;
+mod volumes;
 
 use std::time::Duration;
 
