@@ -90,6 +90,18 @@ fn status_keeps_its_bytes_and_its_json() {
 }
 
 #[test]
+fn obstacles_keep_their_bytes_and_their_words() {
+    let words = "invalid_label hypervisor wan_profile no_tcx socket_echo tunnel hooks shared_cgroup storage_adapter rdma \
+                 sr_iov no_waiting_pod few_guards withdrawn node_unwritten fenced no_answer port_range no_reboot \
+                 one_zone container private_pins";
+    let wanted: Vec<_> = (1..).zip(words.split(' ').map(|word| json!(word))).collect();
+    let known = Obstacle::KNOWN.map(|obstacle| (obstacle as u8, json!(obstacle)));
+    assert_eq!(known.as_slice(), wanted);
+    let later = serde_json::from_value(json!("word_of_a_later_version"));
+    assert_eq!(later.ok(), Some(Obstacle::Unknown));
+}
+
+#[test]
 fn label_and_annotation_keep_their_name_and_text() {
     assert_eq!(names::GATE, "node-failure-detector.io/gate");
     let record = Record {

@@ -10,8 +10,8 @@ use detector_common::gate::{Gate, GateMap, OFF, Permit};
 use detector_common::state::PeerKey;
 
 use crate::gate::{
-    Candidate, Command, Conditions, GateState, GateStatus, Keeper, Label, LapseStatus, NodeState, Obstacle,
-    Record,
+    Candidate, Command, Conditions, GateState, GateStatus, Keeper, Label, LapseStatus, MIN_GUARDS, NodeState,
+    Obstacle, Record,
 };
 use crate::identity::{BootId, MemberId};
 use crate::observer::PeerStates;
@@ -269,11 +269,16 @@ impl GateHost {
             keeper.handle_node_change();
         }
         keeper.handle_tick(&map.gate, &conditions, &candidates, time);
-        let (is_settled, has_guards) = (keeper.is_settled(), keeper.wants_to_be_on());
+        let is_settled = keeper.is_settled();
+        let present = candidates.iter().filter(|guard| guard.can_grant(self.boot, time));
+        let of_guards = (!keeper.wants_to_be_on()).then(|| match present.count() {
+            ..MIN_GUARDS => Obstacle::FewGuards,
+            _ => Obstacle::OneZone,
+        });
         self.is_off = keeper.is_off(&map.gate);
         self.execute(&map.gate, time, now);
         self.keep_hooks(label.is_ok() && !self.is_wan, now);
-        self.update_status(map, self.obstacle(&map.gate, has_guards, is_withdrawn), time, now);
+        self.update_status(map, self.obstacle(&map.gate, of_guards, is_withdrawn), time, now);
         if is_settled && !has_notices && !self.hooks.may_exist {
             (self.keeper, self.tick_at) = (None, Instant::NEVER);
         }
@@ -334,7 +339,7 @@ impl GateHost {
     }
 
     /// The first reason against the gate. Those that an operator must correct come first.
-    fn obstacle(&self, gate: &Gate, has_guards: bool, is_withdrawn: bool) -> Option<Obstacle> {
+    fn obstacle(&self, gate: &Gate, of_guards: Option<Obstacle>, is_withdrawn: bool) -> Option<Obstacle> {
         if let Err(obstacle) = self.label() {
             return obstacle;
         }
@@ -348,7 +353,7 @@ impl GateHost {
             self.hooks.result.err(),
             is_withdrawn.then_some(Obstacle::Withdrawn),
             (!self.has_waiting_pod).then_some(Obstacle::NoWaitingPod),
-            (!has_guards).then_some(Obstacle::FewGuards),
+            of_guards,
             (gate.epoch() == OFF).then_some(Obstacle::NodeUnwritten),
         ];
         first.into_iter().flatten().next()

@@ -8,10 +8,11 @@
 //!    earlier votes count no more.
 //! 3. Set the kernel, only if that write has succeeded. After any doubt, begin again.
 
+use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use detector_common::gate::{Gate, GuardId, MAX_GUARDS, OFF, Order, Permit, Setting};
+use detector_common::gate::{Gate, GuardId, LEASE_NS, MAX_GUARDS, OFF, Order, Permit, Setting};
 
 use crate::gate::{NodeState, Record, Terms};
 use crate::identity::{BootId, MemberId};
@@ -66,7 +67,7 @@ pub struct Candidate<'a> {
 
 impl Candidate<'_> {
     /// An observer of an older version sends no run id, and would let the gate shut.
-    fn can_grant(&self, boot: BootId, now: Instant) -> bool {
+    pub(super) fn can_grant(&self, boot: BootId, now: Instant) -> bool {
         self.permit.guard.run != 0
             && self.permit.boot == boot.0
             && now.since(self.heard_at) < MISSING
@@ -118,6 +119,8 @@ pub struct Keeper {
     is_in_doubt: bool,
     /// Number of rounds since there was nothing to do, up to [`MAX_DOUBLINGS`].
     rounds: u32,
+    /// Whether the pause before a round may still be cut short. That happens once for each arming.
+    may_hurry: bool,
     commands: VecDeque<Command>,
 }
 
@@ -133,6 +136,7 @@ impl Keeper {
             armed: None,
             is_in_doubt: true,
             rounds: 0,
+            may_hurry: false,
             commands: VecDeque::new(),
         }
     }
@@ -159,10 +163,15 @@ impl Keeper {
             self.commands.push_back(Command::Quit(epoch));
         }
         let has_work = self.is_in_doubt || (self.armed.is_none() && self.wanted.is_on());
+        let has_lost_all_guards = gate.has_expired(now.before(MISSING).0.saturating_add(LEASE_NS));
         match self.stage {
             Stage::Resting(until) if has_work && now >= until => {
                 (self.stage, self.is_in_doubt) = (Stage::Reading, false);
                 self.commands.push_back(Command::ReadNode);
+            }
+            // No release can come, and the pause could outlast the lease.
+            Stage::Resting(until) if has_work && self.may_hurry && has_lost_all_guards => {
+                (self.stage, self.may_hurry) = (Stage::Resting(until.min(now + EPOCH_UNIT)), false);
             }
             Stage::Resting(until) if now >= until + MAX_LAG => self.rounds = 0,
             // The fence alone is not enough, or a stolen token could reboot healthy hosts.
@@ -183,9 +192,14 @@ impl Keeper {
                     && (is_new || (permit.epoch, permit.order) == (record.epoch, Order::Grant))
             })
         };
+        let spread_of = |terms: &Terms| {
+            let guards = present.iter();
+            spread(guards.filter(|guard| terms.guards.contains(&guard.permit.guard)))
+        };
         gate.epoch() == record.epoch
             && record.terms.guards.iter().all(grants)
             && record.terms.guards.len() == self.wanted.guards.len()
+            && spread_of(&record.terms) >= spread_of(&self.wanted)
             && (record.terms.pause, record.terms.mode) == (self.wanted.pause, self.wanted.mode)
     }
 
@@ -257,7 +271,7 @@ impl Keeper {
             guards: std::array::from_fn(|index| record.terms.guards.get(index).copied().unwrap_or_default()),
             drops: record.terms.mode == Mode::Enforce,
         }));
-        self.armed = arms.then_some((record, now));
+        (self.armed, self.may_hurry) = (arms.then_some((record, now)), arms);
         self.is_in_doubt |= !is_wanted;
         self.rest(now);
     }
@@ -303,8 +317,17 @@ pub fn epoch_at(now: Instant) -> u32 {
     u32::try_from(now.0 / nanos(EPOCH_UNIT)).unwrap_or(u32::MAX)
 }
 
-/// The terms for a new epoch. Guards come from different zones and not from the host's own, as far as possible, because a
-/// guard that dies with the host prevents the proof.
+/// Whether these guards span two zones.
+fn spread<'a>(mut guards: impl Iterator<Item = &'a Candidate<'a>>) -> bool {
+    let first = guards.next();
+    first.is_some_and(|first| guards.any(|guard| guard.zone != first.zone))
+}
+
+/// The terms for a new epoch.
+///
+/// A host that loses all guards together with the API server is shut. So the guards span two zones, or else lie in the
+/// host's own. Apart from that, they come from different zones and not from the host's own, because a guard that dies with
+/// the host prevents the proof.
 fn choose(conditions: &Conditions, present: &[Candidate], now: Instant) -> Terms {
     let may_arm = conditions.has_good_hooks
         && conditions.has_waiting_pod
@@ -322,9 +345,13 @@ fn choose(conditions: &Conditions, present: &[Candidate], now: Instant) -> Terms
         };
         let next = present.iter().filter(is_free).min_by_key(|next| {
             let in_zone = chosen.iter().filter(|guard| guard.zone == next.zone).count();
-            (next.zone == conditions.zone, in_zone, next.permit.guard)
+            let spread = Reverse(spread(chosen.iter().copied().chain([*next])));
+            (spread, next.zone == conditions.zone, in_zone, next.permit.guard)
         });
         chosen.extend(next);
+    }
+    if chosen.iter().all(|guard| guard.zone != conditions.zone) && !spread(chosen.iter().copied()) {
+        return Terms::default();
     }
     let guards = chosen.iter().map(|guard| guard.permit.guard).collect();
     Some(Terms {

@@ -117,13 +117,16 @@ pub enum Obstacle {
     NoAnswer = 17,
     PortRange = 18,
     NoReboot = 19,
+    OneZone = 20,
+    Container = 21,
+    PrivatePins = 22,
     #[serde(other)]
     Unknown = u8::MAX,
 }
 
 impl Obstacle {
     /// All that this version knows.
-    pub const KNOWN: [Self; 19] = [
+    pub const KNOWN: [Self; 22] = [
         Self::InvalidLabel,
         Self::Hypervisor,
         Self::WanProfile,
@@ -143,6 +146,9 @@ impl Obstacle {
         Self::NoAnswer,
         Self::PortRange,
         Self::NoReboot,
+        Self::OneZone,
+        Self::Container,
+        Self::PrivatePins,
     ];
 
     /// Whether a healthy host with good settings can have it.
@@ -190,7 +196,7 @@ impl Obstacle {
                 OTHER_PROOF,
             ),
             Self::Rdma => (
-                "storage over RDMA is in use, which bypasses the gate",
+                "storage is in use that runs over RDMA or can choose to, which bypasses the gate",
                 OTHER_PROOF,
             ),
             Self::SrIov => (
@@ -205,9 +211,21 @@ impl Obstacle {
                 "the agent could not reboot a fenced host",
                 "add SYS_BOOT to the chart's agent.capabilities",
             ),
+            Self::Container => (
+                "the node is a container, whose other links would bypass the gate, or the agent lacks hostPID",
+                OTHER_PROOF,
+            ),
+            Self::PrivatePins => (
+                "the host has not mounted the agent's BPF file system, so the gate would end with the agent",
+                "mount it on the host at /sys/fs/bpf, and leave the option `bpffs` at its default",
+            ),
+            Self::OneZone => (
+                "all observers that can guard it are in one other zone, whose loss would shut it",
+                "run a second node in its zone, or one in a third zone",
+            ),
             Self::NoWaitingPod => (
-                "no pod runs there that it could move, or one has opted out",
-                "none is needed: the gate arms for a pod of a StatefulSet, of an operator or with a volume",
+                "no pod runs there that it could move, or one blocks the proof",
+                "`kubectl detector plan NODE` names each pod that blocks the proof; without one, no fix is needed",
             ),
             Self::FewGuards => (
                 "fewer than two observers can guard it: they are down, or of an older version",

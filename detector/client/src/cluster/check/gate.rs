@@ -5,11 +5,13 @@ use super::finding::Finding;
 use crate::cluster::gates;
 use crate::cluster::text::list;
 use crate::diagnosis::Level;
+use crate::kube::view::Meta;
 use detector_core::gate::Label;
 use detector_core::names;
 
 const CHECK: &str = "gate";
 const DOCS: &str = "deploy/gate.md#why-a-gate-is-off";
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let gates = facts.mesh.as_ref().map(gates::of).unwrap_or_default();
@@ -26,9 +28,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         let node = facts.mesh.as_ref().and_then(|mesh| mesh.nodes.get(name));
         node.is_some_and(|node| node.gate.is_none())
     };
-    let nodes = facts.nodes.iter().map(|node| &node.metadata);
-    let unreported: Vec<String> = nodes
-        .filter(|node| Label::parse(node.labels.get(names::GATE).map(String::as_str)) != Label::Off)
+    let unreported: Vec<String> = labelled(facts)
         .map(|node| node.name.clone())
         .filter(is_unreported)
         .collect();
@@ -44,5 +44,27 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             DOCS,
         ));
     }
+    findings.extend(without_zone(facts));
     findings
+}
+
+/// The Nodes that have opted in.
+fn labelled(facts: &Facts) -> impl Iterator<Item = &Meta> {
+    let nodes = facts.nodes.iter().map(|node| &node.metadata);
+    nodes.filter(|node| Label::parse(node.labels.get(names::GATE).map(String::as_str)) != Label::Off)
+}
+
+fn without_zone(facts: &Facts) -> Option<Finding> {
+    let nodes: Vec<String> = labelled(facts)
+        .filter(|node| node.labels.get(ZONE).is_none_or(String::is_empty))
+        .map(|node| node.name.clone())
+        .collect();
+    (!nodes.is_empty()).then(|| {
+        let found = format!(
+            "the gate has no zone on {}: its guards may all fail together, which shuts it, or one may fail with the node, which prevents the proof",
+            list(&nodes)
+        );
+        let cure = format!("label each Node with its rack, room or hypervisor as {ZONE}");
+        Finding::new(CHECK, Level::Degraded, found, cure, "deploy/gate.md#guards")
+    })
 }

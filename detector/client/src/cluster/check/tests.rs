@@ -1,6 +1,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod force;
+mod gate;
 mod leaders;
 mod rehearsal;
 

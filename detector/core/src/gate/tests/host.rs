@@ -60,6 +60,15 @@ impl PeerStates for Kernel {
     }
 }
 
+fn observers() -> Vec<GateObserver> {
+    let observer = |id| GateObserver {
+        id: MemberId(id),
+        zone: String::new(),
+        key: KEY,
+    };
+    [1, 2].map(observer).into()
+}
+
 struct Host {
     ms: u64,
     gate: GateHost,
@@ -78,12 +87,7 @@ struct Host {
 impl Host {
     fn new(profile: &Profile) -> Self {
         let mut gate = GateHost::new(HOST, BOOT, profile);
-        let observer = |id| GateObserver {
-            id: MemberId(id),
-            zone: String::new(),
-            key: KEY,
-        };
-        gate.set_observers(String::new(), [1, 2].map(observer).into());
+        gate.set_observers(String::new(), observers());
         Self {
             ms: 10_000,
             gate,
@@ -227,13 +231,17 @@ fn only_counts_unless_each_steward_has_said_enforce_recently() {
 #[test]
 fn names_each_obstacle_and_stays_off() {
     type Spoil = fn(&mut Host);
-    let cases: [(Spoil, Obstacle); 7] = [
+    let cases: [(Spoil, Obstacle); 8] = [
         (|host| host.node.label = Label::On, Obstacle::Hypervisor),
         (|host| host.node.label = Label::Invalid, Obstacle::InvalidLabel),
         (|host| *host = Host::new(&Profile::WAN), Obstacle::WanProfile),
         (|host| host.hooks = Err(Obstacle::NoTcx), Obstacle::NoTcx),
         (|host| host.has_waiting_pod = false, Obstacle::NoWaitingPod),
         (|host| host.kernel.run = 0, Obstacle::FewGuards),
+        (
+            |host| host.gate.set_observers("other".into(), observers()),
+            Obstacle::OneZone,
+        ),
         (|host| host.node.member = MemberId(7), Obstacle::NodeUnwritten),
     ];
     for (spoil, obstacle) in cases {

@@ -5,6 +5,7 @@ use detector_common::gate::{Gate, OFF, Order, Permit};
 use super::{BOOT, CONDITIONS, HOST, at, candidate, guard_id};
 use crate::gate::{Candidate, Command, Conditions, Keeper, Label, NodeState};
 use crate::identity::MemberId;
+use crate::time::Instant;
 
 /// A keeper with its kernel and its Node. Its observers grant, but never release.
 struct Host {
@@ -16,7 +17,14 @@ struct Host {
     observers: Vec<Candidate<'static>>,
     /// Changes what the observer with the member id 1 sends.
     spoil: fn(&mut Candidate),
+    /// When all observers sent their last probe. None: they still run.
+    killed_at: Option<Instant>,
     is_api_up: bool,
+    /// How long each call takes, and the one in flight with its end.
+    call_ms: u64,
+    call: Option<(u64, Command)>,
+    /// For how long the gate was shut.
+    shut_ms: u64,
     reads: usize,
     writes: usize,
     has_rebooted: bool,
@@ -43,7 +51,11 @@ impl Host {
             conditions: CONDITIONS,
             observers: observers.collect(),
             spoil: |_| {},
+            killed_at: None,
             is_api_up: true,
+            call_ms: 0,
+            call: None,
+            shut_ms: 0,
             reads: 0,
             writes: 0,
             has_rebooted: false,
@@ -51,7 +63,7 @@ impl Host {
     }
 
     fn armed() -> Self {
-        let mut host = Self::new(&["b"; 4]);
+        let mut host = Self::new(&["a"; 4]);
         host.run(3_000);
         assert_eq!(
             (host.guards(), host.gate.epoch(), host.writes),
@@ -64,11 +76,12 @@ impl Host {
         self.ms += 100;
         let now = at(self.ms);
         let mut candidates = self.observers.clone();
+        let heard_at = self.killed_at.unwrap_or(now);
         for candidate in &mut candidates {
-            candidate.heard_at = now;
+            candidate.heard_at = heard_at;
             candidate.permit = Permit {
                 epoch: self.gate.epoch(),
-                time: now.0,
+                time: heard_at.0,
                 order: Order::Grant,
                 ..candidate.permit
             };
@@ -83,7 +96,19 @@ impl Host {
 
     fn execute(&mut self) {
         let now = at(self.ms);
-        while let Some(command) = self.keeper.poll_command() {
+        loop {
+            let ended = self.call.take_if(|(end, _)| *end <= self.ms);
+            let command = match ended {
+                Some((_, call)) => call,
+                None => match self.keeper.poll_command() {
+                    Some(call @ (Command::ReadNode | Command::WriteNode { .. })) => {
+                        self.call = Some((self.ms + self.call_ms, call));
+                        continue;
+                    }
+                    Some(command) => command,
+                    None => return,
+                },
+            };
             match command {
                 Command::Quit(epoch) => self.gate.quit(epoch),
                 Command::ReadNode => {
@@ -106,6 +131,7 @@ impl Host {
         for _ in 0..ms / 100 {
             self.tick();
             self.execute();
+            self.shut_ms += 100 * u64::from(self.gate.is_shut(at(self.ms).0));
         }
     }
 
@@ -136,6 +162,7 @@ fn chooses_two_or_three_guards_in_other_zones() {
     for (zones, guards) in [
         (&["a", "b", "b", "c", "d"][..], &[2, 4, 5][..]),
         (&["a", "b", "b", "c"], &[2, 4, 3]),
+        (&["b", "b", "b", "a"], &[1, 4, 2]),
         (&["a", "a"], &[1, 2]),
         (&["b"], &[]),
     ] {
@@ -145,6 +172,63 @@ fn chooses_two_or_three_guards_in_other_zones() {
         assert_eq!((host.reads, host.writes), (1, guards.len().min(1)));
         assert_eq!(host.keeper.is_off(&host.gate), guards.is_empty());
     }
+}
+
+#[test]
+fn guards_never_all_lie_in_one_other_zone() {
+    let mut host = Host::new(&["b"; 3]);
+    host.run(5_000);
+    assert_eq!(host.guards(), [0; 0]);
+    host.observers.push(candidate(guard_id(4), BOOT, at(0)));
+    host.run(5_000);
+    assert_eq!(host.guards(), [1, 4, 2]);
+    host.observers.pop();
+    host.run(5_000);
+    assert!(host.keeper.is_off(&host.gate));
+}
+
+#[test]
+fn new_epoch_takes_a_guard_of_a_second_zone() {
+    let mut host = Host::armed();
+    host.observers.push(Candidate {
+        zone: "b",
+        ..candidate(guard_id(5), BOOT, at(0))
+    });
+    host.run(10_000);
+    assert_eq!((host.guards(), host.writes), (vec![5, 1, 2], 2));
+}
+
+/// This is part of the gate's price. The guards are missed after 0.7 s of the lease, and no release can come.
+#[test]
+fn host_without_guards_is_shut_while_the_api_server_is_slow() {
+    for (call_ms, shut_ms) in [(600, 0), (900, 500)] {
+        let mut host = Host::armed();
+        (host.call_ms, host.killed_at) = (call_ms, Some(at(host.ms)));
+        host.run(10_000);
+        assert_eq!((host.shut_ms, host.gate.epoch()), (shut_ms, OFF));
+    }
+}
+
+#[test]
+fn pause_between_rounds_does_not_outlast_the_lease() {
+    let mut host = Host::new(&["a"; 3]);
+    host.is_api_up = false;
+    host.run(10_000);
+    host.is_api_up = true;
+    while host.gate.epoch() == OFF {
+        host.run(100);
+    }
+    host.killed_at = Some(at(host.ms));
+    host.run(10_000);
+    assert_eq!((host.shut_ms, host.gate.epoch()), (0, OFF));
+}
+
+#[test]
+fn host_without_guards_and_api_server_tries_ever_more_slowly() {
+    let mut host = Host::armed();
+    (host.is_api_up, host.killed_at) = (false, Some(at(host.ms)));
+    host.run(60_000);
+    assert!((20..=25).contains(&host.reads), "{}", host.reads);
 }
 
 #[test]
@@ -176,7 +260,7 @@ fn ends_an_epoch_in_which_a_guard_has_voted() {
 
 #[test]
 fn new_epoch_takes_a_third_guard_or_another_pause() {
-    let mut host = Host::new(&["b"; 2]);
+    let mut host = Host::new(&["a"; 2]);
     host.run(3_000);
     host.observers.push(candidate(guard_id(3), BOOT, at(0)));
     host.run(3_000);
@@ -219,7 +303,7 @@ fn without_the_api_server_it_quits_and_tries_ever_more_slowly() {
 
 #[test]
 fn late_answer_of_an_earlier_round_is_ignored() {
-    let mut host = Host::new(&["b"; 3]);
+    let mut host = Host::new(&["a"; 3]);
     let first = host.begin_write();
     host.keeper.handle_written(first, false, at(host.ms));
     assert!(host.begin_write() > first);
@@ -229,7 +313,7 @@ fn late_answer_of_an_earlier_round_is_ignored() {
 
 #[test]
 fn stays_off_if_it_withdraws_during_the_write() {
-    let mut host = Host::new(&["b"; 3]);
+    let mut host = Host::new(&["a"; 3]);
     let epoch = host.begin_write();
     host.conditions.is_withdrawn = true;
     host.tick();

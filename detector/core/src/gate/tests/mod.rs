@@ -56,6 +56,6 @@ const fn candidate(guard: GuardId, boot: BootId, time: Instant) -> Candidate<'st
     Candidate {
         permit,
         heard_at: time,
-        zone: "b",
+        zone: "a",
     }
 }
