@@ -124,7 +124,7 @@ impl GateHooks {
             .try_for_each(|address| map.insert(address, 0, 0))?)
     }
 
-    fn is_on(&self) -> bool {
+    pub(super) fn is_on(&self) -> bool {
         self.map.as_ref().is_some_and(|map| map.is_on())
     }
 

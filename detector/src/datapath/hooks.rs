@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
 use std::time::Duration;
 
 use detector_core::time::Instant;
@@ -137,6 +138,9 @@ impl Hooks {
     /// Returns whether the next check must come soon. A single TC hook that works needs none. If it is lost, the
     /// probes reach the socket or stop, and the real-time thread reports both. A second hook or program could hide this.
     pub fn check_hooks(&mut self, has_event: bool) -> bool {
+        if has_event {
+            self.keep_gate();
+        }
         let is_full = has_event
             || self.by_interface.is_empty()
             || clock::now().since(self.full_check_at) >= FULL_CHECK_INTERVAL;
@@ -269,6 +273,9 @@ impl Hooks {
             let why = unreachable.map_or_else(|| "no address is known".to_owned(), |error| error.to_string());
             self.routes_error = Some(format!("no interface leads to a member: {why}"));
         }
+        if has_attached {
+            self.keep_gate();
+        }
     }
 
     /// How probes are answered. With several interfaces, this is the weakest mode of them. If the probes come through
@@ -322,6 +329,19 @@ impl Hooks {
         let (mode, with_echo) = (self.mode(), self.by_interface.keys().copied().collect());
         self.gate
             .check(self.programs.as_deref_mut().ok(), (mode, &with_echo))
+    }
+
+    /// Gives new interfaces the hook of a gate that is on. Until the next regular check, they would bypass it.
+    fn keep_gate(&mut self) {
+        if self.gate.is_on() {
+            let _reported_by_the_next_check = self.check_gate();
+        }
+    }
+
+    /// The directory of the pins that keep the gate in the kernel.
+    #[must_use]
+    pub fn gate_pins(&self) -> &Path {
+        self.gate.pins.root()
     }
 
     /// Removes the gate's hooks.
@@ -401,7 +421,7 @@ impl HookEvents {
     }
 
     /// Reads all events that have arrived. Returns whether one of them is about an interface of these hooks,
-    /// or some were lost.
+    /// or some were lost. While the gate is on, each interface counts, because it may be a new network card.
     pub fn concern(&self, hooks: &Hooks) -> bool {
         let mut datagram = [0; EVENT_SIZE];
         let mut concerns = false;
@@ -409,7 +429,8 @@ impl HookEvents {
             match recv(&self.0, datagram.as_mut_slice(), RecvFlags::DONTWAIT) {
                 Ok((length, _)) => {
                     let event = datagram.get(..length).unwrap_or_default();
-                    concerns |= interfaces_in(event).any(|interface| hooks.has(interface));
+                    concerns |=
+                        hooks.gate.is_on() || interfaces_in(event).any(|interface| hooks.has(interface));
                 }
                 Err(Errno::AGAIN) => break,
                 // ENOBUFS: the socket could not hold all events.

@@ -1,12 +1,24 @@
-//! Finds storage whose traffic would pass a shut gate: around the kernel's network stack, or by its source port.
+//! Finds ways past a shut gate: around the kernel's network stack, by a source port, through the links of a container, or
+//! by the end of the gate itself.
 
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use detector_common::gate::CONTROL_PORTS;
 use detector_core::gate::Obstacle;
+use rustix::fs::{major, minor};
 
 use crate::datapath::HookFault;
+
+/// File systems that use RDMA where they find it, without a sign in their mount options.
+const RDMA_FILE_SYSTEMS: [&str; 3] = ["beegfs", "lustre", "gpfs"];
+
+/// Transports of DRBD, Lustre and RNBD that bypass the network stack. Installers load them in advance, so only their use counts.
+const RDMA_MODULES: [&str; 4] = ["drbd_transport_rdma", "ko2iblnd", "kkfilnd", "rnbd_client"];
+
+/// The test labs, whose hosts are containers with a single link, create this file below the root of their first process.
+const CONTAINER_CONSENT: &str = "1/root/run/unsafe-gate-in-container";
 
 /// The first such device in use. `classes` is `/sys/class`, and `mounts` the host's table of mounts.
 pub(super) fn find(classes: &Path, mounts: &str) -> Option<HookFault> {
@@ -27,11 +39,16 @@ pub(super) fn find(classes: &Path, mounts: &str) -> Option<HookFault> {
         text(classes.join("scsi_host").join(host).join("proc_name")) != "iscsi_tcp"
     };
     let has_functions = |card: &PathBuf| !["", "0"].contains(&&*text(card.join("device/sriov_numvfs")));
+    let has_rdma_card = devices("infiniband").next().is_some();
     let rdma_mount = mounts.lines().find(|line| {
-        let mut options = line.split([' ', ',']);
-        options.any(|option| ["proto=rdma", "proto=rdma6", "rdma"].contains(&option))
-            && !line.contains(" cgroup ")
+        let (kind, mut options) = (line.split(' ').nth(2).unwrap_or_default(), line.split([' ', ',']));
+        let has_option = options.any(|option| ["proto=rdma", "proto=rdma6", "rdma"].contains(&option));
+        (has_option && kind != "cgroup") || (has_rdma_card && RDMA_FILE_SYSTEMS.contains(&kind))
     });
+    let rdma_module = RDMA_MODULES
+        .into_iter()
+        .map(|name| classes.with_file_name("module").join(name))
+        .find(|module| module.exists() && text(module.join("refcnt")) != "0");
     let found = [
         (Obstacle::StorageAdapter, devices("fc_remote_ports").next()),
         (Obstacle::StorageAdapter, nvme("fc")),
@@ -47,6 +64,7 @@ pub(super) fn find(classes: &Path, mounts: &str) -> Option<HookFault> {
                 .and_then(|line| line.split(' ').nth(1))
                 .map(PathBuf::from),
         ),
+        (Obstacle::Rdma, rdma_module),
         (Obstacle::SrIov, devices("net").find(has_functions)),
     ];
     found
@@ -70,6 +88,31 @@ pub(super) fn find_port(settings: &Path) -> Option<HookFault> {
         .map(|port| (Obstacle::PortRange, port.to_string()))
 }
 
+/// A container cannot tell its links to the outside from those to its pods, so some would get no hook. `proc` is `/proc`.
+pub(super) fn find_container(proc: &Path, has_first_pid_namespace: bool) -> Option<HookFault> {
+    // The inode of the first network namespace differs between kernels. But no other one has this setting.
+    let has_first_network = proc.join("sys/net/core/netdev_max_backlog").exists();
+    let namespace = match (has_first_network, has_first_pid_namespace) {
+        (true, true) => return None,
+        (false, _) => "network",
+        (true, false) => "PID",
+    };
+    let detail = format!("the agent is not in the kernel's first {namespace} namespace");
+    (!proc.join(CONTAINER_CONSENT).exists()).then_some((Obstacle::Container, detail))
+}
+
+/// Pins that only the agent's container has mounted end with it. Echo and gate would vanish together, and all guards would
+/// vote for a host that still writes. `mountinfo` is that of the host's first process.
+pub(super) fn find_private_pins(pins: &Path, mountinfo: &str) -> Option<HookFault> {
+    // Each mount of a new BPF file system has a device number of its own, and bind mounts keep it.
+    let is_on_host = fs::metadata(pins).is_ok_and(|pins| {
+        let device = format!("{}:{}", major(pins.dev()), minor(pins.dev()));
+        let mut mounts = mountinfo.lines();
+        mounts.any(|mount| mount.split(' ').nth(2) == Some(&device))
+    });
+    (!is_on_host).then(|| (Obstacle::PrivatePins, pins.display().to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
@@ -80,31 +123,29 @@ mod tests {
 
     const SESSION: &str = "devices/host2/session1/iscsi_session/session1";
 
-    /// A host with software iSCSI, NVMe over TCP, NFS, and a card without virtual functions. Then one file changes.
+    /// A host with software iSCSI, NVMe over TCP, NFS, an unused module for RDMA, and a card without virtual functions.
+    /// Then one file changes.
     fn obstacle((path, text): (&str, &str), mount: &str) -> Option<Obstacle> {
-        let root = tempfile::tempdir().unwrap();
+        let sys = tempfile::tempdir().unwrap();
+        let classes = sys.path().join("class");
         let files = [
             ("nvme/nvme0/transport", "tcp"),
             ("scsi_host/host2/proc_name", "iscsi_tcp"),
             ("net/eth0/device/sriov_numvfs", "0"),
+            ("../module/drbd_transport_rdma/refcnt", "0"),
             (&format!("{SESSION}/state"), "LOGGED_IN"),
             (path, text),
         ];
         for (path, text) in files {
-            let path = root.path().join(path);
+            let path = classes.join(path);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, format!("{text}\n")).unwrap();
         }
-        fs::create_dir(root.path().join("iscsi_session")).unwrap();
-        symlink(
-            root.path().join(SESSION),
-            root.path().join("iscsi_session/session1"),
-        )
-        .unwrap();
-        let mounts = format!(
-            "cgroup /sys/fs/cgroup/rdma cgroup rw,rdma 0 0\nnas:/ /data nfs4 rw,{mount},timeo=600 0 0\n"
-        );
-        find(root.path(), &mounts).map(|(obstacle, _)| obstacle)
+        fs::create_dir(classes.join("iscsi_session")).unwrap();
+        symlink(classes.join(SESSION), classes.join("iscsi_session/session1")).unwrap();
+        let mounts =
+            format!("cgroup /sys/fs/cgroup/rdma cgroup rw,rdma 0 0\nnas:/ /data {mount},timeo=600 0 0\n");
+        find(&classes, &mounts).map(|(obstacle, _)| obstacle)
     }
 
     #[test]
@@ -130,17 +171,56 @@ mod tests {
     #[test]
     fn only_storage_past_the_network_stack_is_an_obstacle() {
         let unchanged = ("net/lo/mtu", "65536");
-        assert_eq!(obstacle(unchanged, "proto=tcp"), None);
-        assert_eq!(obstacle(unchanged, "proto=rdma"), Some(Obstacle::Rdma));
+        assert_eq!(obstacle(unchanged, "nfs4 rw,proto=tcp"), None);
+        assert_eq!(obstacle(unchanged, "nfs4 rw,proto=rdma"), Some(Obstacle::Rdma));
         for (file, expected) in [
             (("fc_remote_ports/rport-0/roles", ""), Obstacle::StorageAdapter),
             (("nvme/nvme0/transport", "fc"), Obstacle::StorageAdapter),
             (("scsi_host/host2/proc_name", "qedi"), Obstacle::StorageAdapter),
             (("nvme/nvme0/transport", "rdma"), Obstacle::Rdma),
             (("srp_remote_ports/port-1/state", ""), Obstacle::Rdma),
+            (("../module/drbd_transport_rdma/refcnt", "2"), Obstacle::Rdma),
+            (("../module/ko2iblnd/refcnt", "1"), Obstacle::Rdma),
             (("net/eth0/device/sriov_numvfs", "4"), Obstacle::SrIov),
         ] {
-            assert_eq!(obstacle(file, "proto=tcp"), Some(expected), "{file:?}");
+            assert_eq!(obstacle(file, "nfs4 rw,proto=tcp"), Some(expected), "{file:?}");
         }
+    }
+
+    #[test]
+    fn file_system_that_chooses_rdma_by_itself_is_an_obstacle_beside_such_a_card() {
+        for mount in ["beegfs rw", "lustre rw", "gpfs rw"] {
+            assert_eq!(obstacle(("net/lo/mtu", "65536"), mount), None);
+            let card = ("infiniband/mlx5_0/node_type", "1: CA");
+            assert_eq!(obstacle(card, mount), Some(Obstacle::Rdma));
+            assert_eq!(obstacle(card, "nfs4 rw,proto=tcp"), None);
+        }
+    }
+
+    #[test]
+    fn container_is_an_obstacle_outside_the_labs() {
+        let first_network = "sys/net/core/netdev_max_backlog";
+        for (file, has_first_pid_namespace, expected) in [
+            (first_network, true, None),
+            (first_network, false, Some(Obstacle::Container)),
+            ("sys/net/core/somaxconn", true, Some(Obstacle::Container)),
+            ("1/root/run/unsafe-gate-in-container", false, None),
+        ] {
+            let proc = tempfile::tempdir().unwrap();
+            fs::create_dir_all(proc.path().join(file)).unwrap();
+            let found = find_container(proc.path(), has_first_pid_namespace);
+            assert_eq!(found.map(|(obstacle, _)| obstacle), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn pins_must_lie_on_a_mount_of_the_host() {
+        let (pins, mounts) = (
+            Path::new("/proc/sys"),
+            fs::read_to_string("/proc/self/mountinfo").unwrap(),
+        );
+        assert_eq!(find_private_pins(pins, &mounts), None);
+        let others = "30 25 4095:7 / /proc/sys rw - bpf bpf rw\n";
+        assert_eq!(find_private_pins(pins, others).unwrap().0, Obstacle::PrivatePins);
     }
 }

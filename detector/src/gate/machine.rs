@@ -28,6 +28,16 @@ pub(super) fn mounts() -> String {
     fs::read_to_string("/proc/1/mounts").unwrap_or_default()
 }
 
+/// The same table with the device number of each mount.
+pub(super) fn mountinfo() -> String {
+    fs::read_to_string("/proc/1/mountinfo").unwrap_or_default()
+}
+
+/// Whether this process is in the kernel's first PID namespace.
+pub(super) fn has_first_pid_namespace() -> io::Result<bool> {
+    Ok(fs::metadata("/proc/self/ns/pid")?.ino() == FIRST_PID_NAMESPACE)
+}
+
 /// Id of this process's cgroup of version 2, if no other process is in it.
 pub(super) fn own_cgroup() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").ok()?;
@@ -62,7 +72,7 @@ pub(super) fn reboot(hooks: &Hooks) -> io::Result<()> {
         ));
     }
     tracing::error!("this boot is fenced, and its gate is shut: the host reboots without a sync");
-    if namespace("/proc/self/ns/pid")? == FIRST_PID_NAMESPACE {
+    if has_first_pid_namespace()? {
         // If the kernel has no sysrq, the system call follows.
         let _returns_only_on_failure = fs::write("/proc/sysrq-trigger", "b");
     } else {

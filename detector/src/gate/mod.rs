@@ -58,7 +58,10 @@ impl GateWorker {
         }
         let unless = |is_fine: bool, obstacle| (!is_fine).then(|| (obstacle, String::new()));
         let result = hooks.check_gate().and_then(|()| {
-            bypass::find(Path::new("/sys/class"), &machine::mounts())
+            let has_first_pid_namespace = machine::has_first_pid_namespace().unwrap_or(false);
+            bypass::find_private_pins(hooks.gate_pins(), &machine::mountinfo())
+                .or_else(|| bypass::find_container(Path::new("/proc"), has_first_pid_namespace))
+                .or_else(|| bypass::find(Path::new("/sys/class"), &machine::mounts()))
                 .or_else(|| bypass::find_port(Path::new("/proc/sys/net/ipv4")))
                 .or_else(|| unless(self.cgroup.is_some(), Obstacle::SharedCgroup))
                 .or_else(|| unless(machine::may_reboot(), Obstacle::NoReboot))
