@@ -3,15 +3,18 @@
 use core::mem::MaybeUninit;
 
 use aya_ebpf::EbpfContext as _;
+use aya_ebpf::bindings::TC_ACT_UNSPEC;
 use aya_ebpf::bindings::bpf_hdr_start_off::BPF_HDR_START_NET;
-use aya_ebpf::bindings::{TC_ACT_SHOT, TC_ACT_UNSPEC};
-use aya_ebpf::helpers::{bpf_skb_cgroup_id, bpf_skb_load_bytes_relative};
+use aya_ebpf::helpers::{bpf_redirect, bpf_skb_cgroup_id, bpf_skb_load_bytes_relative};
 use aya_ebpf::macros::classifier;
 use aya_ebpf::programs::TcContext;
 use zerocopy::FromBytes;
 
 use crate::maps::{GATE, OWN, PORT, gate_time};
 use crate::passage::{Outgoing, may_pass};
+
+/// No interface has this index.
+const NOWHERE: u32 = 0;
 
 /// Drops packets while the gate is shut. All others go on to the next program unchanged.
 #[classifier]
@@ -26,7 +29,10 @@ pub(crate) fn gate(ctx: TcContext) -> i32 {
         (cgroup != 0 && cgroup == map.agent_cgroup.get()) || may_pass(&ctx, PORT.load())
     };
     if map.stops(gate_time, passes) {
-        TC_ACT_SHOT
+        // This drops the packet as a wire would. `TC_ACT_SHOT` tells the sender, and TCP then ends an idle connection after
+        // 8 s. tcx takes `TC_ACT_STOLEN` for "next", so the packet would pass.
+        // SAFETY: the helper takes only numbers.
+        unsafe { bpf_redirect(NOWHERE, 0) as i32 }
     } else {
         TC_ACT_UNSPEC
     }

@@ -17,6 +17,7 @@ const PROTOCOL_TCP: u8 = 6;
 const PROTOCOL_ICMPV6: u8 = 58;
 
 const SSH: u16 = 22;
+const DNS: u16 = 53;
 const DHCP_SERVER: u16 = 67;
 const DHCPV6_SERVER: u16 = 547;
 const BFD: u16 = 3784;
@@ -59,6 +60,8 @@ struct Ipv6 {
 
 const IPV4_FRAGMENT_OFFSET: u16 = 0x1fff;
 const IPV6_SIZE: usize = 40;
+const UDP_SIZE: usize = 8;
+const DNS_RESPONSE_AND_OPCODE: u16 = 0xf800;
 
 /// Whether this packet passes a shut gate. `port` is the agents' port.
 #[inline(always)]
@@ -79,9 +82,9 @@ fn ipv4_passes(packet: &impl Outgoing, port: u16) -> Option<bool> {
     if ip.fragment.get() & IPV4_FRAGMENT_OFFSET != 0 {
         return None;
     }
-    let ports = packet.read(usize::from(ip.version_and_length & 0xf) * 4)?;
+    let transport = (ip.protocol, usize::from(ip.version_and_length & 0xf) * 4);
     let is_own = packet.is_from_host(ipv4_header_words(ip.source));
-    Some(ports_pass(ip.protocol, ports, is_own, port))
+    ports_pass(packet, transport, is_own, port)
 }
 
 #[inline(always)]
@@ -97,24 +100,42 @@ fn ipv6_passes(packet: &impl Outgoing, port: u16) -> Option<bool> {
         )),
         protocol => {
             let is_own = packet.is_from_host(ipv6_header_words(ip.source));
-            Some(ports_pass(protocol, packet.read(IPV6_SIZE)?, is_own, port))
+            ports_pass(packet, (protocol, IPV6_SIZE), is_own, port)
         }
     }
 }
 
+/// The header of `protocol` begins at `offset`.
 #[inline(always)]
-fn ports_pass(protocol: u8, [source, destination]: [Be16; 2], is_own: bool, port: u16) -> bool {
+fn ports_pass(
+    packet: &impl Outgoing,
+    (protocol, offset): (u8, usize),
+    is_own: bool,
+    port: u16,
+) -> Option<bool> {
+    let [source, destination]: [Be16; 2] = packet.read(offset)?;
     let (source, destination) = (source.get(), destination.get());
     let is_control = |port| CONTROL_PORTS.contains(&port);
-    match (protocol, destination) {
+    Some(match (protocol, destination) {
         // A connection to port 22 could be sshfs.
         (PROTOCOL_TCP, _) => is_own && (source == SSH || is_control(source) || is_control(destination)),
         (PROTOCOL_UDP, DHCP_SERVER | DHCPV6_SERVER) => true,
         (PROTOCOL_UDP, BFD | BFD_ECHO | BFD_MULTIHOP) => is_own,
         // An echo is a probe that was received, so it is not the host's own.
-        (PROTOCOL_UDP, _) => destination == port && (source == port || is_own),
+        (PROTOCOL_UDP, _) if destination == port => source == port || is_own,
+        // The agent may need the host's resolver to find the API server.
+        (PROTOCOL_UDP, DNS) => is_own && is_dns_query(packet.read(offset + UDP_SIZE)?),
         _ => false,
-    }
+    })
+}
+
+/// Whether a DNS header is that of a standard query with one question. Updates of a zone and tunnels on this port are not.
+#[inline(always)]
+fn is_dns_query([_id, flags, questions, answers, authorities]: [Be16; 5]) -> bool {
+    flags.get() & DNS_RESPONSE_AND_OPCODE == 0
+        && questions.get() == 1
+        && answers.get() == 0
+        && authorities.get() == 0
 }
 
 #[cfg(test)]
@@ -204,6 +225,33 @@ mod tests {
         assert!(!passes(ETHER_IPV4, ipv4(0, PROTOCOL_TCP, &[], &[])));
         assert!(!passes(ETHER_IPV6, ipv6(44, &api)));
         assert!(!passes(0x8906, api), "Fibre Channel over Ethernet");
+    }
+
+    #[test]
+    fn of_dns_only_the_queries_of_the_host_pass() {
+        for (protocol, header, of_host) in [
+            (PROTOCOL_UDP, [7, 0x0120, 1, 0, 0], true),
+            (PROTOCOL_UDP, [7, 0x2800, 1, 0, 0], false),
+            (PROTOCOL_UDP, [7, 0x8180, 1, 0, 0], false),
+            (PROTOCOL_UDP, [0x0400, 0, 0x3a91, 0, 0], false),
+            (PROTOCOL_UDP, [7, 0x0100, 1, 1, 0], false),
+            (PROTOCOL_UDP, [7, 0x0100, 1, 0, 1], false),
+            (PROTOCOL_TCP, [7, 0x0120, 1, 0, 0], false),
+        ] {
+            let payload = [
+                ports(40_000, DNS),
+                vec![0; 4],
+                header.map(u16::to_be_bytes).concat(),
+            ]
+            .concat();
+            for (ether_type, bytes) in [
+                (ETHER_IPV4, ipv4(0, protocol, &[1; 8], &payload)),
+                (ETHER_IPV6, ipv6(protocol, &payload)),
+            ] {
+                let passes = |is_own| may_pass(&Sent(ether_type, bytes.clone(), is_own), PORT);
+                assert_eq!([true, false].map(passes), [of_host, false], "{bytes:?}");
+            }
+        }
     }
 
     #[test]

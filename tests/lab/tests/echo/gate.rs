@@ -1,5 +1,6 @@
 //! Tests of the gate's kernel program. The test takes the part of the keeper, and the prober that of a guard.
 
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
@@ -9,8 +10,9 @@ use aya::programs::tc::TcAttachOptions;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use detector::clock;
 use detector::datapath::{Error, MappedGate, cleanup};
+use detector::gate::GateWorker;
 use detector_common::gate::{Echo, GuardId, LEASE_NS, OFF, Order, Permit, Setting};
-use detector_core::gate::Obstacle;
+use detector_core::gate::{GateInput, HookOrder, Obstacle};
 use detector_lab::bpf::{Hook, pin_returning};
 use detector_lab::echo::{HostDatapath, Prober, pair_key};
 use detector_lab::mounts::BPFFS;
@@ -19,13 +21,15 @@ use detector_lab::skip::skipped;
 use detector_lab::wait::until;
 use zerocopy::IntoBytes as _;
 
-use crate::net::{BOOT, Net, OBSERVER, SUBJECT, in_a_net, no_tcx, subject, v4, v6};
+use crate::interfaces::ip;
+use crate::net::{BOOT, Net, OBSERVER, SUBJECT, WatchedHost, in_a_net, no_tcx, subject, v4, v6};
 
 const GUARD: GuardId = GuardId {
     member: OBSERVER,
     run: 7,
 };
 const EPOCH: u32 = 5;
+const DNS: u16 = 53;
 const NFS: u16 = 2049;
 
 /// Wait for packets that should not come, and time limit for packets that should.
@@ -61,19 +65,22 @@ fn with_gate(test: &str, echo: &str, body: impl FnOnce(&mut Gated<'_>) -> Result
     })
 }
 
+/// Begins an epoch whose first lease is over.
+fn expire(map: &MappedGate, drops: bool) {
+    let setting = Setting {
+        host: SUBJECT,
+        boot: BOOT,
+        epoch: EPOCH,
+        guards: [GUARD, GuardId::default(), GuardId::default()],
+        drops,
+    };
+    map.gate
+        .set(&setting, clock::since_boot(clock::now()).0 - LEASE_NS);
+}
+
 impl Gated<'_> {
-    /// Begins an epoch whose first lease is over.
     fn expire(&self, drops: bool) {
-        let setting = Setting {
-            host: SUBJECT,
-            boot: BOOT,
-            epoch: EPOCH,
-            guards: [GUARD, GuardId::default(), GuardId::default()],
-            drops,
-        };
-        self.map
-            .gate
-            .set(&setting, clock::since_boot(clock::now()).0 - LEASE_NS);
+        expire(&self.map, drops);
     }
 
     /// Sends this order for the newest echo, and returns the epoch in the next one.
@@ -101,6 +108,18 @@ impl Gated<'_> {
         Ok(Echo::of(&self.prober.get_echo()?).epoch)
     }
 
+    /// Adds a pod on a macvlan of the subject. Its address ends in 9.
+    fn add_pod(&self) -> Result<Namespace> {
+        let pod = Namespace::create("pod")?;
+        let to_pod = pod.path().display().to_string();
+        self.net.subject.exec(&[
+            "ip", "link", "add", "pod", "netns", &to_pod, "link", "eth0", "type", "macvlan",
+        ])?;
+        add_address(&pod, "pod", "10.77.0.9/24")?;
+        pod.exec(&["ip", "link", "set", "pod", "up"])?;
+        Ok(pod)
+    }
+
     /// Checks whether a TCP connection from this namespace reaches a port of the observer.
     fn check(&self, from: &Namespace, to: (IpAddr, u16), passes: bool) -> Result<()> {
         check_connection(from, &self.net.observer, to.into(), passes)
@@ -108,7 +127,15 @@ impl Gated<'_> {
 }
 
 fn check_connection(from: &Namespace, server: &Namespace, to: SocketAddr, passes: bool) -> Result<()> {
-    let _listener = server.enter(|| TcpListener::bind(to))??;
+    // The last listener can stay open for a moment, in a child process that another test has forked.
+    let mut listener = None;
+    until("the port is free", PATIENCE, || {
+        match server.enter(|| TcpListener::bind(to))? {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            bound => listener = Some(bound?),
+        }
+        Ok(listener.is_some())
+    })?;
     let connected = from.enter(|| TcpStream::connect_timeout(&to, if passes { PATIENCE } else { QUIET }))?;
     ensure!(
         connected.is_ok() == passes,
@@ -166,13 +193,7 @@ fn control_ports_pass_only_for_the_host() -> Result<()> {
         let Net {
             subject, observer, ..
         } = gated.net;
-        let pod = Namespace::create("pod")?;
-        let to_pod = pod.path().display().to_string();
-        subject.exec(&[
-            "ip", "link", "add", "pod", "netns", &to_pod, "link", "eth0", "type", "macvlan",
-        ])?;
-        add_address(&pod, "pod", "10.77.0.9/24")?;
-        pod.exec(&["ip", "link", "set", "pod", "up"])?;
+        let pod = gated.add_pod()?;
         gated.check(&pod, (v4(3), 2379), true)?;
         gated.expire(true);
         // Neighbours must be found through the shut gate.
@@ -185,6 +206,86 @@ fn control_ports_pass_only_for_the_host() -> Result<()> {
             check_connection(observer, subject, (own, 3306).into(), false)?;
         }
         gated.check(&pod, (v4(3), 2379), false)
+    })
+}
+
+#[test]
+fn dns_queries_pass_only_for_the_host() -> Result<()> {
+    const QUERY: &[u8] = b"id\x01\0\0\x01\0\0\0\0\0\0\x03api\0\0\x01\0\x01";
+    with_gate("dns_queries_pass_only_for_the_host", "tc", |gated| {
+        let (net, pod) = (gated.net, gated.add_pod()?);
+        let by_v4 = net.bind(&net.observer, v4(3), DNS)?;
+        let by_v6 = net.bind(&net.observer, v6(3), DNS)?;
+        gated.expire(true);
+        for (from, address, server, datagram, passes) in [
+            (&net.subject, v4(2), &by_v4, QUERY, true),
+            (&net.subject, v6(2), &by_v6, QUERY, true),
+            (&net.subject, v4(2), &by_v4, b"the packet of a tunnel", false),
+            (&pod, v4(9), &by_v4, QUERY, false),
+        ] {
+            server.set_read_timeout(Some(if passes { PATIENCE } else { QUIET }))?;
+            net.bind(from, address, 0)?
+                .send_to(datagram, server.local_addr()?)?;
+            assert_eq!(server.recv(&mut [0]).is_ok(), passes, "{address}: {datagram:?}");
+        }
+        Ok(())
+    })
+}
+
+/// TCP gives up after 8 s if the kernel tells it of each drop, but only after 15 minutes of losses on the wire.
+#[test]
+fn idle_connection_outlasts_a_shut_gate() -> Result<()> {
+    with_gate("idle_connection_outlasts_a_shut_gate", "tc", |gated| {
+        let listener = gated.net.observer.enter(|| TcpListener::bind((v4(3), NFS)))??;
+        let mut client = gated.net.subject.enter(|| TcpStream::connect((v4(3), NFS)))??;
+        let (mut server, _) = listener.accept()?;
+        gated.expire(true);
+        client.write_all(b"x")?;
+        server.set_read_timeout(Some(Duration::from_secs(11)))?;
+        ensure!(
+            server.read(&mut [0]).is_err(),
+            "the byte has passed the shut gate"
+        );
+        let error = client.take_error()?;
+        ensure!(error.is_none(), "the connection has ended: {error:?}");
+        gated.map.gate.end(EPOCH);
+        server.set_read_timeout(Some(Duration::from_mins(1)))?;
+        Ok(server.read_exact(&mut [0])?)
+    })
+}
+
+/// This host has no keeper, which would order a check each second.
+#[test]
+fn link_event_attaches_the_missing_hooks_of_a_gate_that_is_on() -> Result<()> {
+    in_a_net(|net| {
+        if let Some(reason) = no_tcx() {
+            let test = "gate::link_event_attaches_the_missing_hooks_of_a_gate_that_is_on";
+            return skipped(test, "tcx", &reason);
+        }
+        let _host = WatchedHost::start(net, &subject("tc"))?;
+        expire(&MappedGate::open(Path::new(BPFFS))?.context("no gate")?, true);
+        let check_shut = || {
+            until("eth0 has the gate's hook", PATIENCE, || {
+                let query = || SchedClassifier::query_tcx("eth0", TcAttachType::Egress);
+                Ok(!net.subject.enter(query)??.1.is_empty())
+            })?;
+            check_connection(&net.subject, &net.observer, (v4(3), NFS).into(), false)
+        };
+        // A new network card has no echo hook, and neither has this link.
+        ip(&net.subject, "link add other type veth peer name peer")?;
+        check_shut().context("an event about another link")?;
+        net.reconnect_subject()?;
+        check_shut().context("the link was created again")
+    })
+}
+
+#[test]
+fn pins_that_end_with_the_agent_allow_no_gate() -> Result<()> {
+    with_gate("pins_that_end_with_the_agent_allow_no_gate", "tc", |gated| {
+        let check = || GateWorker::new(None).execute(HookOrder::Check(0), &mut gated.host.hooks);
+        let checked = gated.net.subject.enter(check)?;
+        assert_eq!(checked, Some(GateInput::Hooks(0, Err(Obstacle::PrivatePins))));
+        Ok(())
     })
 }
 
