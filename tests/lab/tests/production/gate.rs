@@ -158,30 +158,15 @@ fn upgrade_rollback_and_uninstall_leave_no_host_shut() -> Result<()> {
                 .is_empty(),
             "shut in the upgrade"
         );
-        // The release knows none of the chart's options for `force`.
-        let force = [
-            "-n",
-            NAMESPACE,
-            "set",
-            "env",
-            "deployment/steward",
-            "DETECTOR_FORCE-",
-            "DETECTOR_FORCE_DRIVERS-",
-        ];
-        lab.kubectl(&force)?;
         roll(lab, &previous)?;
-        ensure!(!has_hooks(lab)?, "the release has left the gate's hooks");
+        let gate = await_state(lab, FIRST_NODE, GateState::Armed)?;
+        ensure!(
+            gate.enforced.is_empty() && has_hooks(lab)?,
+            "shut or without hooks after the rollback: {gate:?}"
+        );
         wait(LONG)?;
         check_unharmed(lab, &database).context("rollback")?;
 
-        lab.kubectl(&[
-            "-n",
-            NAMESPACE,
-            "set",
-            "env",
-            "deployment/steward",
-            "DETECTOR_FORCE=on",
-        ])?;
         roll(lab, &detector())?;
         ensure!(
             await_state(lab, FIRST_NODE, GateState::Armed)?
@@ -239,6 +224,11 @@ fn paused_stewards_let_the_gate_only_count_and_commands_explain_it() -> Result<(
             "score",
             &format!("The gate of {FIRST_NODE} would have been shut 1 time,"),
         )?;
+
+        on_host(lab, &["rm", "/run/unsafe-gate-in-container"])?;
+        await_status(lab, FIRST_NODE, |gate| {
+            (gate.state, gate.obstacle) == (GateState::Off, Some(Obstacle::Container))
+        })?;
 
         lab.kubectl(&["label", "node", FIRST_NODE, "--overwrite", &format!("{GATE}=yes")])?;
         for command in ["status", "check"] {

@@ -1,6 +1,11 @@
-//! `lab bench soak --gates`: healthy hosts with armed gates must lose no packet, although their agents are killed.
+//! `lab bench soak --gates`: healthy hosts with armed gates must lose no packet, although their agents are killed. A client
+//! calls a pod on each host all the time.
+//!
+//! A host that loses all three guards at once must reach the API server before its lease ends. If that is slow, the gate shuts,
+//! which is part of its price. The bench counts these rounds apart, and allows one in ten of them.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,9 +18,10 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::json;
 use xtask_options::SoakOptions;
 
+use crate::client::{Client, Outcome};
 use crate::detector::NAMESPACE;
 use crate::failover::gap::single_pod;
-use crate::failover::gate::{await_state, hosts_off, opt_in};
+use crate::failover::gate::{await_state, host, hosts_off, opt_in};
 use crate::failover::stateful;
 use crate::lab::{Lab, Launcher};
 use crate::options::Options;
@@ -45,10 +51,13 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
     let lab = stateful::up(&options, &Launcher::this())?;
     let hosts: Vec<Host> = options.nodes().collect();
     deploy_pods(&lab, &hosts)?;
+    let pods = route_to_pods(&lab, &hosts)?;
     opt_in(&lab)?;
     let mut gates = await_armed(&lab, &hosts)?;
     let mut random = SmallRng::seed_from_u64(wanted.seed);
     let (mut kills, mut unarmed_ms) = (0, Vec::new());
+    let mut harm = Harm::default();
+    let client = Client::start(lab.client()?, &pods)?;
     let end = Instant::now() + Duration::from_mins(wanted.minutes);
     while Instant::now() < end {
         let began = Instant::now();
@@ -70,17 +79,34 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
             ];
             lab.kubectl(&[&["-n", NAMESPACE, "delete", "pods"], &selectors[..]].concat())?;
         }
-        gates = await_armed(&lab, &hosts)?;
+        let before = std::mem::replace(&mut gates, await_armed(&lab, &hosts)?);
+        for ((host, before), after) in hosts.iter().zip(before).zip(&gates) {
+            let has_lost_all = number == hosts.len() - 1 && !victims.contains(&host.name());
+            harm.note(has_lost_all, after.enforced != before.enforced);
+        }
         unarmed_ms.push(began.elapsed().as_secs_f64() * 1e3);
         eprintln!("{victims:?} killed; {} packets dropped so far", dropped(&gates));
         std::thread::sleep(ROUND.saturating_sub(began.elapsed()));
     }
+    let requests = client.stop()?;
+    let answers = |pod: &SocketAddr| {
+        let of_pod = requests.iter().filter(|request| request.target == *pod);
+        of_pod
+            .filter(|request| request.outcome == Outcome::Answered)
+            .count()
+    };
+    let answers: Vec<usize> = pods.iter().map(answers).collect();
     report.add("armed_again", unarmed_ms);
     let (dropped, reboots) = (dropped(&gates), hosts_off(&lab)?);
     let totals = [
         ("kills", kills as u64),
         ("dropped_packets", dropped),
         ("reboots", reboots as u64),
+        ("requests", requests.len() as u64),
+        ("answers", answers.iter().sum::<usize>() as u64),
+        ("lost_all_guards", harm.lost_all_guards),
+        ("shut_without_guards", harm.shut_without_guards),
+        ("shut_with_a_guard", harm.shut_with_a_guard),
     ];
     if let Some(path) = &wanted.json {
         let mut fields = vec![("series", list(&report.series)?), ("gates", list(&gates)?)];
@@ -90,10 +116,55 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
     writeln!(std::io::stdout(), "{}{totals:?}", report.table())?;
     lab.down()?;
     ensure!(
-        dropped == 0 && reboots == 0,
-        "healthy hosts were harmed: {gates:?}"
+        answers
+            .iter()
+            .all(|answers| answers * pods.len() * 2 > requests.len()),
+        "a pod has answered less than half of its requests, so its gate had too little to drop: {answers:?}"
+    );
+    ensure!(
+        harm.is_within_the_price() && reboots == 0,
+        "healthy hosts were harmed: {harm:?}, {gates:?}"
     );
     Ok(ExitCode::SUCCESS)
+}
+
+/// Counts what happened to each host in each round.
+#[derive(Debug, Default)]
+struct Harm {
+    lost_all_guards: u64,
+    shut_without_guards: u64,
+    shut_with_a_guard: u64,
+}
+
+impl Harm {
+    fn note(&mut self, has_lost_all_guards: bool, was_shut: bool) {
+        self.lost_all_guards += u64::from(has_lost_all_guards);
+        self.shut_without_guards += u64::from(was_shut && has_lost_all_guards);
+        self.shut_with_a_guard += u64::from(was_shut && !has_lost_all_guards);
+    }
+
+    const fn is_within_the_price(&self) -> bool {
+        self.shut_with_a_guard == 0 && self.shut_without_guards <= self.lost_all_guards.div_ceil(10)
+    }
+}
+
+/// Lets the client reach the pod of each host directly, so that each answer passes that host's gate. Returns their addresses.
+fn route_to_pods(lab: &Lab, hosts: &[Host]) -> Result<Vec<SocketAddr>> {
+    let client = lab.client()?;
+    let route = |node: &Host| {
+        let name = node.name();
+        let pod = lab.kubectl(&[
+            "get",
+            "pod",
+            &format!("{name}-0"),
+            "-o",
+            "jsonpath={.status.podIP}",
+        ])?;
+        let via = host(lab, &name)?.address.to_string();
+        client.exec(&["ip", "route", "replace", pod.trim(), "via", &via])?;
+        Ok(SocketAddr::new(pod.trim().parse()?, 80))
+    };
+    hosts.iter().map(route).collect()
 }
 
 /// Gives each node a pod that could be forced.
