@@ -39,6 +39,7 @@ mod keeper;
 mod node;
 mod status;
 mod votes;
+mod webhooks;
 
 use std::time::Duration;
 
@@ -53,6 +54,7 @@ pub use keeper::{Candidate, Command, Conditions, Keeper, epoch_at};
 pub use node::{Label, NodeState, Record};
 pub use status::{GateState, GateStatus, LapseStatus, Obstacle};
 pub use votes::{Step, Votes};
+pub use webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
 
 /// Fewest guards of an armed gate. With a single one, its death would shut the gate of a healthy host.
 const MIN_GUARDS: usize = 2;

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::force::ForceFacts;
 use super::rehearsal::Rehearsal;
+use super::webhooks::ConfiguredWebhook;
 use crate::cluster::installation::Installation;
 use crate::kube::view::Meta;
 use detector_core::leases::Lease;
@@ -39,6 +40,8 @@ pub(super) struct Facts {
     pub(super) lacks_evictions: bool,
     /// What matters with the option `force`.
     pub(super) force: ForceFacts,
+    /// All webhooks, if a Node has opted in to the gate and the user may read them.
+    pub(super) gate_webhooks: Vec<ConfiguredWebhook>,
     /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
     pub(super) rehearsal: Option<Result<Rehearsal, String>>,
 }

@@ -1,12 +1,14 @@
 //! Rules about the Nodes that have opted in to the gate.
 
-use super::facts::Facts;
+use std::ptr;
+
+use super::facts::{Facts, NodeFacts};
 use super::finding::Finding;
 use crate::cluster::gates;
 use crate::cluster::text::list;
 use crate::diagnosis::Level;
 use crate::kube::view::Meta;
-use detector_core::gate::Label;
+use detector_core::gate::{AGENTS_EXEMPTION, Label, blocking_webhooks};
 use detector_core::names;
 
 const CHECK: &str = "gate";
@@ -28,7 +30,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         let node = facts.mesh.as_ref().and_then(|mesh| mesh.nodes.get(name));
         node.is_some_and(|node| node.gate.is_none())
     };
-    let unreported: Vec<String> = labelled(facts)
+    let unreported: Vec<String> = labelled(&facts.nodes)
         .map(|node| node.name.clone())
         .filter(is_unreported)
         .collect();
@@ -45,17 +47,18 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         ));
     }
     findings.extend(without_zone(facts));
+    findings.extend(behind_webhooks(facts));
     findings
 }
 
 /// The Nodes that have opted in.
-fn labelled(facts: &Facts) -> impl Iterator<Item = &Meta> {
-    let nodes = facts.nodes.iter().map(|node| &node.metadata);
+pub(super) fn labelled(nodes: &[NodeFacts]) -> impl Iterator<Item = &Meta> {
+    let nodes = nodes.iter().map(|node| &node.metadata);
     nodes.filter(|node| Label::parse(node.labels.get(names::GATE).map(String::as_str)) != Label::Off)
 }
 
 fn without_zone(facts: &Facts) -> Option<Finding> {
-    let nodes: Vec<String> = labelled(facts)
+    let nodes: Vec<String> = labelled(&facts.nodes)
         .filter(|node| node.labels.get(ZONE).is_none_or(String::is_empty))
         .map(|node| node.name.clone())
         .collect();
@@ -67,4 +70,30 @@ fn without_zone(facts: &Facts) -> Option<Finding> {
         let cure = format!("label each Node with its rack, room or hypervisor as {ZONE}");
         Finding::new(CHECK, Level::Degraded, found, cure, "deploy/gate.md#guards")
     })
+}
+
+/// One finding for each webhook because of which stewards let gates only count.
+fn behind_webhooks(facts: &Facts) -> Vec<Finding> {
+    let all = || facts.gate_webhooks.iter().map(|configured| &configured.webhook);
+    let blocking: Vec<_> = labelled(&facts.nodes)
+        .map(|node| (&node.name, blocking_webhooks(all(), &node.labels)))
+        .collect();
+    let findings = facts.gate_webhooks.iter().filter_map(|configured| {
+        let nodes: Vec<String> = blocking
+            .iter()
+            .filter(|(_, webhooks)| webhooks.iter().any(|webhook| ptr::eq(*webhook, &raw const configured.webhook)))
+            .map(|(name, _)| (*name).clone())
+            .collect();
+        (!nodes.is_empty()).then(|| {
+            let found = format!(
+                "the gate only observes on {}, because the webhook {configured} could block the write that opens it",
+                list(&nodes)
+            );
+            let cure = format!(
+                "exempt the agents in this webhook with matchConditions: [{{name: not-node-failure-detector-agent, expression: \"{AGENTS_EXEMPTION}\"}}]"
+            );
+            Finding::new(CHECK, Level::Degraded, found, cure, "deploy/gate.md#webhooks")
+        })
+    });
+    findings.collect()
 }

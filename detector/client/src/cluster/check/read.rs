@@ -7,8 +7,9 @@ use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::facts::Facts;
+use super::facts::{Facts, NodeFacts};
 use super::force::{self, ForceFacts};
+use super::gate;
 use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
@@ -123,7 +124,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
     let (version, forbidden, nodes, installation, policies, mesh, clocks, leases, rehearsal) = tokio::try_join!(
         api.get::<Version>("/version"),
         forbidden(api),
-        api.list("/api/v1/nodes"),
+        api.list::<NodeFacts>("/api/v1/nodes"),
         Installation::read(api),
         async { if_allowed(policies(api).await) },
         api.mesh_status(),
@@ -131,9 +132,10 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
         rehearsal(api),
     )?;
-    let (lacks_evictions, force) = tokio::try_join!(
+    let (lacks_evictions, force, gate_webhooks) = tokio::try_join!(
         lacks_evictions(api, &installation),
-        force_facts(api, &installation)
+        force_facts(api, &installation),
+        gate_webhooks(api, &nodes),
     )?;
     Ok(Facts {
         version: version.unwrap_or_default().git_version,
@@ -147,6 +149,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         leases: leases.iter().flatten().map(LeaseView::lease).collect(),
         lacks_evictions,
         force,
+        gate_webhooks,
         rehearsal,
     })
 }
@@ -315,6 +318,14 @@ async fn rehearsal(api: &ClusterApi) -> anyhow::Result<Option<Result<Rehearsal, 
         targets,
         webhooks,
     })))
+}
+
+/// Reads nothing unless a Node has opted in to the gate.
+async fn gate_webhooks(api: &ClusterApi, nodes: &[NodeFacts]) -> anyhow::Result<Vec<ConfiguredWebhook>> {
+    if gate::labelled(nodes).next().is_none() {
+        return Ok(Vec::new());
+    }
+    Ok(if_allowed(webhooks(api).await)?.unwrap_or_default())
 }
 
 async fn webhooks(api: &ClusterApi) -> anyhow::Result<Vec<ConfiguredWebhook>> {

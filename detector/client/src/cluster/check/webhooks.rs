@@ -15,7 +15,7 @@ pub(super) const EXEMPTION: &str =
 pub(super) struct ConfiguredWebhook {
     pub(super) phase: Phase,
     configuration: String,
-    webhook: Webhook,
+    pub(super) webhook: Webhook,
 }
 
 /// The labels by which webhooks select a write. None: they could not be read, so each selector may match.

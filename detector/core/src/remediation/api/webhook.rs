@@ -61,6 +61,8 @@ pub struct Webhook {
     pub name: String,
     /// CEL expressions that must all hold for a call. [`Self::matches`] does not evaluate them.
     pub match_conditions: Vec<MatchCondition>,
+    /// For how long the API server waits for it.
+    pub timeout_seconds: Option<u32>,
     client_config: ClientConfig,
     failure_policy: String,
     rules: Vec<Rule>,

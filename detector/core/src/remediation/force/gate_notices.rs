@@ -184,7 +184,8 @@ fn mode_for(subject: MemberId, context: &Context) -> Mode {
         && !context.is_dry_run_on(subject)
         && context.do_all_stewards_keep_fences()
         && context.hold_of_node(subject).is_none();
-    if could_commit {
+    let could_stay_shut = |node| context.webhooks.could_keep_gate_shut(node);
+    if could_commit && !context.nodes.get(subject).is_some_and(could_stay_shut) {
         Mode::Enforce
     } else {
         Mode::Observe

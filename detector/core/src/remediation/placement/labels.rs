@@ -20,6 +20,11 @@ impl NodeLabels {
         let position = self.0.binary_search_by(|label| label.0.as_str().cmp(key)).ok()?;
         self.0.get(position).map(|label| label.1.as_str())
     }
+
+    /// A copy of all labels.
+    pub(crate) fn to_map(&self) -> Labels {
+        self.0.iter().map(|label| (**label).clone()).collect()
+    }
 }
 
 impl From<Labels> for NodeLabels {

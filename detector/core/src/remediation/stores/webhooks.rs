@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::remediation::api::objects::{Endpoint, EndpointSlice};
+use crate::gate::blocking_webhooks;
+use crate::remediation::api::objects::{Endpoint, EndpointSlice, Node};
 use crate::remediation::api::webhook::{Phase, Webhook};
 use crate::remediation::stores::slices::SliceIndex;
 
@@ -19,6 +20,11 @@ impl Webhooks {
         } else {
             self.0.insert((phase, name), webhooks);
         }
+    }
+
+    /// Whether a webhook could block the write by which this Node's gate opens.
+    pub(crate) fn could_keep_gate_shut(&self, node: &Node) -> bool {
+        !blocking_webhooks(self.0.values().flatten(), &node.labels.to_map()).is_empty()
     }
 
     /// Whether the endpoints of this EndpointSlice serve a webhook.

@@ -1,5 +1,6 @@
-//! Tests of a webhook whose own pods run on the dead node.
+//! Tests of a webhook whose own pods run on the dead node, and of one that could keep a gate shut.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use serde_json::json;
@@ -7,11 +8,12 @@ use serde_json::json;
 use super::slow_api::handed_over;
 use super::world::{RemediationHarness, kind, ms, uid};
 use crate::message::refusal_list::RefusalScope;
-use crate::remediation::Mode;
+use crate::names;
 use crate::remediation::api::ApiEvent;
 use crate::remediation::api::objects::{Endpoint, EndpointSlice};
 use crate::remediation::api::webhook::Phase;
 use crate::remediation::double::{ApiFault, Effect, Resource};
+use crate::remediation::{Force, Mode};
 use crate::verdict::JudgeRequest;
 
 const BACKEND: &str = "n0-tools-0";
@@ -163,5 +165,60 @@ fn webhook_with_other_backends_delays_only_what_it_could_miss() {
         assert_eq!(handed_over(&harness, "n0").len(), at_once);
         harness.run(ms(200));
         assert_eq!(handed_over(&harness, "n0").len(), 4);
+    }
+}
+
+#[test]
+fn gate_only_counts_while_a_webhook_could_block_the_write_that_opens_it() {
+    let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
+    harness.force = Some(Force {
+        after: ms(3_500),
+        drivers: Vec::new(),
+        lease_namespaces: Vec::new(),
+        off_taints: Vec::new(),
+    });
+    let labels = BTreeMap::from([(names::GATE.to_owned(), "on".to_owned())]);
+    harness.api.nodes.get_mut("n0").unwrap().labels = labels.into();
+    for _ in 0..3 {
+        harness.add_steward();
+    }
+    let exempt = |role: &str| {
+        let user = format!("system:serviceaccount:node-failure-detector:{role}");
+        json!({"matchConditions": [{"expression": format!("request.userInfo.username != \"{user}\"")}]})
+    };
+    let selects = |value: &str| json!({"objectSelector": {"matchLabels": {names::GATE: value}}});
+    let rules =
+        |resource: &str| json!([{"operations": ["UPDATE"], "apiGroups": [""], "resources": [resource]}]);
+    let optional = |seconds: u32| json!({"failurePolicy": "Ignore", "timeoutSeconds": seconds});
+    for (changes, mode) in [
+        (vec![json!({})], Mode::Observe),
+        (vec![], Mode::Enforce),
+        (vec![exempt("steward")], Mode::Observe),
+        (vec![exempt("agent")], Mode::Enforce),
+        (vec![selects("on")], Mode::Observe),
+        (vec![selects("30s")], Mode::Enforce),
+        (vec![json!({"rules": rules("*")})], Mode::Observe),
+        (vec![json!({"rules": rules("nodes/status")})], Mode::Enforce),
+        (vec![json!({"failurePolicy": "Ignore"})], Mode::Observe),
+        (vec![optional(3), optional(2)], Mode::Enforce),
+        (vec![optional(3), optional(3)], Mode::Observe),
+    ] {
+        let webhook = |change: &serde_json::Value| {
+            let mut webhook = json!({"failurePolicy": "Fail", "rules": rules("nodes")});
+            let fields = webhook.as_object_mut().unwrap();
+            fields.extend(change.as_object().unwrap().clone());
+            serde_json::from_value(webhook).unwrap()
+        };
+        harness.show(&ApiEvent::Webhooks {
+            phase: Phase::Validating,
+            name: "nodes".into(),
+            webhooks: changes.iter().map(webhook).collect(),
+        });
+        harness.run(ms(2_100));
+        let notice = harness.stewards[0].asks.iter().rev().find_map(|ask| match ask {
+            JudgeRequest::SendGateNotices(notices) => notices.last(),
+            _ => None,
+        });
+        assert_eq!(notice.unwrap().1.mode, mode, "{changes:?}");
     }
 }

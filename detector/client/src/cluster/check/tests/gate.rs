@@ -1,6 +1,10 @@
+use serde_json::json;
+
 use super::{Facts, Level, assert_problem, problems};
-use detector_core::gate::GateStatus;
+use crate::cluster::check::webhooks::ConfiguredWebhook;
+use detector_core::gate::{AGENTS_EXEMPTION, GateStatus};
 use detector_core::names;
+use detector_core::remediation::api::webhook::Phase;
 
 /// Gives `n0` a gate, and this zone.
 fn opt_in(facts: &mut Facts, zone: Option<&str>) {
@@ -19,4 +23,19 @@ fn gate_needs_a_zone() {
             opt_in(facts, zone);
         });
     }
+}
+
+#[test]
+fn webhook_that_could_keep_a_gate_shut_is_named() {
+    let rules = json!([{"operations": ["UPDATE"], "apiGroups": [""], "resources": ["nodes"]}]);
+    let configuration = json!({"metadata": {"name": "policies"}, "webhooks": [
+        {"name": "exempt", "rules": rules, "matchConditions": [{"expression": AGENTS_EXEMPTION}]},
+        {"name": "strict", "rules": rules},
+    ]});
+    let found = "on n0, because the webhook strict (in validatingwebhookconfigurations/policies)";
+    assert_problem("gate", Level::Degraded, found, |facts| {
+        opt_in(facts, Some("rack-1"));
+        let view = serde_json::from_value(configuration).unwrap();
+        facts.gate_webhooks = ConfiguredWebhook::all_of(view, Phase::Validating).collect();
+    });
 }
