@@ -92,6 +92,7 @@ impl AgentRoster {
             Some(GateObserver {
                 id: *id,
                 zone: zone(id)?,
+                is_control_plane: roster.members.get(id)?.control_plane,
                 key: *keys.get(&id.0)?,
             })
         });

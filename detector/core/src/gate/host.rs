@@ -52,6 +52,8 @@ pub struct GateObserver {
     pub id: MemberId,
     /// Its zone.
     pub zone: String,
+    /// Whether it belongs to the control plane.
+    pub is_control_plane: bool,
     /// The key of its probes.
     pub key: PeerKey,
 }
@@ -424,6 +426,7 @@ impl GateObserver {
             permit: Permit::of(&read().or_else(read)?),
             heard_at: kernel.gate_now(Instant(kernel.state(self.id)?.heard_at.get())),
             zone: &self.zone,
+            is_control_plane: self.is_control_plane,
         })
     }
 }

@@ -63,6 +63,8 @@ pub struct Candidate<'a> {
     pub heard_at: Instant,
     /// Its zone.
     pub zone: &'a str,
+    /// Whether it belongs to the control plane.
+    pub is_control_plane: bool,
 }
 
 impl Candidate<'_> {
@@ -317,17 +319,26 @@ pub fn epoch_at(now: Instant) -> u32 {
     u32::try_from(now.0 / nanos(EPOCH_UNIT)).unwrap_or(u32::MAX)
 }
 
-/// Whether these guards span two zones.
-fn spread<'a>(mut guards: impl Iterator<Item = &'a Candidate<'a>>) -> bool {
-    let first = guards.next();
-    first.is_some_and(|first| guards.any(|guard| guard.zone != first.zone))
+/// What keeps guards from failing all at once, and together with the API server. More is better, and zones count most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Spread {
+    spans_two_zones: bool,
+    has_worker: bool,
+}
+
+fn spread<'a>(mut guards: impl Iterator<Item = &'a Candidate<'a>> + Clone) -> Spread {
+    let zone = guards.clone().next().map(|first| first.zone);
+    Spread {
+        spans_two_zones: guards.clone().any(|guard| Some(guard.zone) != zone),
+        has_worker: guards.any(|guard| !guard.is_control_plane),
+    }
 }
 
 /// The terms for a new epoch.
 ///
 /// A host that loses all guards together with the API server is shut. So the guards span two zones, or else lie in the
-/// host's own. Apart from that, they come from different zones and not from the host's own, because a guard that dies with
-/// the host prevents the proof.
+/// host's own, and one is outside the control plane if possible. Apart from that, they come from different zones and not from
+/// the host's own, because a guard that dies with the host prevents the proof.
 fn choose(conditions: &Conditions, present: &[Candidate], now: Instant) -> Terms {
     let may_arm = conditions.has_good_hooks
         && conditions.has_waiting_pod
@@ -350,7 +361,9 @@ fn choose(conditions: &Conditions, present: &[Candidate], now: Instant) -> Terms
         });
         chosen.extend(next);
     }
-    if chosen.iter().all(|guard| guard.zone != conditions.zone) && !spread(chosen.iter().copied()) {
+    if chosen.iter().all(|guard| guard.zone != conditions.zone)
+        && !spread(chosen.iter().copied()).spans_two_zones
+    {
         return Terms::default();
     }
     let guards = chosen.iter().map(|guard| guard.permit.guard).collect();

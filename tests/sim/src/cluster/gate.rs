@@ -228,6 +228,7 @@ impl Cluster {
                 permit,
                 heard_at: Instant(state.kernel.peer_state(permit.guard.member)?.heard_at.get()),
                 zone: zone(MemberId(permit.guard.member)),
+                is_control_plane: roster.members[&MemberId(permit.guard.member)].control_plane,
             })
         };
         let candidates: Vec<_> = maps

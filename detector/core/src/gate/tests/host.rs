@@ -64,6 +64,7 @@ fn observers() -> Vec<GateObserver> {
     let observer = |id| GateObserver {
         id: MemberId(id),
         zone: String::new(),
+        is_control_plane: false,
         key: KEY,
     };
     [1, 2].map(observer).into()

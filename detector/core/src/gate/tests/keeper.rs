@@ -175,6 +175,22 @@ fn chooses_two_or_three_guards_in_other_zones() {
 }
 
 #[test]
+fn one_guard_is_outside_the_control_plane() {
+    for zones in [["a"; 4], ["b", "c", "d", "a"]] {
+        let mut host = Host::new(&zones);
+        let worker = host.observers.pop().unwrap();
+        host.observers
+            .iter_mut()
+            .for_each(|observer| observer.is_control_plane = true);
+        host.run(3_000);
+        assert_eq!(host.guards(), [1, 2, 3]);
+        host.observers.push(worker);
+        host.run(10_000);
+        assert_eq!((host.guards(), host.writes), (vec![4, 1, 2], 2));
+    }
+}
+
+#[test]
 fn guards_never_all_lie_in_one_other_zone() {
     let mut host = Host::new(&["b"; 3]);
     host.run(5_000);

@@ -57,5 +57,6 @@ const fn candidate(guard: GuardId, boot: BootId, time: Instant) -> Candidate<'st
         permit,
         heard_at: time,
         zone: "a",
+        is_control_plane: false,
     }
 }
