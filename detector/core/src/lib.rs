@@ -48,6 +48,9 @@ pub mod leases;
 pub mod rehearsal;
 pub mod remediation;
 
+// How many requests agents and stewards may send to the API servers.
+pub mod limit;
+
 // What users see from outside.
 pub mod long_window;
 pub mod mesh_status;

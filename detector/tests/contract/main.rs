@@ -9,6 +9,7 @@ mod documents;
 mod gate;
 mod incidents;
 mod kubernetes;
+mod limits;
 mod metrics;
 mod pages;
 mod platforms;

@@ -4,13 +4,19 @@
 use std::time::Duration;
 
 use crate::identity::MemberId;
+use crate::limit::Bucket;
 use crate::observer::PeerStates;
 use crate::profile::{ALIVE_REPEAT, Profile, quorum};
 use crate::time::{Instant, nanos};
 
+/// Number of announcements that can follow each other without a pause. Stewards drop an announcement when they hear the
+/// host again, so a new isolation needs a new one at once. If probes keep coming and going, there is one in each
+/// [`ALIVE_REPEAT`].
+const ANNOUNCEMENT_BURST: u32 = 3;
+
 /// Checks when the observers of this host last sent a probe.
 #[derive(Clone, Debug)]
-pub(super) struct IsolationDetector {
+pub struct IsolationDetector {
     /// In the order of their slots.
     own_observers: Vec<MemberId>,
     /// Index of the observer of the newest known probe, and the arrival of this probe.
@@ -22,12 +28,15 @@ pub(super) struct IsolationDetector {
     silence_limit: Duration,
     /// When the isolation was last announced. None after a new probe.
     announced_at: Option<Instant>,
-    /// When the next check is due.
-    pub(super) due_at: Instant,
+    is_isolated: bool,
+    announcements: Bucket,
+    due_at: Instant,
 }
 
 impl IsolationDetector {
-    pub(super) fn new(profile: &Profile) -> Self {
+    /// A detector without observers.
+    #[must_use]
+    pub fn new(profile: &Profile) -> Self {
         Self {
             own_observers: Vec::new(),
             newest_probe: (0, Instant(0)),
@@ -35,11 +44,20 @@ impl IsolationDetector {
             min_silence_limit: profile.isolation_time(),
             silence_limit: profile.isolation_time(),
             announced_at: None,
+            is_isolated: false,
+            announcements: Bucket::new(ALIVE_REPEAT, ANNOUNCEMENT_BURST),
             due_at: Instant::NEVER,
         }
     }
 
-    pub(super) fn set_own_observers(&mut self, mut own_observers: Vec<MemberId>, now: Instant) {
+    /// When the next check is due.
+    #[must_use]
+    pub const fn due_at(&self) -> Instant {
+        self.due_at
+    }
+
+    /// Sets the members that probe this host.
+    pub fn set_own_observers(&mut self, mut own_observers: Vec<MemberId>, now: Instant) {
         own_observers.sort_unstable();
         // This many observers can be dead without the loss of the quorum. Their slots can follow each other,
         // and then no probe arrives for that time. This is normal, and no sign of a closed port.
@@ -48,7 +66,7 @@ impl IsolationDetector {
         self.silence_limit = self.min_silence_limit.max(skipped_slots);
         self.own_observers = own_observers;
         self.due_at = if self.own_observers.is_empty() {
-            self.announced_at = None;
+            (self.announced_at, self.is_isolated) = (None, false);
             Instant::NEVER
         } else {
             now
@@ -59,7 +77,7 @@ impl IsolationDetector {
     /// too long. At least a quorum of the observers must have sent probes before.
     ///
     /// The agent wakes up at `wake_at` anyway. A check that is due before runs now, so that it needs no wake-up of its own.
-    pub(super) fn check(&mut self, now: Instant, wake_at: Instant, arrivals: &impl PeerStates) -> bool {
+    pub fn check(&mut self, now: Instant, wake_at: Instant, arrivals: &impl PeerStates) -> bool {
         let may_find_newer_probe = self.due_at + self.slot <= now + self.silence_limit;
         let is_worth_checking_early = self.due_at < wake_at && may_find_newer_probe;
         if now < self.due_at && !is_worth_checking_early {
@@ -76,17 +94,22 @@ impl IsolationDetector {
             newest = newest.max(Instant(at));
             if newest + self.silence_limit > now {
                 // One recent probe is enough, and each state costs a system call.
-                self.announced_at = None;
+                (self.announced_at, self.is_isolated) = (None, false);
                 self.due_at = newest + self.silence_limit;
                 self.newest_probe = (index, newest);
                 return false;
             }
         }
         self.due_at = now + self.silence_limit;
-        let announced_lately = self.announced_at.is_some_and(|at| now.since(at) < ALIVE_REPEAT);
-        if heard < quorum(self.own_observers.len()) || announced_lately {
+        if heard < quorum(self.own_observers.len()) {
             return false;
         }
+        self.is_isolated = true;
+        let announced_lately = self.announced_at.is_some_and(|at| now.since(at) < ALIVE_REPEAT);
+        if announced_lately || now < self.announcements.ready_at(0) {
+            return false;
+        }
+        self.announcements.take(now);
         self.announced_at = Some(now);
         true
     }
@@ -101,9 +124,9 @@ impl IsolationDetector {
         (0..count).map(move |back| (latest % count + count - back) % count)
     }
 
-    /// Whether the isolation was announced and no probe has arrived since then.
+    /// Whether a check has found the isolation, and no probe has arrived since then.
     pub(super) const fn is_isolated(&self) -> bool {
-        self.announced_at.is_some()
+        self.is_isolated
     }
 
     /// Time since the newest probe of any observer, in ms, for the status. None if no probe ever arrived.

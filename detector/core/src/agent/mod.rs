@@ -12,6 +12,7 @@
 //! before each [`Agent::handle_timeout`]. Each echo carries the age of this stamp. So the observers know
 //! whether this agent still runs.
 
+pub mod alive;
 mod command;
 mod control_paths;
 mod drill;
@@ -47,11 +48,11 @@ use drill::DrillState;
 use gossip::LostSubjects;
 use heartbeats::Heartbeats;
 use info::InfoSender;
-use isolation::IsolationDetector;
 use outage::Outage;
 use roster::StewardHost;
 
 pub use command::{AgentCommand, AgentEvent};
+pub use isolation::IsolationDetector;
 pub use roster::AgentRoster;
 pub use status::AgentStatus;
 
@@ -459,7 +460,7 @@ impl Agent {
         [
             self.heartbeats.due_at,
             extra,
-            self.isolation.due_at,
+            self.isolation.due_at(),
             // While an outage waits for the gate, the gate's ticks wake the agent.
             if self.gate.is_off() {
                 self.outage.due_at()

@@ -342,6 +342,22 @@ fn agent_announces_that_it_lives_when_no_probes_arrive() {
 }
 
 #[test]
+fn probes_that_come_and_go_cause_no_flood_of_announcements() {
+    let mut harness = AgentHarness::new(5, &[2]);
+    for _ in 0..100 {
+        for node in [2, 3, 4] {
+            harness.heard_from(node);
+        }
+        harness.run(ms(200));
+    }
+    assert_eq!(
+        harness.alive_announcements(),
+        12,
+        "three at once, then one in 2 s"
+    );
+}
+
+#[test]
 fn agent_finds_all_others_at_their_new_addresses() {
     let mut harness = AgentHarness::new(3, &[2]);
     let moved = |address: SocketAddr| SocketAddr::from(([10, 9, 0, octet(address)], address.port()));
