@@ -1,10 +1,7 @@
 //! IO: the API calls of an agent.
 //!
 //! An agent writes three annotations and the conditions of its own Node, and Events about it.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "an IO file: tries have pauses between them"
-)]
+#![expect(clippy::disallowed_methods, reason = "an IO file: calls have time limits")]
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,19 +9,21 @@ use std::time::Duration;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use crate::clock;
 use crate::host::problems::{HostCondition, HostProblem};
-use crate::kube::client::Servers;
+use crate::kube::client::{Reply, Servers};
 use crate::kube::conditions::{self, ConditionNames};
 use crate::kube::view::NodeView;
+use detector_core::agent::alive;
 use detector_core::gate::{NodeState, Record};
 use detector_core::identity::BootId;
+use detector_core::limit::Priority;
 use detector_core::names;
-use detector_core::profile::{ALIVE_REPEAT, WRITE_TIMEOUT};
+use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::remediation::api::http::{self, Http, node_path};
 use detector_core::remediation::api::objects::EventObject;
-use detector_core::remediation::api::tries::{LONGEST_TRY, pause};
 use detector_core::remediation::scope::Scope;
 use detector_core::roster::PublicKey;
 use detector_core::time::Wall;
@@ -36,8 +35,8 @@ const PATIENT: [Duration; 3] = [WRITE_TIMEOUT, Duration::from_secs(2), Duration:
 /// The same for a call on which the start of an agent waits, although it can start without the answer.
 const QUICK: [Duration; 3] = [WRITE_TIMEOUT; 3];
 
-/// Pause between two tries.
-const PAUSE: Duration = Duration::from_millis(100);
+/// The same for the record of the gate. It names a version, so a second try would fail if the first one has landed.
+const ONE_TRY: [Duration; 1] = [Duration::from_secs(8)];
 
 /// [`names::AGENT`], percent-encoded for a query.
 const AGENT_ESCAPED: &str = "node-failure-detector.io%2Fagent";
@@ -80,6 +79,11 @@ impl AgentApi {
         Self { servers, node }
     }
 
+    /// Tells the request limit how many members the roster has.
+    pub fn set_members(&self, members: usize) {
+        self.servers.set_members(members);
+    }
+
     /// Whether an API server answered last time.
     #[must_use]
     pub fn is_server_reachable(&self) -> bool {
@@ -104,7 +108,9 @@ impl AgentApi {
 
     async fn read_own_node(&self, limits: [Duration; 3]) -> Result<OwnNode, String> {
         let http = http::get(node_path(&self.node));
-        let node = self.send_within::<NodeView>(&http, limits).await?;
+        let node = self
+            .send_within::<NodeView>(Priority::Normal, &http, &limits)
+            .await?;
         Ok(OwnNode::of(&node))
     }
 
@@ -133,34 +139,52 @@ impl AgentApi {
         self.send::<IgnoredAny>(&http).await.map(|_| ())
     }
 
+    /// Writes the annotation `alive` for each announcement of a boot, until the channel is closed. One write is in
+    /// flight at a time, and all announcements during it cause only one more.
+    pub async fn write_announcements(&self, uid: &str, mut announcements: watch::Receiver<BootId>) {
+        while announcements.changed().await.is_ok() {
+            let boot = *announcements.borrow_and_update();
+            let mut later = announcements.clone();
+            let cease = async {
+                while let Ok(Ok(())) = tokio::time::timeout(alive::GIVE_UP_AFTER, later.changed()).await {}
+            };
+            tokio::select! {
+                written = self.write_alive(uid, boot, clock::now().0) => if let Err(error) = written {
+                    tracing::warn!(error, "cannot write the `alive` annotation to the Node");
+                },
+                () = cease => announcements.mark_unchanged(),
+            }
+        }
+    }
+
     /// Writes the annotation `alive` to the own Node. An agent does so if no probes arrive. The annotation
     /// tells the stewards that this boot of the host is alive.
     ///
-    /// A failed write is repeated, as the stewards may soon declare the host dead. The tries end if a write
-    /// succeeds, if the API server refuses it, or if the next annotation is due ([`ALIVE_REPEAT`]). `nonce`
-    /// must differ each time, as the stewards react only to a change.
+    /// A failed write is repeated as the request limit allows, because the stewards may soon declare the host dead. The
+    /// tries end only if a write succeeds, or if the API server refuses it. `nonce` must differ each time, as the stewards
+    /// react only to a change.
     ///
     /// # Errors
-    /// The answer of the API server, or the error of the last try.
+    /// The answer of the API server.
     pub async fn write_alive(&self, uid: &str, boot: BootId, nonce: u64) -> Result<(), String> {
         let http = self.annotation(uid, names::ALIVE, &format!("{boot} {nonce}"));
-        let began = clock::now();
-        let mut tried = 0;
         loop {
-            // A slow webhook that lets the stewards' taint pass must let this write pass, too.
-            let limit = if tried == 0 { WRITE_TIMEOUT } else { LONGEST_TRY };
-            let reason = match self.send_once::<IgnoredAny>(&http, tried, limit).await {
+            let (turn, pause) = self.servers.turn_in(&alive::flow()).await?;
+            let reply = self
+                .servers
+                .pick(0)
+                .send(turn, &http, alive::time_limit(pause))
+                .await;
+            match read::<IgnoredAny>(&http, reply) {
                 Ok(_) => return Ok(()),
                 Err(Failure::Final(reason)) => return Err(reason),
-                // The host must say in time that it lives, so this does not wait for a busy server.
-                Err(Failure::Again(reason, _)) => reason,
-            };
-            let random = clock::random().unwrap_or(u64::MAX);
-            let Some(pause) = pause_before_retry(tried, clock::now().since(began), random) else {
-                return Err(format!("{reason} (after {} tries)", tried + 1));
-            };
-            tokio::time::sleep(pause).await;
-            tried += 1;
+                Err(Failure::Again(error)) => {
+                    tracing::warn!(
+                        error,
+                        "cannot write the `alive` annotation to the Node; the agent tries again"
+                    );
+                }
+            }
         }
     }
 
@@ -169,7 +193,8 @@ impl AgentApi {
     /// # Errors
     /// The same as for [`Self::own_node`].
     pub async fn read_gate(&self) -> Result<NodeState, String> {
-        let node: NodeView = self.send(&http::get(node_path(&self.node))).await?;
+        let http = http::get(node_path(&self.node));
+        let node: NodeView = self.send_within(Priority::Urgent, &http, &PATIENT).await?;
         Ok(node.node(&Scope::default()).gate_state())
     }
 
@@ -181,7 +206,9 @@ impl AgentApi {
         let annotations = json!({names::GATE: record.to_string()});
         let body = json!({"metadata": {"resourceVersion": resource_version, "annotations": annotations}});
         let http = http::patch(node_path(&self.node), http::MERGE, body);
-        self.send::<IgnoredAny>(&http).await.map(|_| ())
+        self.send_within::<IgnoredAny>(Priority::Urgent, &http, &ONE_TRY)
+            .await
+            .map(|_| ())
     }
 
     /// Writes those conditions that have changed to the Node with this UID. Returns the names of conditions that other
@@ -239,68 +266,63 @@ impl AgentApi {
     }
 
     async fn send<T: DeserializeOwned>(&self, http: &Http) -> Result<T, String> {
-        self.send_within(http, PATIENT).await
+        self.send_within(Priority::Normal, http, &PATIENT).await
     }
 
-    /// Sends a request, with a try for each of these limits if necessary, and parses the answer.
+    /// Sends a request, with a try for each of these limits if necessary, and parses the answer. With its waits for the
+    /// request limit, the call takes at most half a second longer than all its tries may take.
     async fn send_within<T: DeserializeOwned>(
         &self,
+        priority: Priority,
         http: &Http,
-        limits: [Duration; 3],
+        limits: &[Duration],
     ) -> Result<T, String> {
-        let (mut last, mut busy) = (String::new(), Duration::ZERO);
-        for (tried, limit) in limits.into_iter().enumerate() {
-            if tried > 0 {
-                // A call with short limits does not wait much longer for a busy server either.
-                tokio::time::sleep(PAUSE + busy.min(limit)).await;
+        let whole = limits.iter().sum::<Duration>() + WRITE_TIMEOUT;
+        let mut last = format!(
+            "no answer within {} ms, including the wait for the request limit of this process",
+            whole.as_millis()
+        );
+        let tries = async {
+            for (tried, limit) in limits.iter().enumerate() {
+                let server = self.servers.pick(tried);
+                let reply = async {
+                    server
+                        .send(server.turn(priority, http).await?, http, *limit)
+                        .await
+                };
+                match read(http, reply.await) {
+                    Ok(answer) => return Some(Ok(answer)),
+                    Err(Failure::Final(reason)) => return Some(Err(reason)),
+                    Err(Failure::Again(reason)) => last = reason,
+                }
             }
-            match self.send_once(http, tried, limit).await {
-                Ok(answer) => return Ok(answer),
-                Err(Failure::Final(reason)) => return Err(reason),
-                Err(Failure::Again(reason, wait)) => (last, busy) = (reason, wait),
-            }
-        }
-        Err(last)
-    }
-
-    async fn send_once<T: DeserializeOwned>(
-        &self,
-        http: &Http,
-        tried: usize,
-        limit: Duration,
-    ) -> Result<T, Failure> {
-        let reply = self
-            .servers
-            .pick(tried)
-            .send_within(http, limit)
-            .await
-            .map_err(|reason| Failure::Again(reason, Duration::ZERO))?;
-        if matches!(reply.code, 200 | 201) {
-            return serde_json::from_slice(&reply.body).map_err(|error| Failure::Final(error.to_string()));
-        }
-        let body = String::from_utf8_lossy(&reply.body);
-        let body: String = body.chars().take(300).collect();
-        let reason = format!("{} {}: {} {body}", http.method, http.path, reply.code);
-        Err(if reply.code < 500 && reply.code != 429 {
-            Failure::Final(reason)
-        } else {
-            Failure::Again(reason, reply.retry_after.unwrap_or_default())
-        })
+            None
+        };
+        let result = tokio::time::timeout(whole, tries).await;
+        result.ok().flatten().unwrap_or(Err(last))
     }
 }
 
-/// Why a try failed. After `Final`, another try would fail, too. After `Again`, it may succeed. A busy server asks to wait
-/// for this time.
+/// Why a try failed. After `Final`, another try would fail, too. After `Again`, it may succeed.
 enum Failure {
     Final(String),
-    Again(String, Duration),
+    Again(String),
 }
 
-/// Pause after a failed write of the annotation `alive`. The first try has the number 0, and `waited` is the
-/// time since then. `None` if the next annotation is due before the pause ends.
-fn pause_before_retry(tried: usize, waited: Duration, random: u64) -> Option<Duration> {
-    let pause = pause(u32::try_from(tried).unwrap_or(u32::MAX), random);
-    (waited + pause < ALIVE_REPEAT).then_some(pause)
+/// Parses the answer to a try.
+fn read<T: DeserializeOwned>(http: &Http, reply: Result<Reply, String>) -> Result<T, Failure> {
+    let reply = reply.map_err(Failure::Again)?;
+    if matches!(reply.code, 200 | 201) {
+        return serde_json::from_slice(&reply.body).map_err(|error| Failure::Final(error.to_string()));
+    }
+    let body = String::from_utf8_lossy(&reply.body);
+    let body: String = body.chars().take(300).collect();
+    let reason = format!("{} {}: {} {body}", http.method, http.path, reply.code);
+    Err(if reply.code < 500 && reply.code != 429 {
+        Failure::Final(reason)
+    } else {
+        Failure::Again(reason)
+    })
 }
 
 #[cfg(test)]

@@ -1,9 +1,12 @@
 //! IO: connections to the API servers. They are kept open, have time limits, and are replaced if a server
-//! does not answer.
+//! does not answer. Each request needs a [`Turn`] of the [request limit](detector_core::limit), and its time limit
+//! starts only with that turn.
 #![expect(
     clippy::disallowed_methods,
     reason = "an IO file: tries have time limits, and a task keeps connections open"
 )]
+
+mod throttle;
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -29,9 +32,12 @@ pub use detector_client::kube::exchange::Reply;
 use detector_client::kube::exchange::{error_with_causes, request};
 use detector_client::kube::operator::OperatorApi;
 use detector_client::kube::rights::PING_PATH;
+use detector_core::limit::{End, Flow, Limit, Priority};
 use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::remediation::api::http::{self, Http};
 use detector_core::time::{Instant, Wall};
+use throttle::Throttle;
+pub use throttle::Turn;
 
 /// Interval of small requests to each server. They find connections that the server has closed, and servers
 /// that are dead.
@@ -115,6 +121,7 @@ enum ConnectionUse {
 /// One address of an API server or of a load balancer.
 pub struct Server {
     config: kube::Config,
+    throttle: Arc<Throttle>,
     calls: Mutex<Client>,
     watches: Mutex<Client>,
     /// Number of times that the connections were replaced.
@@ -132,7 +139,7 @@ pub struct Server {
 }
 
 impl Server {
-    fn new(config: kube::Config) -> Result<Self, ConnectError> {
+    fn new(config: kube::Config, throttle: &Arc<Throttle>) -> Result<Self, ConnectError> {
         Ok(Self {
             calls: Mutex::new(build(&config, ConnectionUse::Calls)?),
             watches: Mutex::new(build(&config, ConnectionUse::Watches)?),
@@ -143,16 +150,17 @@ impl Server {
             is_far: AtomicBool::new(false),
             extra_pings: tokio::sync::Mutex::default(),
             clock: ApiClock::default(),
+            throttle: Arc::clone(throttle),
             config,
         })
     }
 
-    /// The same API server, with connections of its own.
+    /// The same API server, with connections of its own. The request limit stays shared.
     ///
     /// # Errors
     /// Certificates or credentials cannot be used any more.
     pub fn with_own_connections(&self) -> Result<Self, ConnectError> {
-        Self::new(self.config.clone())
+        Self::new(self.config.clone(), &self.throttle)
     }
 
     /// Its address.
@@ -196,21 +204,65 @@ impl Server {
         self.renewed.send_modify(|times| *times += 1);
     }
 
-    /// Makes sure that there is an open connection if the server did not answer last time. A far or busy server needs
-    /// more time for a TLS handshake than a write has.
+    /// Waits until the request limit lets this request start.
     ///
     /// # Errors
-    /// The same as for [`Self::send_within`].
-    pub async fn reconnect(&self) -> Result<(), String> {
-        if self.healthy.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        self.ping().await
+    /// Too many requests already wait.
+    pub async fn turn(&self, priority: Priority, http: &Http) -> Result<Turn, String> {
+        self.throttle
+            .turn(Flow::of(priority, &self.address(), http))
+            .await
     }
 
-    async fn ping(&self) -> Result<(), String> {
-        let version = http::get(String::from(PING_PATH));
-        self.send_within(&version, PING_INTERVAL).await.map(drop)
+    /// The same, but waits at most for this time. A wait in vain says nothing about the connections, so they stay.
+    ///
+    /// # Errors
+    /// The request limit has not let the request start.
+    pub async fn turn_within(
+        &self,
+        priority: Priority,
+        http: &Http,
+        limit: Duration,
+    ) -> Result<Turn, String> {
+        let turn = tokio::time::timeout(limit, self.turn(priority, http)).await;
+        turn.map_err(|_| {
+            format!(
+                "not sent: the request limit of this process has held it back for {} ms",
+                limit.as_millis()
+            )
+        })?
+    }
+
+    /// Whether the server answered last time. If not, a [`Self::ping`] should open a connection before a write: a far or
+    /// busy server needs more time for a TLS handshake than the write has.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        self.healthy.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the request limit lets a ping start.
+    ///
+    /// # Errors
+    /// The same as for [`Self::turn`].
+    pub async fn ping_turn(&self, priority: Priority) -> Result<Turn, String> {
+        self.turn(priority, &ping_request()).await
+    }
+
+    /// Sends a small request, which leaves an open connection.
+    ///
+    /// # Errors
+    /// The same as for [`Self::send`].
+    pub async fn ping(&self, turn: Turn) -> Result<(), String> {
+        self.send(turn, &ping_request(), PING_INTERVAL).await.map(drop)
+    }
+
+    /// Sends a request that is not urgent. It waits at most for this time for its turn, and as long again for the answer.
+    ///
+    /// # Errors
+    /// Those of [`Self::turn_within`] and [`Self::send`].
+    pub async fn send_within(&self, http: &Http, limit: Duration) -> Result<Reply, String> {
+        let turn = self.turn_within(Priority::Normal, http, limit).await?;
+        self.send(turn, http, limit).await
     }
 
     /// Sends a request once, and waits at most for this time until the answer is there. Then the connection is closed, so
@@ -218,7 +270,7 @@ impl Server {
     ///
     /// # Errors
     /// Why there is no answer. The connection is closed.
-    pub async fn send_within(&self, http: &Http, limit: Duration) -> Result<Reply, String> {
+    pub async fn send(&self, turn: Turn, http: &Http, limit: Duration) -> Result<Reply, String> {
         let (client, request) = (self.calls(), request(http)?);
         let began = clock::now();
         let exchange = async {
@@ -228,29 +280,42 @@ impl Server {
             if wall.at.since(began) > WRITE_TIMEOUT {
                 self.late_at.store(wall.at.0, Ordering::Relaxed);
             }
-            Reply::read(response).await
+            let reply = Reply::read(response).await?;
+            Ok((End::of_answer(reply.code, reply.retry_after), reply))
         };
-        self.wait_for(exchange, limit).await
+        self.wait_for(turn, exchange, limit).await
     }
 
-    /// The same as [`Self::send_within`], but if the answer takes long, a ping finds out whether the server lives. It is
-    /// then a webhook or etcd that is slow, and the other connections and the watches stay.
+    /// The same as [`Self::send_within`], but with [`Self::send_with_ping`].
     ///
     /// # Errors
     /// The same as for [`Self::send_within`].
     pub async fn send_watched(&self, http: &Http, limit: Duration) -> Result<Reply, String> {
+        let turn = self.turn_within(Priority::Normal, http, limit).await?;
+        self.send_with_ping(turn, http, limit).await
+    }
+
+    /// The same as [`Self::send`], but if the answer takes long, a ping finds out whether the server lives. It is
+    /// then a webhook or etcd that is slow, and the other connections and the watches stay.
+    ///
+    /// # Errors
+    /// The same as for [`Self::send`].
+    pub async fn send_with_ping(&self, turn: Turn, http: &Http, limit: Duration) -> Result<Reply, String> {
         let began = clock::now();
         let ping = async {
             tokio::time::sleep(PING_AFTER).await;
             let guard = self.extra_pings.lock().await;
-            if !self.was_reached_after(began) {
-                let _logged_by_the_call = self.ping().await;
+            // The calls that hang may hold all places that are not reserved.
+            if !self.was_reached_after(began)
+                && let Ok(turn) = self.ping_turn(Priority::Urgent).await
+            {
+                let _logged_by_the_call = self.ping(turn).await;
             }
             drop(guard);
             std::future::pending().await
         };
         tokio::select! {
-            reply = self.send_within(http, limit) => reply,
+            reply = self.send(turn, http, limit) => reply,
             never = ping => never,
         }
     }
@@ -259,17 +324,32 @@ impl Server {
         Instant(self.reached_at.load(Ordering::Relaxed)) > at + PING_AFTER / 2
     }
 
-    /// Sends so many pings at once, and so keeps as many connections open. Returns the time of the fastest answer.
-    async fn ping_all(&self, connections: usize) -> Option<Duration> {
-        let began = clock::now();
-        let pings =
-            (0..connections).map(|_| async { self.ping().await.ok().map(|()| clock::now().since(began)) });
-        futures::future::join_all(pings).await.into_iter().flatten().min()
+    /// Sends so many pings at once, and so keeps as many connections open. Returns the time of each answer, or None if a
+    /// ping has failed. A ping that the request limit has held back is left out.
+    async fn ping_all(&self, connections: usize) -> Vec<Option<Duration>> {
+        let http = ping_request();
+        let pings = (0..connections).map(|_| async {
+            let turn = self
+                .turn_within(Priority::Normal, &http, PING_INTERVAL)
+                .await
+                .ok()?;
+            let began = clock::now();
+            Some(self.ping(turn).await.ok().map(|()| clock::now().since(began)))
+        });
+        futures::future::join_all(pings)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Finds out whether the server answers, and keeps its connections open. `is_thorough`: also those for pods.
     async fn keep_warm(&self, is_thorough: bool) {
-        let fastest = self.ping_all(OPEN_CONNECTIONS).await;
+        let pings = self.ping_all(OPEN_CONNECTIONS).await;
+        if pings.is_empty() {
+            return;
+        }
+        let fastest = pings.into_iter().flatten().min();
         self.healthy.store(fastest.is_some(), Ordering::Relaxed);
         let is_far = fastest.is_some_and(|time| time >= FAR);
         let was_far = self.is_far.swap(is_far, Ordering::Relaxed);
@@ -281,30 +361,39 @@ impl Server {
     /// Starts a watch. Waits at most for this time until the server answers.
     ///
     /// # Errors
-    /// The same as for [`Self::send_within`].
-    pub async fn start_watch(&self, http: &Http, limit: Duration) -> Result<WatchStart, String> {
+    /// The same as for [`Self::send`].
+    pub async fn start_watch(&self, turn: Turn, http: &Http, limit: Duration) -> Result<WatchStart, String> {
         let (client, request) = (self.watches(), request(http)?);
         let exchange = async {
             let response = client.send(request).await?;
             Ok(if response.status().is_success() {
-                WatchStart::Running(WatchLines::new(response.into_body()))
+                (
+                    End::Answered,
+                    WatchStart::Running(WatchLines::new(response.into_body())),
+                )
             } else {
-                WatchStart::Refused(Reply::read(response).await?)
+                let reply = Reply::read(response).await?;
+                (
+                    End::of_answer(reply.code, reply.retry_after),
+                    WatchStart::Refused(reply),
+                )
             })
         };
-        self.wait_for(exchange, limit).await
+        self.wait_for(turn, exchange, limit).await
     }
 
     /// Waits for an answer. Any answer shows that the connections work, also a refusal. Without one, they are replaced,
     /// unless the server is only slow, or has answered a later request. In any case, the end of `exchange` closes its own connection.
     async fn wait_for<T>(
         &self,
-        exchange: impl Future<Output = Result<T, kube::Error>>,
+        turn: Turn,
+        exchange: impl Future<Output = Result<(End, T), kube::Error>>,
         limit: Duration,
     ) -> Result<T, String> {
         let (renewed, began) = (*self.renewed.borrow(), clock::now());
         let (problem, is_late) = match tokio::time::timeout(limit, exchange).await {
-            Ok(Ok(answer)) => {
+            Ok(Ok((end, answer))) => {
+                turn.end(end);
                 self.healthy.store(true, Ordering::Relaxed);
                 self.reached_at.fetch_max(began.0, Ordering::Relaxed);
                 return Ok(answer);
@@ -312,6 +401,11 @@ impl Server {
             Ok(Err(error)) => (error_with_causes(&error), false),
             Err(_) => (format!("no answer within {} ms", limit.as_millis()), true),
         };
+        turn.end(if is_late {
+            End::Overloaded(None)
+        } else {
+            End::Unreachable
+        });
         // If another call has replaced the connections since then, the new ones stay.
         if *self.renewed.borrow() == renewed && !(is_late && self.was_reached_after(began)) {
             self.healthy.store(false, Ordering::Relaxed);
@@ -331,15 +425,28 @@ impl Server {
 /// All API servers: the configured address, and the single servers that the cluster lists.
 pub struct Servers {
     base: kube::Config,
+    throttle: Arc<Throttle>,
     all: Mutex<Vec<Arc<Server>>>,
 }
 
 impl Servers {
-    /// Prepares connections with this kubeconfig, or with the service account of the pod. Sends nothing.
+    /// Prepares the connections of a steward, or of a command of an operator.
+    ///
+    /// # Errors
+    /// The same as for [`Self::connect_with_limit`].
+    pub async fn connect(kubeconfig: Option<&Path>) -> Result<Arc<Self>, ConnectError> {
+        Self::connect_with_limit(kubeconfig, Limit::STEWARD).await
+    }
+
+    /// Prepares connections with this kubeconfig, or with the service account of the pod. Sends nothing. A process calls
+    /// this once, so that all its requests share the limit.
     ///
     /// # Errors
     /// The kubeconfig or the service account cannot be used.
-    pub async fn connect(kubeconfig: Option<&Path>) -> Result<Arc<Self>, ConnectError> {
+    pub async fn connect_with_limit(
+        kubeconfig: Option<&Path>,
+        limit: Limit,
+    ) -> Result<Arc<Self>, ConnectError> {
         let base = match kubeconfig {
             Some(path) => {
                 let problem = |error: &dyn std::error::Error| ConnectError::Kubeconfig {
@@ -354,11 +461,28 @@ impl Servers {
             None => kube::Config::incluster()
                 .map_err(|error| ConnectError::InCluster(error_with_causes(&error)))?,
         };
-        let first = Arc::new(Server::new(base.clone())?);
+        let throttle = Throttle::new(limit);
+        let first = Arc::new(Server::new(base.clone(), &throttle)?);
         Ok(Arc::new(Self {
             base,
+            throttle,
             all: Mutex::new(vec![first]),
         }))
+    }
+
+    /// Tells the request limit how many members the cluster has.
+    pub fn set_members(&self, members: usize) {
+        self.throttle.set_members(members);
+    }
+
+    /// Waits until the request limit lets a request of this flow start, whichever server gets it. Also returns the
+    /// flow's present pause.
+    ///
+    /// # Errors
+    /// The same as for [`Server::turn`].
+    pub async fn turn_in(&self, flow: &Flow) -> Result<(Turn, Duration), String> {
+        let turn = self.throttle.turn(flow.clone()).await?;
+        Ok((turn, self.throttle.pause(flow)))
     }
 
     fn all(&self) -> Vec<Arc<Server>> {
@@ -468,7 +592,7 @@ impl Servers {
             match known {
                 Some(known) if all.iter().any(|server| Arc::ptr_eq(server, known)) => {}
                 Some(known) => all.push(Arc::clone(known)),
-                None => match Server::new(config) {
+                None => match Server::new(config, &self.throttle) {
                     Ok(server) => {
                         // The server is not among the first until it has answered.
                         server.healthy.store(false, Ordering::Relaxed);
@@ -503,6 +627,10 @@ impl OperatorApi for Servers {
     async fn exchange(&self, http: &Http) -> Result<Reply, String> {
         self.pick(0).send_within(http, OPERATOR_TIMEOUT).await
     }
+}
+
+fn ping_request() -> Http {
+    http::get(String::from(PING_PATH))
 }
 
 fn build(config: &kube::Config, purpose: ConnectionUse) -> Result<Client, ConnectError> {

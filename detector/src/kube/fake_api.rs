@@ -13,6 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::kube::client::Servers;
+use detector_core::limit::Limit;
 
 /// Reaction of the server to one request.
 #[derive(Clone, Debug)]
@@ -55,8 +56,17 @@ impl FakeApiServer {
         Self::start_slow(Duration::ZERO, scenarios).await
     }
 
+    /// The same, but the client has this request limit.
+    pub(super) async fn start_with_limit(limit: Limit, scenarios: Vec<Scenario>) -> Self {
+        Self::start_with(limit, Duration::ZERO, scenarios).await
+    }
+
     /// The same, but each new connection first needs this time, like a slow TLS handshake.
     pub(super) async fn start_slow(handshake: Duration, scenarios: Vec<Scenario>) -> Self {
+        Self::start_with(Limit::STEWARD, handshake, scenarios).await
+    }
+
+    async fn start_with(limit: Limit, handshake: Duration, scenarios: Vec<Scenario>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let seen: Arc<Mutex<Seen>> = Arc::default();
@@ -78,8 +88,17 @@ impl FakeApiServer {
              clusters: [{{name: c, cluster: {{server: \"http://{address}\"}}}}], users: [{{name: u, user: {{}}}}]}}"
         );
         std::fs::write(file.path(), config).unwrap();
-        let servers = Servers::connect(Some(file.path())).await.unwrap();
+        let servers = Servers::connect_with_limit(Some(file.path()), limit)
+            .await
+            .unwrap();
         Self { seen, servers }
+    }
+
+    /// Waits until so many requests have arrived.
+    pub(super) async fn await_requests(&self, count: usize) {
+        while self.requests().len() < count {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
     }
 
     pub(super) fn requests(&self) -> Vec<String> {

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use crate::clock;
 use crate::kube::client::{Reply, Server, Servers, WatchStart};
 use crate::kube::view::{Object, Page};
+use detector_core::limit::Priority;
 use detector_core::names;
 use detector_core::remediation::api::http;
 use detector_core::remediation::api::objects::is_older;
@@ -36,7 +37,8 @@ const LIST_VALID: Duration = Duration::from_mins(10);
 /// Time limit for a page of a list, and for the start of a watch.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Pause after the first failure. It doubles with each further one, up to [`MAX_PAUSE`].
+/// Pause after the first failure. It doubles with each further one, up to [`MAX_PAUSE`]. The request limit backs off too,
+/// but it does not see what is wrong with a watch that has started, or with one that is forbidden.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Longest pause after a failure.
@@ -114,23 +116,36 @@ enum WatchEnd {
     Relist,
     /// The server has shown nothing for [`SILENCE`].
     Silent,
-    /// The server failed, for this reason. It may ask to wait for some time before the next try.
-    Failed(String, Option<Duration>),
+    /// The server failed, for this reason.
+    Failed(String),
 }
 
 impl WatchEnd {
     fn failed(reason: impl Into<String>) -> Self {
-        Self::Failed(reason.into(), None)
+        Self::Failed(reason.into())
     }
 
     /// The server has refused to list or to watch.
     fn refused(reply: &Reply) -> Self {
-        Self::Failed(format!("status {}", reply.code), reply.retry_after)
+        Self::Failed(format!("status {}", reply.code))
     }
 }
 
 /// Follows a collection until `sink` returns false.
 pub async fn follow<T, F>(
+    servers: Arc<Servers>,
+    target: WatchTarget,
+    sink: impl FnMut(WatchEvent<T>) -> F + Send,
+) where
+    T: Object + DeserializeOwned + Send + 'static,
+    F: Future<Output = bool> + Send,
+{
+    follow_with(Priority::Normal, servers, target, sink).await;
+}
+
+/// The same, but its lists and the starts of its watches have this priority in the request limit.
+pub async fn follow_with<T, F>(
+    priority: Priority,
     servers: Arc<Servers>,
     mut target: WatchTarget,
     mut sink: impl FnMut(WatchEvent<T>) -> F + Send,
@@ -145,7 +160,7 @@ pub async fn follow<T, F>(
     loop {
         let server = servers.pick(failures as usize);
         let end = if listed_at.is_none() {
-            match list(&server, &target).await {
+            match list(&server, priority, &target).await {
                 Ok((all, at)) => {
                     let is_restored = is_older(&at, &version);
                     (version, listed_at, failures) = (at, Some(clock::now()), 0);
@@ -160,7 +175,7 @@ pub async fn follow<T, F>(
                 Err(end) => end,
             }
         } else {
-            match watch(&server, &target, &mut version, &mut sink, &mut failures).await {
+            match watch(&server, priority, &target, &mut version, &mut sink, &mut failures).await {
                 Some(end) => end,
                 None => return,
             }
@@ -180,7 +195,7 @@ pub async fn follow<T, F>(
                 listed_at = listed_at.filter(|&at| clock::now().since(at) < LIST_VALID);
                 failures = failures.saturating_add(1);
             }
-            WatchEnd::Failed(reason, retry_after) => {
+            WatchEnd::Failed(reason) => {
                 tracing::warn!(
                     path = target.path,
                     reason,
@@ -189,7 +204,7 @@ pub async fn follow<T, F>(
                 );
                 let whole = PAUSE.saturating_mul(1 << failures.min(10)).min(MAX_PAUSE);
                 let pause = whole / 2 + whole / 2_000 * random_permille();
-                tokio::time::sleep(retry_after.unwrap_or_default() + pause).await;
+                tokio::time::sleep(pause).await;
                 failures = failures.saturating_add(1);
             }
         }
@@ -208,6 +223,7 @@ fn complete<T>(version: &str) -> WatchEvent<T> {
 
 async fn list<T: Object + DeserializeOwned>(
     server: &Server,
+    priority: Priority,
     target: &WatchTarget,
 ) -> Result<(Vec<T>, String), WatchEnd> {
     let mut all = Vec::new();
@@ -221,8 +237,9 @@ async fn list<T: Object + DeserializeOwned>(
             path = format!("{path}&{more}");
         }
         let http = http::get(path);
+        let turn = server.turn_within(priority, &http, LIST_TIMEOUT).await;
         let reply = server
-            .send_within(&http, LIST_TIMEOUT)
+            .send(turn.map_err(WatchEnd::failed)?, &http, LIST_TIMEOUT)
             .await
             .map_err(WatchEnd::failed)?;
         if reply.code != 200 {
@@ -241,6 +258,7 @@ async fn list<T: Object + DeserializeOwned>(
 /// Runs one watch until it ends. `None` if `sink` returned false.
 async fn watch<T, F>(
     server: &Server,
+    priority: Priority,
     target: &WatchTarget,
     version: &mut String,
     sink: &mut (impl FnMut(WatchEvent<T>) -> F + Send),
@@ -259,10 +277,14 @@ where
     }
     let http = http::get(path);
     let mut renewed = server.renewed();
+    let start = async {
+        let turn = server.turn_within(priority, &http, LIST_TIMEOUT).await?;
+        server.start_watch(turn, &http, LIST_TIMEOUT).await
+    };
     let started = tokio::select! {
         biased;
         _ = renewed.changed() => return Some(WatchEnd::Resume),
-        started = server.start_watch(&http, LIST_TIMEOUT) => started,
+        started = start => started,
     };
     let mut lines = match started {
         Ok(WatchStart::Running(lines)) => lines,

@@ -1,10 +1,9 @@
 //! IO: executes the calls of the remediation.
 //!
 //! [`tries`] has the time limits, the pauses and the lanes. After a try without an answer, the next one uses another
-//! connection. This connection is opened first, as that may take longer. The verdict is checked last, right before each
-//! try, and again every half second during a long one. If all tries fail, the call ends with an error in the log.
-//!
-//! A busy server says how long to wait. Until then, only other servers get this call.
+//! connection. This connection is opened first, as that may take longer. The try then waits for its turn in the
+//! [request limit](detector_core::limit). The verdict and the pause switch are checked last, right before each try, and
+//! again every half second during a wait or a long try. If all tries fail, the call ends with an error in the log.
 #![expect(
     clippy::disallowed_methods,
     reason = "an IO file: each call is a task, and tries have pauses between them"
@@ -18,15 +17,15 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::clock;
-use crate::kube::client::Servers;
+use crate::kube::client::{Reply, Servers};
 use crate::kube::reply::{self, TryResult};
+use detector_core::limit::calls;
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::http::build_request;
+use detector_core::remediation::api::http::{Http, build_request};
 use detector_core::remediation::api::tries::{self, Lane, MAX_TRIES};
-use detector_core::remediation::api::{ApiEvent, Call, Outcome, Precondition, Request, RequestId};
+use detector_core::remediation::api::{ApiEvent, Call, Outcome, Request, RequestId};
 use detector_core::remediation::scope::Scope;
 use detector_core::remediation::stores::verdicts::Verdicts;
-use detector_core::time::Instant;
 
 /// An Event is created after this time. Before, it would delay the writes of a remediation, and the controllers of
 /// Kubernetes that create replacement pods.
@@ -119,21 +118,16 @@ impl Writer {
         lock(&self.open_calls).remove(&id);
     }
 
-    fn is_allowed(&self, guard: Option<Precondition>) -> bool {
-        guard.is_none_or(|guard| self.verdicts.allow(&guard, clock::now()))
+    fn may_start(&self, request: &Request) -> bool {
+        calls::may_start(request, &self.verdicts, clock::now())
     }
 
-    /// Returns when the verdict does not allow a running try any more. So a long try outlives its verdict no longer
-    /// than a short one.
-    async fn verdict_ends(&self, guard: Option<Precondition>) {
-        // The time limit of a precondition is for the start of a try.
-        let guard = guard.map(|guard| Precondition {
-            not_after: Instant::NEVER,
-            ..guard
-        });
+    /// Returns when the verdict or the pause switch does not allow a try any more. So a long try outlives its verdict no
+    /// longer than a short one.
+    async fn permission_ends(&self, request: &Request) {
         loop {
             tokio::time::sleep(WRITE_TIMEOUT).await;
-            if !self.is_allowed(guard) {
+            if !calls::may_go_on(request, &self.verdicts, clock::now()) {
                 return;
             }
         }
@@ -172,52 +166,20 @@ impl Writer {
     async fn run(&self, request: &Request, tries: &mut u32) -> Outcome {
         let http = build_request(&request.call, &self.instance);
         let mut last_error = String::new();
-        // Until when each busy server asked to wait, by address.
-        let mut busy: BTreeMap<String, Instant> = BTreeMap::new();
-        let random = || clock::random().unwrap_or(u64::MAX);
         for tried in 0..MAX_TRIES {
-            let pause = tries::pause_before(tried, random());
+            let pause = tries::pause_before(tried, clock::random().unwrap_or(u64::MAX));
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            let server = self.servers.pick_for_try(tried as usize);
-            if let Some(&until) = busy.get(&server.address()) {
-                clock::sleep_until(until).await;
-            }
-            if !self.is_allowed(request.guard) {
-                return Outcome::Stale;
-            }
-            let connected = server.reconnect().await;
-            if !self.is_allowed(request.guard) {
-                return Outcome::Stale;
-            }
-            *tries = tried + 1;
-            let sent = async {
-                connected?;
-                let limit = tries::time_limit(&request.call, tried);
-                // Only a write can hang in a webhook.
-                if request.call.is_write() {
-                    server.send_watched(&http, limit).await
-                } else {
-                    server.send_within(&http, limit).await
-                }
-            };
             let sent = tokio::select! {
                 biased;
-                sent = sent => sent,
-                () = self.verdict_ends(request.guard) => return Outcome::Stale,
+                sent = self.try_once(request, &http, tried, tries) => sent,
+                () = self.permission_ends(request) => None,
             };
             let result = match sent {
-                Ok(reply) => {
-                    if let Some(wait) = reply.retry_after {
-                        busy.insert(
-                            server.address(),
-                            clock::now() + wait + tries::pause(tried + 1, random()),
-                        );
-                    }
-                    reply::read(&request.call, reply.code, &reply.body, &self.scope)
-                }
-                Err(reason) => TryResult::Again(reason),
+                Some(Ok(reply)) => reply::read(&request.call, reply.code, &reply.body, &self.scope),
+                Some(Err(reason)) => TryResult::Again(reason),
+                None => return Outcome::Stale,
             };
             match result {
                 TryResult::Final(outcome) => return outcome,
@@ -228,6 +190,54 @@ impl Writer {
             }
         }
         Outcome::GaveUp(last_error)
+    }
+
+    /// Makes one try, after `tried` failed ones. None: it is not allowed any more.
+    async fn try_once(
+        &self,
+        request: &Request,
+        http: &Http,
+        tried: u32,
+        tries: &mut u32,
+    ) -> Option<Result<Reply, String>> {
+        let priority = calls::priority(&request.call);
+        let (server, turn) = loop {
+            if !self.may_start(request) {
+                return None;
+            }
+            let server = self.servers.pick_for_try(tried as usize);
+            let mut renewed = server.renewed();
+            if !server.is_healthy() {
+                let turn = tokio::select! {
+                    biased;
+                    turn = server.ping_turn(priority) => turn,
+                    // Another request has found this server dead. Others may answer by now.
+                    _ = renewed.changed() => continue,
+                };
+                if let Err(reason) = async { server.ping(turn?).await }.await {
+                    break (server, Err(reason));
+                }
+                renewed.mark_unchanged();
+            }
+            let turn = tokio::select! {
+                biased;
+                turn = server.turn(priority, http) => turn,
+                _ = renewed.changed() => continue,
+            };
+            break (server, turn);
+        };
+        // Nothing may wait between this check and the request.
+        if !self.may_start(request) {
+            return None;
+        }
+        *tries = tried + 1;
+        let limit = tries::time_limit(&request.call, tried);
+        Some(match turn {
+            Err(reason) => Err(reason),
+            // Only a write can hang in a webhook.
+            Ok(turn) if request.call.is_write() => server.send_with_ping(turn, http, limit).await,
+            Ok(turn) => server.send(turn, http, limit).await,
+        })
     }
 }
 

@@ -271,7 +271,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
                 Ok((roster, revision)) => {
                     service.handle_roster(&roster, revision);
                     service.handle_link(carrier.set_members(&addresses(&roster, own)));
-                    node.store_roster(&state, &roster, revision);
+                    node.handle_roster(&state, &roster, revision);
                     replacement.handle_roster(&roster);
                 }
                 Err(error) => tracing::error!(%error, "cannot read the new roster; the agent keeps the last one"),

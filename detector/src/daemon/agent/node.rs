@@ -18,6 +18,7 @@ use detector::kube::client::Servers;
 use detector::kube::conditions::ConditionNames;
 use detector::kube::roster_watch::RosterWatch;
 use detector_core::identity::BootId;
+use detector_core::limit::Limit;
 use detector_core::roster::{PublicKey, Roster};
 use detector_core::time::Instant;
 use tokio::sync::{mpsc, watch};
@@ -48,6 +49,8 @@ pub(super) struct HostNode {
     pub(super) stored_roster: Option<(Roster, u64)>,
     /// None with a static roster.
     pub(super) api: Option<AgentApi>,
+    /// The announcements for the task that writes the annotation `alive`. The first one starts it.
+    announcements: Option<watch::Sender<BootId>>,
     /// Since when no API server has answered.
     unreachable_since: Option<Instant>,
 }
@@ -62,10 +65,11 @@ impl HostNode {
                 rosters: RosterSource::File(RosterFile::new(path.clone())),
                 stored_roster: None,
                 api: None,
+                announcements: None,
                 unreachable_since: None,
             }),
             RosterConfig::Kubernetes { kubeconfig } => {
-                let servers = Servers::connect(kubeconfig.as_deref()).await?;
+                let servers = Servers::connect_with_limit(kubeconfig.as_deref(), Limit::AGENT).await?;
                 let api = AgentApi::new(Arc::clone(&servers), common.node_name.clone());
                 let node = if keys.node_uid().is_some() {
                     api.own_node_if_quick().await
@@ -90,23 +94,31 @@ impl HostNode {
                     tracing::warn!(%error, "cannot use the stored copy of the roster");
                     None
                 });
+                api.set_members(
+                    stored_roster
+                        .as_ref()
+                        .map_or(0, |(roster, _)| roster.members.len()),
+                );
                 Ok(Self {
                     uid,
                     announced_key,
                     rosters: RosterSource::ConfigMaps(RosterWatch::start(&servers)),
                     stored_roster,
                     api: Some(api),
+                    announcements: None,
                     unreachable_since: None,
                 })
             }
         }
     }
 
-    /// Stores a copy of the roster for the next API outage.
-    pub(super) fn store_roster(&self, state: &StateDir, roster: &Roster, revision: u64) {
-        if self.api.is_some()
-            && let Err(error) = state.write_roster(roster, revision)
-        {
+    /// Tells the request limit the size of a new roster, and stores a copy for the next API outage.
+    pub(super) fn handle_roster(&self, state: &StateDir, roster: &Roster, revision: u64) {
+        let Some(api) = &self.api else {
+            return;
+        };
+        api.set_members(roster.members.len());
+        if let Err(error) = state.write_roster(roster, revision) {
             tracing::warn!(%error, "cannot store a copy of the roster");
         }
     }
@@ -140,16 +152,17 @@ impl HostNode {
     }
 
     /// Starts to write the annotation `alive` to the Node. It says that this boot is alive.
-    pub(super) fn write_alive(&self, boot: BootId) {
-        let Some(api) = self.api.clone() else {
+    pub(super) fn write_alive(&mut self, boot: BootId) {
+        let Some(api) = &self.api else {
             return;
         };
-        let uid = self.uid.clone();
-        tokio::spawn(async move {
-            if let Err(error) = api.write_alive(&uid, boot, clock::now().0).await {
-                tracing::warn!(error, "cannot write the `alive` annotation to the Node");
-            }
+        let announcements = self.announcements.get_or_insert_with(|| {
+            let (api, uid) = (api.clone(), self.uid.clone());
+            let (sender, receiver) = watch::channel(boot);
+            tokio::spawn(async move { api.write_announcements(&uid, receiver).await });
+            sender
         });
+        announcements.send_replace(boot);
     }
 
     /// Starts to report the health of the host's parts, as conditions and Events of the Node. If `names` is

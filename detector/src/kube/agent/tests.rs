@@ -1,21 +1,31 @@
 //! Tests of an agent's calls with an API server that is slow, or refuses them.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
+use detector_core::limit::Limit;
+use detector_core::profile::ALIVE_REPEAT;
 
 fn node() -> Scenario {
     let node = json!({"metadata": {"name": "n", "uid": "u", "resourceVersion": "1"}});
     Scenario::Answer(200, node.to_string())
 }
 
-async fn write_alive(scenarios: Vec<Scenario>) -> (Result<(), String>, usize) {
-    let server = FakeApiServer::start(scenarios).await;
+async fn agent(scenarios: Vec<Scenario>) -> (FakeApiServer, AgentApi) {
+    let server = FakeApiServer::start_with_limit(Limit::AGENT, scenarios).await;
     let api = AgentApi::new(Arc::clone(&server.servers), String::from("n"));
+    (server, api)
+}
+
+/// Starts the task that writes the annotation `alive`.
+fn announcements(api: AgentApi) -> watch::Sender<BootId> {
+    let (sender, receiver) = watch::channel(BootId(1));
+    tokio::spawn(async move { api.write_announcements("u", receiver).await });
+    sender
+}
+
+async fn write_alive(scenarios: Vec<Scenario>) -> (Result<(), String>, usize) {
+    let (server, api) = agent(scenarios).await;
     let result = api.write_alive("u", BootId(1), 7).await;
     let requests = server.requests();
     assert!(
@@ -130,44 +140,65 @@ async fn refused_annotation_is_not_written_again() {
 }
 
 #[tokio::test]
-async fn tries_end_when_next_annotation_is_due() {
-    let (result, tries) = write_alive(vec![Scenario::Answer(503, String::from("away"))]).await;
-    assert!(result.unwrap_err().contains("503 away"));
-    assert!((6..=12).contains(&tries), "{tries} tries");
+async fn tries_back_off_and_end_with_the_announcements() {
+    let (server, api) = agent(vec![Scenario::Answer(503, String::from("away"))]).await;
+    let announcements = announcements(api);
+    announcements.send_replace(BootId(1));
+    tokio::time::sleep(alive::GIVE_UP_AFTER + WRITE_TIMEOUT).await;
+    let tries = server.requests().len();
+    assert!((4..=9).contains(&tries), "{tries} tries");
+    tokio::time::sleep(ALIVE_REPEAT + WRITE_TIMEOUT).await;
+    assert_eq!(server.requests().len(), tries);
 }
 
-/// Times of all tries if the API server always fails at once. `random` decides the length of each pause.
-fn tries(random: u64) -> Vec<Duration> {
-    let mut at = Duration::ZERO;
-    let mut tries = vec![at];
-    while let Some(pause) = pause_before_retry(tries.len() - 1, at, random) {
-        at += pause;
-        tries.push(at);
+#[tokio::test]
+async fn announcements_do_not_pile_up_at_a_silent_server() {
+    let (server, api) = agent(vec![Scenario::Silence]).await;
+    let announcements = announcements(api);
+    for _ in 0..20 {
+        announcements.send_replace(BootId(1));
+        tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    tries
+    server.await_requests(2).await;
+    assert_eq!(server.requests().len(), 2, "a short try, and a long one");
 }
 
-#[test]
-fn pauses_between_tries_grow_until_next_annotation_is_due() {
-    // These numbers give the shortest and the longest pauses, as half of each pause divides 8 s.
-    for random in [0, 7_999_999_999] {
-        let tries = tries(random);
-        let within = |time: u64| {
-            tries
-                .iter()
-                .filter(|at| **at <= Duration::from_millis(time))
-                .count()
-        };
-        assert!(within(100) >= 3 && within(700) >= 6, "{tries:?}");
-        assert!((7..=10).contains(&tries.len()), "{tries:?}");
-        assert!(*tries.last().unwrap() < ALIVE_REPEAT);
-        let longest = tries.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-        assert!(longest <= Duration::from_millis(1_000), "{tries:?}");
+#[tokio::test]
+async fn alive_annotation_obeys_retry_after() {
+    let begin = clock::now();
+    let busy = Scenario::Header(429, "retry-after: 1");
+    assert_eq!(write_alive(vec![busy, node()]).await, (Ok(()), 2));
+    assert!(clock::now() - begin >= Duration::from_secs(1));
+}
+
+#[tokio::test]
+async fn alive_annotation_and_gate_pass_other_requests_that_hang() {
+    let places = (Limit::AGENT.in_flight - Limit::AGENT.reserved) as usize;
+    let mut scenarios = vec![Scenario::Silence; places];
+    scenarios.push(node());
+    let (server, api) = agent(scenarios).await;
+    for _ in 0..20 {
+        let (server, list) = (
+            server.servers.pick(0),
+            http::get(String::from("/api/v1/configmaps")),
+        );
+        tokio::spawn(async move { server.send_within(&list, Duration::from_secs(60)).await });
     }
-    // There is no other try if this one has taken too long.
-    assert_eq!(pause_before_retry(0, ALIVE_REPEAT, 0), None);
-    assert_eq!(
-        pause_before_retry(usize::MAX, Duration::ZERO, 0),
-        Some(Duration::from_millis(500))
-    );
+    server.await_requests(places).await;
+    assert_eq!(api.write_alive("u", BootId(1), 7).await, Ok(()));
+    api.read_gate().await.unwrap();
+    let requests = server.requests();
+    let lists = requests.iter().filter(|request| request.ends_with("configmaps"));
+    assert_eq!(lists.count(), places, "{requests:?}");
+}
+
+#[tokio::test]
+async fn record_of_the_gate_gets_one_long_try() {
+    let late = Scenario::Late(WRITE_TIMEOUT * 2, 200, String::from("{}"));
+    let (server, api) = agent(vec![late, Scenario::Answer(409, String::new())]).await;
+    let record =
+        Record::parse(r#"{"boot":"00000000000000b0","epoch":7,"mode":"enforce","pauseMs":0,"guards":[]}"#)
+            .unwrap();
+    assert_eq!(api.write_gate(&record, "1").await, Ok(()));
+    assert_eq!(server.requests().len(), 1);
 }

@@ -15,7 +15,8 @@ use crate::kube::view::{
     ConfigMapView, MANAGED_BY, NodeView, Object, PodView, SLICE_CONTROLLER, ServiceView, SliceView,
     WebhooksView,
 };
-use crate::kube::watch::{WatchEvent, WatchTarget, follow};
+use crate::kube::watch::{WatchEvent, WatchTarget, follow_with};
+use detector_core::limit::Priority;
 use detector_core::names;
 use detector_core::remediation::api::ApiEvent;
 use detector_core::remediation::api::webhook::{Phase, ServiceName};
@@ -78,12 +79,15 @@ fn mirror<T: Mirrored>(
         known: None,
     };
     let (sender, mut known) = (seen.clone(), BTreeSet::new());
-    tokio::spawn(follow(Arc::clone(servers), target, move |change| {
-        send_all(sender.clone(), updates::<T>(kind, change, &mut known))
-    }))
+    tokio::spawn(follow_with(
+        Priority::Urgent,
+        Arc::clone(servers),
+        target,
+        move |change| send_all(sender.clone(), updates::<T>(kind, change, &mut known)),
+    ))
 }
 
-/// Starts one task for each watch.
+/// Starts one task for each watch. They are urgent, because they show the pause switch and the hosts that say they live.
 pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>) -> Vec<JoinHandle<()>> {
     let managed = format!("{MANAGED_BY}={SLICE_CONTROLLER}");
     let mut tasks = vec![
@@ -104,7 +108,8 @@ pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>
     let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         let sender = seen.clone();
-        tasks.push(tokio::spawn(follow(
+        tasks.push(tokio::spawn(follow_with(
+            Priority::Urgent,
             Arc::clone(servers),
             WatchTarget::config_map(name),
             move |change| {

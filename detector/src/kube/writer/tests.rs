@@ -4,6 +4,7 @@
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
 use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::limit::{Limit, Priority};
 use detector_core::profile::{Profile, WRITE_TIMEOUT};
 use detector_core::remediation::api::objects::{Pod, PodRef};
 use detector_core::remediation::api::{Answer, Precondition, RequestId, RequiredVerdict};
@@ -118,9 +119,7 @@ impl Bench {
     }
 
     async fn await_requests(&self, count: usize) {
-        while self.double.requests().len() < count {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        self.double.await_requests(count).await;
     }
 
     /// Number of marks that have arrived. Pings accompany those that take long.
@@ -344,4 +343,67 @@ async fn hanging_namespace_delays_no_other() {
         );
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
+}
+
+#[tokio::test]
+async fn pause_stops_the_retries_of_a_write_without_a_precondition_but_no_read() {
+    let mut bench = bench(vec![Scenario::Header(503, "retry-after: 1"), ok()]).await;
+    let unguarded = |call| Request {
+        guard: None,
+        call,
+        ..mark(Instant::NEVER)
+    };
+    bench.writer.execute(unguarded(Call::Force {
+        pod: PodRef::default(),
+        resource_version: "1".into(),
+    }));
+    bench.await_requests(1).await;
+    let paused = ApiEvent::Paused(Some("true".into()));
+    bench.remediator.handle_api(paused, clock::now());
+    assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
+    let (_, outcome) = bench.outcome(unguarded(Call::ReadLedger)).await;
+    assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+}
+
+/// A bench whose limit has one place.
+async fn narrow_bench() -> Bench {
+    let limit = Limit {
+        in_flight: 1,
+        reserved: 0,
+        ..Limit::STEWARD
+    };
+    bench_with(FakeApiServer::start_with_limit(limit, vec![ok()]).await)
+}
+
+#[tokio::test]
+async fn verdict_pause_and_time_limit_are_checked_after_the_wait_for_the_limit() {
+    const WAIT: Duration = Duration::from_millis(100);
+    let changes: [fn(&mut Remediator); 3] = [
+        |remediator| remediator.handle_judge_event(&changed(Verdict::Alive), clock::now()),
+        |remediator| remediator.handle_api(ApiEvent::Paused(Some("true".into())), clock::now()),
+        |_| {},
+    ];
+    for (change, time_limit) in changes.into_iter().zip([WAIT * 100, WAIT * 100, WAIT / 2]) {
+        let mut bench = narrow_bench().await;
+        let place = bench.double.servers.pick(0).ping_turn(Priority::Normal).await;
+        bench.writer.execute(mark(clock::now() + time_limit));
+        tokio::time::sleep(WAIT).await;
+        change(&mut bench.remediator);
+        drop(place);
+        assert_eq!(bench.next_outcome().await, (0, Outcome::Stale));
+        assert_eq!(bench.marks(), 0);
+    }
+}
+
+#[tokio::test]
+async fn wait_for_the_limit_is_not_part_of_a_try() {
+    let mut bench = narrow_bench().await;
+    let server = bench.double.servers.pick(0);
+    let place = server.ping_turn(Priority::Normal).await;
+    bench.writer.execute(mark(Instant::NEVER));
+    tokio::time::sleep(WRITE_TIMEOUT * 2).await;
+    assert_eq!(bench.marks(), 0);
+    drop(place);
+    assert_eq!(bench.next_outcome().await, (1, done()));
+    assert_eq!(*server.renewed().borrow(), 0);
 }
