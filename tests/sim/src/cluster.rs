@@ -82,6 +82,7 @@ enum ScheduledAction {
         restarts: u32,
         id: RequestId,
     },
+    LimitTimeout(usize),
     RemediationTimeout {
         steward: usize,
         restarts: u32,
@@ -355,6 +356,7 @@ impl Cluster {
                 restarts,
                 id,
             } => self.deliver_cancellation(steward, restarts, id),
+            ScheduledAction::LimitTimeout(steward) => self.handle_limit_timeout(steward, now),
             ScheduledAction::RemediationTimeout { steward, restarts } => {
                 if self.stewards[steward].wake == now {
                     self.call_remediator(

@@ -38,6 +38,9 @@ pub mod api;
 pub mod cluster;
 pub mod members;
 
+// Many agents and an API server of finite capacity, without a mesh.
+pub mod flood;
+
 // The benches of the program `simulate`.
 pub mod bench;
 

@@ -2,6 +2,7 @@
 
 use detector_core::identity::BootId;
 use detector_core::incident::IncidentRecord;
+use detector_core::remediation::double::Resource;
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 
 use super::{GateEvent, MS};
@@ -41,6 +42,8 @@ pub struct Results {
     pub received_announcements: u64,
     /// The incident records of all stewards: time, steward and record.
     pub incident_records: Vec<(u64, usize, IncidentRecord)>,
+    /// The resource of each try that had to wait for the request limit of its steward.
+    pub held_tries: Vec<Resource>,
     /// The alarms of the remediation.
     pub alarms: Vec<String>,
     /// What happened to the gates: time, host and event.

@@ -1,16 +1,21 @@
 //! The writer between a remediation part and the API server. It follows the rules of the real one: lanes, time limits,
-//! pauses, and a check of the verdict before each try and during a long one.
+//! pauses, the request limit, and a check of the verdict and the pause switch before each try and during a
+//! long one.
 
 use std::collections::BTreeMap;
 
+use detector_core::limit::{End, Flow, Limit, Limiter, Ticket, calls};
 use detector_core::profile::WRITE_TIMEOUT;
+use detector_core::remediation::api::http::build_request;
 use detector_core::remediation::api::tries::{Lane, MAX_TRIES};
-use detector_core::remediation::api::{ApiEvent, Outcome, Precondition, Request, RequestId};
+use detector_core::remediation::api::{ApiEvent, Outcome, Request, RequestId};
 use detector_core::remediation::double::{Access, Try, TryEnd};
+use detector_core::remediation::stores::verdicts::Verdicts;
 use detector_core::time::{Instant, nanos};
 
 use super::processes::stopped_until;
 use super::{Cluster, ScheduledAction};
+use crate::rng::mix;
 
 /// Time from a steward to the API server, and the same back, in nanoseconds. A PATCH on an open connection
 /// takes 5.9 ms.
@@ -20,12 +25,33 @@ const TO_API: u64 = 3_000_000;
 pub(super) const TRY: u64 = WRITE_TIMEOUT.as_millis() as u64 * 1_000_000;
 
 /// The calls of one start of a steward that have no answer yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct OpenCalls {
     /// Those that have a place in their lane.
     running: BTreeMap<RequestId, Lane>,
     /// Those that wait for one, the oldest first.
     waiting: Vec<(Lane, Request)>,
+    /// The request limit. It runs by the simulated time.
+    limiter: Limiter,
+    /// The ticket of each call's present try.
+    tickets: BTreeMap<RequestId, Ticket>,
+    /// The tries that wait for their turn.
+    held: BTreeMap<Ticket, Box<Attempt>>,
+    /// The time of the limiter's timer.
+    wake: u64,
+}
+
+impl Default for OpenCalls {
+    fn default() -> Self {
+        Self {
+            running: BTreeMap::new(),
+            waiting: Vec::new(),
+            limiter: Limiter::new(Limit::STEWARD),
+            tickets: BTreeMap::new(),
+            held: BTreeMap::new(),
+            wake: u64::MAX,
+        }
+    }
 }
 
 /// A request on its way to the API server.
@@ -38,6 +64,8 @@ pub(super) struct Attempt {
     request: Request,
     /// Number of tries, with this one.
     tries: u32,
+    /// How this try ends for the request limit.
+    end: End,
 }
 
 /// The next thing that happens to an attempt.
@@ -70,6 +98,7 @@ impl Cluster {
             restarts: self.stewards[steward].restarts,
             request,
             tries: 1,
+            end: End::Abandoned,
         }));
     }
 
@@ -116,15 +145,21 @@ impl Cluster {
             (CallStep::ExecuteLate, _) => drop(self.execute_call(&attempt, now)),
             // The writer has hung up.
             (CallStep::Start | CallStep::Wait(..) | CallStep::Deliver(_), _) if !self.is_open(&attempt) => {}
-            (CallStep::Wait(until, _), None) if now < until && !self.verdict_stands(&attempt) => {
+            (CallStep::Wait(until, _), None) if now < until && !self.allows(&attempt, calls::may_go_on) => {
                 self.deliver(&attempt, Outcome::Stale);
             }
             (CallStep::Wait(until, end), _) => self.wait(attempt, until, end, now),
             (step @ (CallStep::Start | CallStep::Deliver(_)), Some(until)) => {
                 self.schedule_step(until, attempt, step);
             }
-            (CallStep::Start, None) => self.try_call(attempt),
-            (CallStep::Deliver(outcome), None) => self.deliver(&attempt, outcome),
+            (CallStep::Start, None) => {
+                self.end_try(attempt.steward, attempt.request.id, attempt.end);
+                self.try_call(attempt);
+            }
+            (CallStep::Deliver(outcome), None) => {
+                self.end_try(attempt.steward, attempt.request.id, attempt.end);
+                self.deliver(&attempt, outcome);
+            }
         }
     }
 
@@ -138,28 +173,76 @@ impl Cluster {
         state.restarts == attempt.restarts && state.calls.running.contains_key(&attempt.request.id)
     }
 
-    fn allows(&self, steward: usize, guard: Option<Precondition>) -> bool {
-        let state = &self.stewards[steward];
-        guard.is_none_or(|guard| {
-            let remediator = state.remediator.as_ref();
-            remediator
-                .is_some_and(|remediator| remediator.verdicts().allow(&guard, self.world.clock(state.host)))
-        })
+    fn allows(&self, attempt: &Attempt, rule: fn(&Request, &Verdicts, Instant) -> bool) -> bool {
+        let state = &self.stewards[attempt.steward];
+        let now = self.world.clock(state.host);
+        let remediator = state.remediator.as_ref();
+        remediator.is_some_and(|remediator| rule(&attempt.request, remediator.verdicts(), now))
     }
 
-    /// Whether a running try may go on. The time limit of a precondition is only for the start of a try.
-    fn verdict_stands(&self, attempt: &Attempt) -> bool {
-        let guard = attempt.request.guard.map(|guard| Precondition {
-            not_after: Instant::NEVER,
-            ..guard
-        });
-        self.allows(attempt.steward, guard)
+    /// Lets a try wait for its turn in the request limit.
+    fn try_call(&mut self, attempt: Box<Attempt>) {
+        let (now, steward, call) = (self.world.now(), attempt.steward, &attempt.request.call);
+        if !self.allows(&attempt, calls::may_start) {
+            return self.schedule_step(now, attempt, CallStep::Deliver(Outcome::Stale));
+        }
+        let resource = Access::of(call).resource;
+        let flow = Flow::of(calls::priority(call), "", &build_request(call, ""));
+        let open = &mut self.stewards[steward].calls;
+        let ticket = open.limiter.enqueue(flow, Instant(now));
+        let ticket = ticket.expect("the lanes of a few namespaces fit into the queue");
+        open.tickets.insert(attempt.request.id, ticket);
+        open.held.insert(ticket, attempt);
+        self.send_due_tries(steward);
+        if self.stewards[steward].calls.held.contains_key(&ticket) {
+            self.results.held_tries.push(resource);
+        }
     }
 
-    /// Makes one try of a call. If the precondition no longer holds, the call fails without a try.
-    fn try_call(&mut self, mut attempt: Box<Attempt>) {
+    /// Handles the timer of a steward's limiter, unless another one has replaced it.
+    pub(super) fn handle_limit_timeout(&mut self, steward: usize, now: u64) {
+        if self.stewards[steward].calls.wake == now {
+            self.stewards[steward].calls.wake = u64::MAX;
+            match stopped_until(&self.world, &self.stewards[steward]) {
+                Some(until) => self.wake_limiter(steward, until),
+                None => self.send_due_tries(steward),
+            }
+        }
+    }
+
+    fn send_due_tries(&mut self, steward: usize) {
+        let now = Instant(self.world.now());
+        while let Some(ticket) = self.stewards[steward].calls.limiter.poll_start(now) {
+            let attempt = self.stewards[steward].calls.held.remove(&ticket);
+            self.send_try(attempt.expect("each ticket has a try"));
+        }
+        self.wake_limiter(steward, self.stewards[steward].calls.limiter.poll_timeout().0);
+    }
+
+    fn wake_limiter(&mut self, steward: usize, at: u64) {
+        if at < self.stewards[steward].calls.wake {
+            self.stewards[steward].calls.wake = at;
+            self.schedule.push(at, ScheduledAction::LimitTimeout(steward));
+        }
+    }
+
+    /// Tells the request limit that the present try of a call has ended, if there is one.
+    fn end_try(&mut self, steward: usize, id: RequestId, end: End) {
+        let (now, open) = (self.world.now(), &mut self.stewards[steward].calls);
+        if let Some(ticket) = open.tickets.remove(&id) {
+            open.held.remove(&ticket);
+            open.limiter
+                .handle_end(ticket, end, Instant(now), mix(now ^ id.0));
+            self.send_due_tries(steward);
+        }
+    }
+
+    /// Sends a try whose turn has come. If the precondition no longer holds, the call fails without it.
+    fn send_try(&mut self, mut attempt: Box<Attempt>) {
         let now = self.world.now();
-        let (at, step) = if !self.allows(attempt.steward, attempt.request.guard) {
+        attempt.end = End::Unreachable;
+        let (at, step) = if !self.allows(&attempt, calls::may_start) {
+            attempt.end = End::Abandoned;
             (now, CallStep::Deliver(Outcome::Stale))
         } else if self.reaches_api(self.stewards[attempt.steward].host) {
             (now + self.time_to_api(), CallStep::Arrive)
@@ -197,6 +280,10 @@ impl Cluster {
         if now < until {
             return self.schedule_step(until.min(now + TRY), attempt, CallStep::Wait(until, end));
         }
+        attempt.end = match end {
+            TryEnd::Again | TryEnd::Answer(Outcome::GaveUp(_)) => End::Overloaded(None),
+            TryEnd::Execute | TryEnd::Answer(_) => End::Answered,
+        };
         let step = match end {
             TryEnd::Execute => CallStep::Deliver(self.execute_call(&attempt, now)),
             TryEnd::Answer(outcome) => CallStep::Deliver(outcome),
@@ -227,6 +314,7 @@ impl Cluster {
 
     /// Gives the place of a running call to the next one in its lane. Returns whether the call was running.
     fn end_call(&mut self, steward: usize, id: RequestId) -> bool {
+        self.end_try(steward, id, End::Abandoned);
         let calls = &mut self.stewards[steward].calls;
         let Some(lane) = calls.running.remove(&id) else {
             return false;

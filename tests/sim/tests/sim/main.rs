@@ -12,6 +12,7 @@ mod gate;
 mod gossip;
 mod handover;
 mod keys;
+mod limit;
 mod loss;
 mod membership;
 mod mesh_port;
