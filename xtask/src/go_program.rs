@@ -48,10 +48,12 @@ impl GoProgram {
                 self.compile(&go, &self.source(workspace), folder, log)
             })
         })?;
-        publish(
-            &folder.join(self.name),
-            &workspace.root.join("target").join(self.name),
-        )
+        publish(&folder.join(self.name), &self.link(workspace))
+    }
+
+    /// The link by which labs find the program.
+    pub(crate) fn link(&self, workspace: &Workspace) -> PathBuf {
+        workspace.root.join("target").join(self.name)
     }
 
     fn source(&self, workspace: &Workspace) -> PathBuf {

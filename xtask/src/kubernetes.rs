@@ -9,12 +9,12 @@ use anyhow::{Context, Result};
 
 use crate::cache::Entry;
 use crate::command::{succeeds, tool};
-use crate::control_plane;
 use crate::go_program::publish;
 use crate::steps::Steps;
 use crate::workspace::Workspace;
+use crate::{control_plane, helm};
 
-/// The release of a demo on a machine that has not compiled the control plane.
+/// The release that demos and labs run where the control plane is not compiled.
 pub(crate) const DEMO: &str = "1.34.3";
 
 /// Programs that install conda packages, the fastest first.
@@ -25,6 +25,34 @@ const EXPECTED: Duration = Duration::from_secs(30);
 /// Whether this release is in the cache, or can be installed.
 pub(crate) fn is_available(workspace: &Workspace, version: &str) -> bool {
     entry(workspace, version).find().is_some() || installer().is_some()
+}
+
+/// Whether this checkout has a link to the compiled control plane. Its labs then prefer that to a release.
+pub(crate) fn has_compiled(workspace: &Workspace) -> bool {
+    control_plane::program().link(workspace).exists()
+}
+
+/// Provides the Kubernetes of labs that name no release. It is compiled only if it cannot be downloaded, or if this
+/// checkout has compiled it before. Returns which one the labs will run.
+pub(crate) fn install_default(workspace: &Workspace, steps: &Steps) -> Result<String> {
+    if has_compiled(workspace) || !is_available(workspace, DEMO) {
+        return compile(workspace, steps);
+    }
+    if let Err(error) = download(workspace, steps, DEMO) {
+        steps.print(&format!(
+            "{error:#}\nThe labs will run a compiled control plane instead."
+        ));
+        return compile(workspace, steps);
+    }
+    control_plane::etcd().build(workspace, steps)?;
+    Ok(format!("Kubernetes {DEMO}"))
+}
+
+/// Builds the control plane and helm, unless the cache has them. Returns what the labs will run.
+pub(crate) fn compile(workspace: &Workspace, steps: &Steps) -> Result<String> {
+    control_plane::program().build(workspace, steps)?;
+    helm::program().build(workspace, steps)?;
+    Ok("compiled Kubernetes".to_owned())
 }
 
 /// Installs a release and builds etcd, unless the cache has them.
@@ -45,8 +73,11 @@ pub(crate) fn download(workspace: &Workspace, steps: &Steps, version: &str) -> R
             |log| log.run(&mut create(installer, &folder.join("env"), version)),
         )
     })?;
-    let link = workspace.root.join(format!("target/kubernetes-{version}"));
-    publish(&folder.join("env"), &link)
+    let link = |name: &str| publish(&folder.join("env"), &workspace.root.join("target").join(name));
+    if version == DEMO {
+        link("kubernetes")?;
+    }
+    link(&format!("kubernetes-{version}"))
 }
 
 fn installer() -> Option<&'static str> {
@@ -73,6 +104,7 @@ fn create(installer: &str, prefix: &Path, version: &str) -> Command {
         ])
         .arg(prefix)
         .args(["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}")))
-        .arg("kubernetes-helm");
+        // The tests of the chart use options that helm 3 lacks.
+        .arg("kubernetes-helm>=4");
     command
 }

@@ -1,12 +1,14 @@
 //! Runs test programs, and shows their output. Counts the tests, and records the time of each.
 
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
 use crate::command::{command_line, with_time_limit};
+use crate::skips::Skips;
 use crate::stages::{Count, Deadline};
 
 /// Time limit of one test program. Guests with other kernels take longest.
@@ -40,9 +42,17 @@ pub(crate) fn report_times(command: &mut Command) {
 }
 
 /// Runs one test program, shows its output, and counts its tests. `program` is its name in the table of the
-/// slowest tests.
-pub(crate) fn run(program: &str, command: &Command, deadline: Deadline, times: &mut Times) -> Result<Count> {
-    let mut child = with_time_limit(command, deadline.at_most(TIME_LIMIT))
+/// slowest tests. `scratch` is a folder for the notes of skipped tests.
+pub(crate) fn run(
+    program: &str,
+    command: &Command,
+    scratch: &Path,
+    deadline: Deadline,
+    times: &mut Times,
+) -> Result<Count> {
+    let mut limited = with_time_limit(command, deadline.at_most(TIME_LIMIT));
+    let mut skips = Skips::of(&mut limited, scratch)?;
+    let mut child = limited
         .stdout(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot start {}", command_line(command)))?;
@@ -51,8 +61,17 @@ pub(crate) fn run(program: &str, command: &Command, deadline: Deadline, times: &
     for line in BufReader::new(output).split(b'\n') {
         let line = line.context("output of a test program")?;
         let line = String::from_utf8_lossy(&line);
-        println!("{line}");
-        count.add(Count::parse(&line).unwrap_or_default());
+        if let Some(mut result) = Count::parse(&line) {
+            let notes = skips.take_new()?;
+            for (test, reason) in &notes {
+                println!("skipped: {test} {reason}");
+            }
+            result.skip(u64::try_from(notes.len())?);
+            println!("test result: {result}");
+            count.add(result);
+        } else {
+            println!("{}", skips.correct(&line)?);
+        }
         if let Some((seconds, test)) = parse_time(&line) {
             times.0.push((seconds, format!("{program} {test}")));
         }
@@ -89,14 +108,30 @@ mod tests {
 
     fn run_shell(script: &str, seconds: u64) -> anyhow::Result<Count> {
         let deadline = Deadline::after(Duration::from_secs(seconds));
-        run("sh", &shell(script), deadline, &mut Times::default())
+        let scratch = tempfile::tempdir()?;
+        run(
+            "sh",
+            &shell(script),
+            scratch.path(),
+            deadline,
+            &mut Times::default(),
+        )
     }
 
     #[test]
     fn runner_counts_tests_of_a_failing_program() {
         let script = "echo 'test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured'; exit 101";
         let count = run_shell(script, 60).unwrap();
-        assert_eq!((count.passed, count.failed, count.ignored), (2, 1, 0));
+        assert_eq!((count.passed, count.failed, count.skipped), (2, 1, 0));
+    }
+
+    #[test]
+    fn test_that_skips_itself_does_not_count_as_passed() {
+        let note = r"printf 'a::b\ttcx\told kernel\n' >>$DETECTOR_SKIPPED";
+        let result = "echo 'test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured'";
+        // One test leaves two notes, and cargo runs a second program without any.
+        let count = run_shell(&format!("{note}; {note}; {result}; {result}"), 60).unwrap();
+        assert_eq!((count.passed, count.failed, count.skipped), (5, 0, 3));
     }
 
     #[test]

@@ -19,6 +19,8 @@ pub(crate) enum Need<'a> {
     Cluster,
     /// The same with a release of Kubernetes from conda-forge, which includes helm.
     Release(&'a str),
+    /// The same with the default of labs: a release if it can be downloaded, or else the compiled programs.
+    AnyCluster,
     /// Installs of the chart in clusters.
     Helm,
     /// Databases on network volumes in clusters.
@@ -35,11 +37,10 @@ pub(crate) enum Need<'a> {
 
 impl Need<'_> {
     /// The purposes of `cargo xtask setup`.
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::KernelPrograms,
         Self::Mesh,
-        Self::Cluster,
-        Self::Helm,
+        Self::AnyCluster,
         Self::Databases,
         Self::Proxies,
         Self::Guests,
@@ -53,7 +54,7 @@ impl Need<'_> {
             Self::KernelPrograms if Compiler::choose().is_ok() => &[],
             Self::KernelPrograms => &["libstd-rust-web-dev-bpf", "rustc-web"],
             Self::Mesh => &["iproute2", "xfsprogs", "xz-utils"],
-            Self::Cluster | Self::Release(_) => &[
+            Self::Cluster | Self::Release(_) | Self::AnyCluster => &[
                 "busybox-static",
                 "containerd",
                 "containernetworking-plugins",
@@ -110,6 +111,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
                 .and_then(|compiler| linker::find_or_build(workspace, steps, &compiler).map(drop)),
             Need::Cluster => control_plane::program().build(workspace, steps),
             Need::Release(version) => kubernetes::install(workspace, steps, version),
+            Need::AnyCluster => kubernetes::install_default(workspace, steps).map(drop),
             Need::Helm => helm::program().build(workspace, steps),
             Need::Databases => csi_driver::program().build(workspace, steps),
             Need::Lint => {

@@ -1,7 +1,7 @@
-//! The stages of a test run. Prints them as a table, with the closing line `N passed, N failed`.
+//! The stages of a test run. Prints them as a table, with the closing line `N passed, N failed, N skipped`.
 
-use std::env;
 use std::time::{Duration, Instant};
+use std::{env, fmt};
 
 use anyhow::Result;
 
@@ -10,7 +10,8 @@ use anyhow::Result;
 pub(crate) struct Count {
     pub(crate) passed: u64,
     pub(crate) failed: u64,
-    pub(crate) ignored: u64,
+    /// Tests that the harness has ignored, and tests that lack something on this machine.
+    pub(crate) skipped: u64,
 }
 
 impl Count {
@@ -25,14 +26,31 @@ impl Count {
         Some(Self {
             passed: number("passed")?,
             failed: number("failed")?,
-            ignored: number("ignored")?,
+            skipped: number("ignored")?,
         })
     }
 
     pub(crate) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.ignored += other.ignored;
+        self.skipped += other.skipped;
+    }
+
+    /// Counts so many of the passed tests as skipped.
+    pub(crate) fn skip(&mut self, tests: u64) {
+        self.passed = self.passed.saturating_sub(tests);
+        self.skipped += tests;
+    }
+}
+
+impl fmt::Display for Count {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            passed,
+            failed,
+            skipped,
+        } = self;
+        write!(formatter, "{passed} passed, {failed} failed, {skipped} skipped")
     }
 }
 
@@ -100,15 +118,15 @@ impl Stage {
     }
 
     fn outcome(&self) -> String {
-        let Count { passed, ignored, .. } = self.tests;
+        let Count { passed, skipped, .. } = self.tests;
         let mut outcome = match (passed, self.failed()) {
-            (0, 0) => "ok".to_owned(),
+            (0, 0) if skipped == 0 => "ok".to_owned(),
             (passed, 0) => format!("{passed} passed"),
             (0, _) => "FAILED".to_owned(),
             (passed, failed) => format!("{passed} passed, {failed} FAILED"),
         };
-        if ignored > 0 {
-            outcome.push_str(&format!(", {ignored} ignored"));
+        if skipped > 0 {
+            outcome.push_str(&format!(", {skipped} skipped"));
         }
         outcome
     }
@@ -160,11 +178,10 @@ impl Table {
             "{:<18} {:>8}  {:<24} {}\n",
             "stage", "seconds", "outcome", "cache"
         );
-        let mut passed = 0;
-        let mut failed = 0;
+        let mut all = Count::default();
         for stage in &self.0 {
-            passed += stage.tests.passed;
-            failed += stage.failed();
+            all.add(stage.tests);
+            all.failed += stage.errors;
             let row = format!(
                 "{:<18} {:>8.1}  {:<24} {}",
                 stage.name,
@@ -175,7 +192,7 @@ impl Table {
             text.push_str(row.trim_end());
             text.push('\n');
         }
-        text.push_str(&format!("{passed} passed, {failed} failed\n"));
+        text.push_str(&format!("{all}\n"));
         text
     }
 }
@@ -198,7 +215,7 @@ mod tests {
             Some(Count {
                 passed: 12,
                 failed: 0,
-                ignored: 3
+                skipped: 3
             })
         );
         assert_eq!(Count::parse("test result: nothing to speak of"), None);
@@ -215,15 +232,15 @@ mod tests {
         units.add_tests(Count {
             passed: 7,
             failed: 1,
-            ignored: 2,
+            skipped: 2,
         });
         table.add(units);
 
         assert!(!table.print());
         let text = table.render();
-        assert_eq!(text.lines().last().unwrap(), "7 passed, 2 failed");
+        assert_eq!(text.lines().last().unwrap(), "7 passed, 2 failed, 2 skipped");
         assert!(
-            text.contains("unit tests              1.5  7 passed, 1 FAILED, 2 ignored\n"),
+            text.contains("unit tests              1.5  7 passed, 1 FAILED, 2 skipped\n"),
             "{text}"
         );
         assert!(text.contains("clippy                  0.0  FAILED\n"), "{text}");

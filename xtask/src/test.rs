@@ -1,24 +1,25 @@
 //! `cargo xtask test`: runs the quick tests, or all tests with `--all`. `.ci/run` adds `--lint` and
-//! `--slow-part`.
+//! `--required`.
 
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use xtask_options::{GuestOptions, OLDEST_KUBERNETES};
 
 use crate::arch::Arch;
-use crate::artifacts::Artifacts;
+use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
-use crate::command::{capture, cargo, tool};
+use crate::command::{cargo, tool};
+use crate::required::{self, Required};
 use crate::runner::{self, Times};
 use crate::setup::{self, Need};
-use crate::stages::{Deadline, Stage, Table};
+use crate::stages::{Count, Deadline, Stage, Table};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{client, comparison, control_plane, csi_driver, debian, ebpf, helm, kubernetes, lint, previous};
+use crate::{client, comparison, csi_driver, debian, ebpf, kubernetes, lint, previous};
 
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
@@ -32,7 +33,7 @@ const IMAGES_TIME: Duration = Duration::from_secs(10);
 /// Guests of every run: the echo on one other kernel.
 const QUICK_GUESTS: &[&str] = &["--kernel=6.1", "--scene=echo"];
 
-/// Guests with `--all`: the same checks as all parts in [`SLOW_PARTS`]. In the first two, two guests run at a time.
+/// Guests with `--all`. In the first two, two guests run at a time.
 const ALL_GUESTS: [&[&str]; 5] = [
     &[
         "--kernel=5.10",
@@ -56,43 +57,14 @@ const ALL_GUESTS: [&[&str]; 5] = [
 /// These scenes run several agents and stewards. On emulated processors, the unoptimised detector is too slow for them.
 const OPTIMISED_SCENES: [&str; 4] = ["--scene=key", "--scene=mesh", "--scene=cluster", "--scene=gate"];
 
-/// A part of the slow tests.
-#[derive(Clone, Copy)]
-enum SlowPart {
-    /// All tests of this group that are marked as slow.
-    Tests(Group),
-    /// Checks in guests: arguments of the program `guests`.
-    Guests(&'static [&'static str]),
-    /// Lint and tests of the workspace `tests/comparison`.
-    Comparison,
-}
-
-/// `--slow-part` runs one of these parts. The number of commits selects it, so the parts take turns.
-const SLOW_PARTS: [SlowPart; 14] = [
-    SlowPart::Tests(Group::Simulation),
-    SlowPart::Guests(&["--kernel=5.10", "--scene=echo"]),
-    SlowPart::Guests(&["--kernel=newest", "--scene=echo"]),
-    SlowPart::Guests(&["--kernel=6.1", "--scene=mesh"]),
-    SlowPart::Tests(Group::Labs),
-    SlowPart::Guests(&["--kernel=6.12", "--scene=echo"]),
-    SlowPart::Guests(&["--kernel=6.1", "--scene=lockdown"]),
-    SlowPart::Guests(&["--kernel=5.10", "--scene=key"]),
-    SlowPart::Guests(&["--kernel=6.18", "--scene=echo"]),
-    SlowPart::Guests(&["--kernel=newest", "--scene=key"]),
-    SlowPart::Guests(&["--kernel=6.1", "--scene=softirq"]),
-    SlowPart::Guests(&["--kernel=6.1", "--scene=cluster"]),
-    SlowPart::Guests(&["--kernel=6.12", "--scene=gate"]),
-    SlowPart::Comparison,
-];
-
 #[derive(Args)]
 pub(crate) struct Options {
     /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, and stalls of softirqs
     #[arg(long)]
     all: bool,
-    /// Also runs a part of the slow tests. The number of commits selects it
+    /// Also runs the slow tests that each commit must pass: the upgrade, and the scenarios about second writers
     #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
-    slow_part: bool,
+    required: bool,
     /// First runs the checks of `cargo xtask lint`, as stages of the table
     #[arg(long)]
     lint: bool,
@@ -103,7 +75,7 @@ pub(crate) struct Options {
     #[arg(long, conflicts_with = "filter")]
     vm: bool,
     /// Runs only lint and tests of tests/comparison, the workspace of `bench peers` and `bench papers`
-    #[arg(long, conflicts_with_all = ["all", "slow_part", "lint", "no_labs", "vm", "filter"])]
+    #[arg(long, conflicts_with_all = ["all", "required", "lint", "no_labs", "vm", "filter"])]
     comparison: bool,
     #[command(flatten)]
     guests: GuestOptions,
@@ -123,11 +95,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     } else {
         &[]
     };
-    let slow = options
-        .slow_part
-        .then(|| select_slow_part(workspace))
-        .transpose()?;
-    let mut tests = Tests::new(workspace, options, slow);
+    let mut tests = Tests::new(workspace, options);
     if options.comparison {
         table.add(tests.run_comparison());
         return Ok(table.print());
@@ -135,25 +103,12 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     tests.run(checks, table)
 }
 
-/// Selects a part of the slow tests. A shallow clone has one commit, so there the part is always the same.
-fn select_slow_part(workspace: &Workspace) -> Result<SlowPart> {
-    let mut count = tool("git");
-    count
-        .args(["rev-list", "--count", "HEAD"])
-        .current_dir(&workspace.root);
-    let commits: usize = capture(&mut count)?.trim().parse()?;
-    SLOW_PARTS
-        .get(commits % SLOW_PARTS.len())
-        .copied()
-        .context("there are no slow parts")
-}
-
 /// One run of the tests.
 struct Tests<'a> {
     workspace: &'a Workspace,
     options: &'a Options,
-    /// The slow tests of this run.
-    slow: Option<SlowPart>,
+    /// The tests of `--required`. They have a stage of their own.
+    required: Required,
     deadline: Deadline,
     times: Times,
     /// The detector of the last release, if a test needs it.
@@ -163,12 +118,12 @@ struct Tests<'a> {
 }
 
 impl<'a> Tests<'a> {
-    fn new(workspace: &'a Workspace, options: &'a Options, slow: Option<SlowPart>) -> Self {
+    fn new(workspace: &'a Workspace, options: &'a Options) -> Self {
         let minutes = if options.all { MINUTES_OF_ALL } else { MINUTES };
         Self {
             workspace,
             options,
-            slow,
+            required: Required::new(),
             deadline: Deadline::in_minutes(minutes),
             times: Times::default(),
             previous: None,
@@ -194,13 +149,18 @@ impl<'a> Tests<'a> {
             setup::install_packages(&steps, &needs).map(|()| String::new())
         });
         let has_labs = !self.options.no_labs && !self.options.vm;
-        let has_clusters = has_labs
-            || (self.options.vm && (self.options.guests.has_cluster() || self.options.guests.has_gate()));
+        let guests = &self.options.guests;
+        // Guests run the compiled control plane, as it is one static program.
+        let needs_compiled = self.options.all || guests.has_cluster() || guests.has_gate();
+        let has_clusters = has_labs || (needs_compiled && !self.options.no_labs);
         let (built, control_plane) = std::thread::scope(|scope| {
             let build_programs = || {
-                let mut programs =
-                    [control_plane::program(), helm::program(), csi_driver::program()].into_iter();
-                programs.try_for_each(|program| program.build(workspace, &steps))
+                let note = if needs_compiled {
+                    kubernetes::compile(workspace, &steps)?
+                } else {
+                    kubernetes::install_default(workspace, &steps)?
+                };
+                csi_driver::program().build(workspace, &steps).map(|()| note)
             };
             let builder = has_clusters.then(|| scope.spawn(build_programs));
             for (name, check) in checks {
@@ -220,20 +180,12 @@ impl<'a> Tests<'a> {
         });
         if let Some(built) = built {
             let has_parts = control_plane.is_some_and(|result| {
-                table.run_stage("lab parts", || result.and_then(|()| build_images(&steps, &built)))
+                table.run_stage("lab parts", || {
+                    result.and_then(|note| build_images(&steps, &built).map(|()| note))
+                })
             });
             if has_parts && has_labs {
-                if self.is_whole(Group::Labs) {
-                    table.run_stage("previous version", || {
-                        self.previous = previous::build(workspace, &steps)?;
-                        Ok(String::new())
-                    });
-                    table.run_stage("oldest Kubernetes", || {
-                        install_oldest_kubernetes(workspace, &steps)
-                    });
-                    table.run_stage("client for Windows", || self.build_windows_client(&steps));
-                }
-                table.add(self.run_group(Group::Labs, &built));
+                self.run_labs(&steps, &built, &mut table);
             }
             if !self.options.no_labs && self.options.filter.is_none() {
                 for arguments in self.guests() {
@@ -242,18 +194,79 @@ impl<'a> Tests<'a> {
             }
         }
         let is_everything = self.options.all && !self.options.vm && self.options.filter.is_none();
-        if is_everything || matches!(self.slow, Some(SlowPart::Comparison)) {
+        if is_everything {
             table.add(self.run_comparison());
         }
         println!("\n{}", self.times.render());
         Ok(table.print())
     }
 
+    /// Builds and installs what only some labs need, and runs the labs.
+    fn run_labs(&mut self, steps: &Steps, built: &Artifacts, table: &mut Table) {
+        let workspace = self.workspace;
+        table.run_stage("oldest Kubernetes", || {
+            install_oldest_kubernetes(workspace, steps)
+        });
+        if self.options.all || self.options.required {
+            table.run_stage("previous version", || {
+                self.previous = previous::build(workspace, steps)?;
+                Ok(String::new())
+            });
+        }
+        if self.options.all {
+            table.run_stage("client for Windows", || self.build_windows_client(steps));
+        }
+        if self.options.required {
+            table.add(self.run_required(built));
+        }
+        table.add(self.run_group(Group::Labs, built));
+    }
+
+    /// Runs the tests of `--required`. None of them may skip itself, unless a shallow clone lacks the last release.
+    fn run_required(&mut self, built: &Artifacts) -> Stage {
+        println!("== required labs");
+        let started = Instant::now();
+        let mut stage = Stage::new("required labs");
+        match required::find(built) {
+            Ok(required) => self.required = required,
+            Err(error) => stage.add_error(&format!("{error:#}")),
+        }
+        for (program, tests) in self.required.clone() {
+            let name = format!("{} {program}", required::PACKAGE);
+            println!("-- {name}");
+            let count = built.test(required::PACKAGE, program).and_then(|test| {
+                let mut command = test.command();
+                self.configure(&mut command, Group::Labs, built);
+                self.run_program(&name, command.args(["--include-ignored", "--exact"]).args(tests))
+            });
+            match count {
+                Ok(count) => {
+                    stage.add_tests(count);
+                    if count.skipped > 0 && self.previous.is_some() {
+                        stage.add_error(&format!(
+                            "{name} has skipped a required test; the lines above say what it needs"
+                        ));
+                    }
+                }
+                Err(error) => stage.add_error(&format!("{error:#}")),
+            }
+        }
+        stage.set_duration(started.elapsed());
+        stage
+    }
+
+    fn run_program(&mut self, name: &str, command: &Command) -> Result<Count> {
+        runner::run(
+            name,
+            command,
+            &self.workspace.target,
+            self.deadline,
+            &mut self.times,
+        )
+    }
+
     /// Builds the client for Windows, and installs Wine. Without it, its test is skipped.
     fn build_windows_client(&mut self, steps: &Steps) -> Result<String> {
-        if !self.options.all {
-            return Ok("skipped: only with --all".to_owned());
-        }
         if !debian::is_bookworm() || Arch::HOST != Arch::Amd64 {
             return Ok("skipped: needs Debian 12 on x86-64".to_owned());
         }
@@ -272,10 +285,10 @@ impl<'a> Tests<'a> {
             let whole = guests.whole.then(|| "--whole".to_owned());
             return vec![kernels.chain(scenes).chain(whole).collect()];
         }
-        let runs = match self.slow {
-            _ if self.options.all => ALL_GUESTS.to_vec(),
-            Some(SlowPart::Guests(arguments)) => vec![QUICK_GUESTS, arguments],
-            _ => vec![QUICK_GUESTS],
+        let runs: &[&[&str]] = if self.options.all {
+            &ALL_GUESTS
+        } else {
+            &[QUICK_GUESTS]
         };
         let words = |run: &&[&str]| run.iter().map(|&word| word.to_owned()).collect();
         runs.iter().map(words).collect()
@@ -302,7 +315,7 @@ impl<'a> Tests<'a> {
             command.arg("--folder").arg(self.workspace.target.join("guests"));
             Ok(command)
         };
-        match command().and_then(|command| runner::run("guests", &command, self.deadline, &mut self.times)) {
+        match command().and_then(|command| self.run_program("guests", &command)) {
             Ok(count) => stage.add_tests(count),
             Err(error) => stage.add_error(&format!("{error:#}")),
         }
@@ -319,7 +332,7 @@ impl<'a> Tests<'a> {
         let mut tests = comparison::cargo(self.workspace);
         tests.args(["test", "--locked", "--profile=dev", "--no-fail-fast"]);
         let count = comparison::lint(self.workspace, self.deadline)
-            .and_then(|()| runner::run("comparison", &tests, self.deadline, &mut self.times));
+            .and_then(|()| self.run_program("comparison", &tests));
         match count {
             Ok(count) => stage.add_tests(count),
             Err(error) => stage.add_error(&format!("{error:#}")),
@@ -334,7 +347,7 @@ impl<'a> Tests<'a> {
         let mut stage = Stage::new(group.name());
         for (name, command) in self.commands(group, built) {
             println!("-- {name}");
-            match runner::run(&name, &command, self.deadline, &mut self.times) {
+            match self.run_program(&name, &command) {
                 Ok(count) => stage.add_tests(count),
                 Err(error) => stage.add_error(&format!("{error:#}")),
             }
@@ -343,16 +356,10 @@ impl<'a> Tests<'a> {
         stage
     }
 
-    /// Whether the slow tests of this group run, too.
-    fn is_whole(&self, group: Group) -> bool {
-        self.options.all || matches!(self.slow, Some(SlowPart::Tests(slow)) if slow == group)
-    }
-
     /// Names and commands of the test programs in a group.
     fn commands(&self, group: Group, built: &Artifacts) -> Vec<(String, Command)> {
-        let is_whole = self.is_whole(group);
         // The tests of the echo take minutes. A quick run has only the essential ones, in a guest.
-        let has_echo = is_whole || self.options.filter.is_some();
+        let has_echo = self.options.all || self.options.filter.is_some();
         let mut commands: Vec<(String, Command)> = if group == Group::Examples {
             let mut examples = cargo();
             examples
@@ -373,30 +380,52 @@ impl<'a> Tests<'a> {
                 .iter()
                 .filter(|test| Group::of(&test.package) == group && (has_echo || test.name != "echo"));
             tests
-                .map(|test| (format!("{} {}", test.package, test.name), test.command()))
+                .map(|test| {
+                    (
+                        format!("{} {}", test.package, test.name),
+                        self.without_required(test),
+                    )
+                })
                 .collect()
         };
         for (_, command) in &mut commands {
-            command
-                .args(&self.options.filter)
-                .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
-                .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
-                .envs(
-                    self.windows_client
-                        .as_ref()
-                        .map(|path| ("DETECTOR_WINDOWS_CLIENT", path)),
-                );
-            if group != Group::Examples {
-                runner::report_times(command);
-            }
-            if is_whole {
-                command.arg("--include-ignored");
-            }
-            if group == Group::Labs {
-                command.arg("--test-threads=1");
-            }
+            self.configure(command, group, built);
         }
         commands
+    }
+
+    /// The command of a test program, without the tests that have run in their own stage.
+    fn without_required(&self, test: &Program) -> Command {
+        let mut command = test.command();
+        let required = self.required.get(test.name.as_str());
+        if let Some(names) = required.filter(|_| test.package == required::PACKAGE) {
+            command
+                .arg("--exact")
+                .args(names.iter().map(|name| format!("--skip={name}")));
+        }
+        command
+    }
+
+    /// Gives a test program the options of this run, and the paths of the programs that it starts.
+    fn configure(&self, command: &mut Command, group: Group, built: &Artifacts) {
+        command
+            .args(&self.options.filter)
+            .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
+            .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
+            .envs(
+                self.windows_client
+                    .as_ref()
+                    .map(|path| ("DETECTOR_WINDOWS_CLIENT", path)),
+            );
+        if group != Group::Examples {
+            runner::report_times(command);
+        }
+        if self.options.all {
+            command.arg("--include-ignored");
+        }
+        if group == Group::Labs {
+            command.arg("--test-threads=1");
+        }
     }
 }
 
@@ -428,21 +457,25 @@ fn build(workspace: &Workspace, steps: &Steps, table: &mut Table) -> Option<Arti
     built
 }
 
-/// Installs the oldest Kubernetes that we promise. Without an installer, its test is skipped.
+/// Installs the oldest Kubernetes that we promise. Without an installer, its slow test is skipped.
 fn install_oldest_kubernetes(workspace: &Workspace, steps: &Steps) -> Result<String> {
     if !kubernetes::is_available(workspace, OLDEST_KUBERNETES) {
         return Ok("skipped: no micromamba, mamba or conda".to_owned());
     }
-    kubernetes::install(workspace, steps, OLDEST_KUBERNETES)?;
+    let installed = kubernetes::install(workspace, steps, OLDEST_KUBERNETES);
+    // An installer does not help if conda-forge is out of reach. The compiled control plane then checks the policies.
+    if installed.is_err() && kubernetes::has_compiled(workspace) {
+        return Ok("skipped: the download has failed".to_owned());
+    }
+    installed?;
     Ok(OLDEST_KUBERNETES.to_owned())
 }
 
 /// Builds the container images before the tests. So no test takes longer when the cache is empty.
-fn build_images(steps: &Steps, built: &Artifacts) -> Result<String> {
+fn build_images(steps: &Steps, built: &Artifacts) -> Result<()> {
     let mut images = tool(built.binary("lab")?);
     images.args(["lab", "images"]);
-    steps.run("container images", IMAGES_TIME, |log| log.run(&mut images))?;
-    Ok(String::new())
+    steps.run("container images", IMAGES_TIME, |log| log.run(&mut images))
 }
 
 /// A stage of the test run.
@@ -467,7 +500,7 @@ impl Group {
     /// The group of a package's test programs.
     fn of(package: &str) -> Self {
         match package {
-            "detector-lab" => Self::Labs,
+            required::PACKAGE => Self::Labs,
             "detector-sim" => Self::Simulation,
             _ => Self::Units,
         }
@@ -480,7 +513,7 @@ mod tests {
 
     use xtask_options::{KERNELS, SCENES};
 
-    use super::{ALL_GUESTS, Group, QUICK_GUESTS, SLOW_PARTS, SlowPart, needs_optimised};
+    use super::{ALL_GUESTS, Group, QUICK_GUESTS, needs_optimised};
 
     #[test]
     fn packages_belong_to_their_groups() {
@@ -501,13 +534,8 @@ mod tests {
     }
 
     #[test]
-    fn all_tests_are_those_of_ci() {
-        let slow = SLOW_PARTS.iter().filter_map(|part| match part {
-            SlowPart::Guests(arguments) => Some(*arguments),
-            SlowPart::Tests(_) | SlowPart::Comparison => None,
-        });
-        let ci = pairs(slow.chain([QUICK_GUESTS]));
-        assert_eq!(pairs(ALL_GUESTS.into_iter()), ci);
+    fn all_guests_include_the_quick_ones() {
+        assert!(pairs(ALL_GUESTS.into_iter()).is_superset(&pairs([QUICK_GUESTS].into_iter())));
     }
 
     #[test]
@@ -520,16 +548,8 @@ mod tests {
     }
 
     #[test]
-    fn slow_parts_contain_each_kernel_and_scene() {
-        let arguments: Vec<&str> = SLOW_PARTS
-            .iter()
-            .filter_map(|slow| match slow {
-                SlowPart::Guests(arguments) => Some(*arguments),
-                SlowPart::Tests(_) | SlowPart::Comparison => None,
-            })
-            .flatten()
-            .copied()
-            .collect();
+    fn all_guests_contain_each_kernel_and_scene() {
+        let arguments = ALL_GUESTS.concat();
         let kernels = KERNELS.iter().map(|kernel| format!("--kernel={kernel}"));
         let scenes = SCENES.iter().map(|scene| format!("--scene={scene}"));
         for argument in kernels.chain(scenes) {

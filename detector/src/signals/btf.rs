@@ -179,8 +179,10 @@ mod tests {
 
     #[test]
     fn running_kernel_has_the_expected_socket_offsets() {
-        // A kernel without BTF has nothing to compare with.
-        let Ok(bytes) = std::fs::read(KERNEL) else { return };
+        let Ok(bytes) = std::fs::read(KERNEL) else {
+            let test = "btf::tests::running_kernel_has_the_expected_socket_offsets";
+            return crate::skip::skipped(test, "BTF", &format!("{KERNEL} cannot be read")).unwrap();
+        };
         let btf = Btf::parse(&bytes).unwrap();
         assert_eq!(btf.offset_of("sock_common", "skc_daddr"), Some(0));
         assert!(btf.offset_of("sock", "sk_err") > btf.offset_of("sock", "__sk_common"));

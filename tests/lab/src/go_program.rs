@@ -6,6 +6,8 @@ use anyhow::{Context, Result};
 
 /// The program that contains all Kubernetes components.
 pub(crate) const CONTROL_PLANE: &str = "control-plane";
+/// The folder of the release that labs run if the control plane is not compiled.
+pub(crate) const DEFAULT_RELEASE: &str = "kubernetes";
 /// Installs the chart.
 pub(crate) const HELM: &str = "helm";
 /// Mounts network volumes.

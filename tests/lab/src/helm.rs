@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::lab::Programs;
 use crate::layout::Layout;
-use crate::{detector, go_program, process};
+use crate::{detector, process};
 
 /// The chart of this checkout.
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/chart");
@@ -22,9 +22,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// A helm command that ignores the caller's configuration.
 ///
 /// # Errors
-/// Fails if helm is not built.
+/// Fails if helm is neither built nor downloaded.
 pub fn command() -> Result<Command> {
-    Ok(isolated(&go_program::find(go_program::HELM)?))
+    Ok(isolated(&Programs::find(None)?.helm()?))
 }
 
 fn isolated(helm: &Path) -> Command {

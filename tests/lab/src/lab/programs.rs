@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use rustix::process::{Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
 use crate::components::ETCD;
-use crate::go_program;
+use crate::{go_program, processes};
 
 /// Paths of the programs in the cache.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -30,10 +31,17 @@ pub fn has_kubernetes(version: &str) -> bool {
 }
 
 impl Programs {
-    /// The programs of this release, or else the compiled ones.
+    /// The programs of this release. Without one, they are the compiled ones if this checkout has them, and else
+    /// those of the release that xtask has downloaded in their place.
     pub(crate) fn find(release: Option<&str>) -> Result<Self> {
         let Some(version) = release else {
-            return go_program::find(go_program::CONTROL_PLANE).map(Self::Compiled);
+            let compiled = go_program::find(go_program::CONTROL_PLANE).map(Self::Compiled);
+            return compiled.or_else(|_| {
+                Ok(Self::Released {
+                    bin: go_program::find(go_program::DEFAULT_RELEASE)?.join("bin"),
+                    etcd: go_program::find(ETCD)?,
+                })
+            });
         };
         let find = |name: &str| {
             go_program::find(name).ok().with_context(|| {
@@ -56,6 +64,22 @@ impl Programs {
             Self::Released { etcd, .. } if name == ETCD => (etcd.clone(), None),
             Self::Released { bin, .. } => (bin.join(name), None),
         }
+    }
+
+    /// Signals the processes that run a component below the process `root`, and returns their number.
+    ///
+    /// # Errors
+    /// Fails if the processes cannot be listed, or if one of them ends before its signal.
+    pub fn signal(&self, root: u32, name: &str, signal: Signal) -> Result<usize> {
+        let (program, subcommand) = self.command(name);
+        let mut words = vec![program.display().to_string()];
+        words.extend(subcommand.map(str::to_owned));
+        let mut found = processes::tree(root)?;
+        found.retain(|pid| processes::command_line(*pid).starts_with(&words));
+        for pid in &found {
+            kill_process(*pid, signal)?;
+        }
+        Ok(found.len())
     }
 
     /// The path of helm.

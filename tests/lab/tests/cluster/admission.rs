@@ -13,9 +13,8 @@ mod roles;
 mod steward;
 
 use std::collections::BTreeSet;
-use std::process::Command;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use detector_lab::detector::NAMESPACE;
 use detector_lab::lab::Lab;
 use detector_lab::options::Options;
@@ -46,7 +45,7 @@ fn lease_objects(force: bool) -> Result<String> {
 }
 
 /// All policies, with or without the option `force`.
-fn policies(force: bool) -> Result<String> {
+pub(crate) fn policies(force: bool) -> Result<String> {
     let policies = rendered_file("admission.yaml", &[&format!("steward.options.force={force}")])?;
     Ok(format!("{policies}---\n{}", lease_objects(force)?))
 }
@@ -85,22 +84,6 @@ fn validations(policies: &str) -> BTreeSet<(String, String)> {
         }
     }
     all
-}
-
-/// The oldest Kubernetes that `deploy/README.md` names. It refuses a policy with newer functions or macros.
-#[test]
-fn policies_compile_for_the_oldest_kubernetes() -> Result<()> {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    let mut command = Command::new(format!("{root}/target/control-plane"));
-    let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(&file, [policies(false)?, policies(true)?].join("---\n"))?;
-    command.args(["compile-policies", "1.30"]).arg(file.path());
-    let output = command
-        .output()
-        .context("`cargo xtask setup` builds this program")?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{errors}");
-    Ok(())
 }
 
 #[test]

@@ -22,7 +22,6 @@ use detector_lab::failover::{Goal, Round, await_alive};
 use detector_lab::lab::Lab;
 use detector_lab::moment::Moment;
 use detector_lab::netns::Namespace;
-use detector_lab::processes::signal_role;
 use detector_lab::wait::until;
 use detector_lab::workload::{await_returned_pods, crowd_nginx, nginx_on, spread_nginx};
 use rustix::process::Signal;
@@ -464,7 +463,8 @@ pub(crate) fn kubelet_down(lab: &Lab) -> Result<()> {
     let hosts = lab.state()?.hosts;
     let host = hosts.iter().find(|host| host.name == victim);
     let init = host.context("no such host")?.init;
-    let signal = |signal| signal_role(init, "control-plane", "kubelet", signal);
+    let programs = lab.state()?.programs;
+    let signal = |signal| programs.signal(init, "kubelet", signal);
     let is_tainted = || -> Result<bool> { Ok(taints(lab, victim)?.contains(DEGRADED_TAINT)) };
     let pods = || {
         let selector = format!("--field-selector=spec.nodeName={victim}");

@@ -9,7 +9,6 @@ use detector_lab::failover::await_alive;
 use detector_lab::failover::gap::{Cost, Gap, Reaction, ServiceWatch, single_pod};
 use detector_lab::failover::round::await_recovery;
 use detector_lab::lab::Lab;
-use detector_lab::processes::signal_role;
 use detector_lab::wait::until;
 use detector_lab::workload::crowd_nginx;
 use rustix::process::Signal;
@@ -96,11 +95,9 @@ pub(crate) fn record(lab: &Lab) -> Result<()> {
 
     let watches = watch(lab)?;
     let [single, ..] = &watches;
+    let programs = lab.state()?.programs;
     let signal_kubelet = |signal| {
-        ensure!(
-            signal_role(host.init, "control-plane", "kubelet", signal)? == 1,
-            "one kubelet"
-        );
+        ensure!(programs.signal(host.init, "kubelet", signal)? == 1, "one kubelet");
         Ok(())
     };
     let gap = Gap::make(lab, VICTIM, |_| {
