@@ -119,6 +119,7 @@ const GIVE_BACK: &[&str] = &["kubeconfig"];
 pub fn command() -> Command {
     Command::new("detector")
         .about("Finds dead Kubernetes hosts in 0.15 s, by a quorum of other hosts")
+        .version(env!("CARGO_PKG_VERSION"))
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(role("agent", Role::Agent, "Run an agent. It probes other hosts and answers their probes. Each host has one."))

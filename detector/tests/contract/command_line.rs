@@ -560,6 +560,19 @@ fn program_keeps_its_exit_codes() {
 }
 
 #[test]
+fn flag_and_subcommand_print_the_same_version() {
+    for word in ["--version", "-V", "version"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_detector"))
+            .arg(word)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{word}: {output:?}");
+        let expected = format!("detector {}\n", env!("CARGO_PKG_VERSION"));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected, "{word}");
+    }
+}
+
+#[test]
 fn missing_node_name_is_reported_with_its_flag() {
     for words in [&["check-config", "agent"][..], &["keygen"]] {
         let error = parse(words, &[]).unwrap_err().to_string();

@@ -253,7 +253,7 @@ fn every_object_has_the_common_labels() -> Result<()> {
     Ok(())
 }
 
-/// `helm upgrade --reuse-values` also keeps the defaults of the old chart, which lack these values.
+/// `helm upgrade --reuse-values` also keeps the defaults of the old chart. Those of commit 89207b5 lack these values.
 #[test]
 fn values_of_the_released_chart_are_enough() -> Result<()> {
     let mut values = ["commonLabels", "namespace", "crds"]

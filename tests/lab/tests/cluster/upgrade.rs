@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use detector_lab::detector::NAMESPACE;
@@ -11,6 +12,7 @@ use detector_lab::failover::round::heal;
 use detector_lab::failover::{Goal, Round, await_alive};
 use detector_lab::lab::Lab;
 use detector_lab::options::{DetectorOptions, Options};
+use detector_lab::process;
 use detector_lab::processes::find_role;
 use detector_lab::skip::skipped;
 use detector_lab::workload::{deploy_nginx, spread_nginx};
@@ -56,14 +58,40 @@ fn replace_first(lab: &Lab) -> Result<()> {
     await_alive(lab, LIMIT)
 }
 
-/// Rolls to this version, with a death in the middle.
-fn roll(lab: &Lab, program: &Path) -> Result<()> {
+/// The version that a program reports. The last release may lack the flag `--version`.
+fn version(program: &Path) -> Result<String> {
+    let line = process::output(Command::new(program).arg("version"), LIMIT)?;
+    let version = line.trim().strip_prefix("detector ").context(line.clone())?;
+    Ok(version.to_owned())
+}
+
+/// Waits until `status` says that the first node runs the version `new`, and the two others run `old`.
+fn status_shows_both(lab: &Lab, old: &str, new: &str) -> Result<()> {
+    eventually(|| {
+        // Its exit code is 1 during an upgrade.
+        let status = lab
+            .detector_cluster(&["status"])
+            .unwrap_or_else(|error| format!("{error:#}"));
+        for text in [
+            "several versions".to_owned(),
+            format!("{old} on 2"),
+            format!("{new} on 1"),
+        ] {
+            ensure!(status.contains(&text), "status does not say {text:?}: {status}");
+        }
+        Ok(())
+    })
+}
+
+/// Rolls from the program `old` to another one, with a death in the middle.
+fn roll(lab: &Lab, old: &Path, program: &Path) -> Result<()> {
     lab.install(&DetectorOptions::new(program, "lan", "enforce"))?;
     replace_first(lab)?;
     ensure!(
         programs(lab, FIRST)? != programs(lab, "node-3")?,
         "only one version runs, so this test shows nothing"
     );
+    status_shows_both(lab, &version(old)?, &version(program)?)?;
     spread_nginx(lab, LIMIT)?;
     let found = Round::begin(lab, VICTIM)?.cut(Goal::Closed, LIMIT)?;
     let timeline = &found.timeline;
@@ -94,13 +122,17 @@ fn two_versions_work_together() -> Result<()> {
         let reason = "a shallow clone does not have the released commit";
         return skipped("upgrade::two_versions_work_together", "previous version", reason);
     };
+    ensure!(
+        version(&previous)? != version(&detector())?,
+        "this build has the version of the last release; raise `version` in Cargo.toml"
+    );
     let lab = up(&Options {
         detector: Some(DetectorOptions::new(&previous, "lan", "enforce")),
         ..Options::new(&format!("upgrade-{}", std::process::id()))
     })?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;
-    roll(&lab, &detector()).context("upgrade")?;
-    roll(&lab, &previous).context("rollback")?;
+    roll(&lab, &previous, &detector()).context("upgrade")?;
+    roll(&lab, &detector(), &previous).context("rollback")?;
     lab.down()
 }
