@@ -1,5 +1,5 @@
-//! `detector cluster plan`: `detector plan` with kubectl's configuration, and with the installed stewards' options of the
-//! forced move.
+//! `detector cluster plan`: `detector plan` with kubectl's configuration, and with the installed stewards' scope and
+//! options of the forced move.
 
 use std::process::ExitCode;
 
@@ -12,6 +12,9 @@ use crate::kube::plan::{self, PlanReport};
 use crate::options::plan::{PlanConfig, cluster_command, config};
 use crate::options::raw::variable;
 use crate::options::{environment, is_json};
+
+/// The options that say which nodes and pods the stewards may touch.
+const SCOPE: [&str; 3] = ["enforce-nodes", "enforce-namespaces", "protect-nodes"];
 
 pub(super) fn command() -> Command {
     cluster_command()
@@ -43,7 +46,9 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     };
     let installed = |name: &str| {
         let value = stewards.first()?.variable(name)?;
-        name.starts_with(&variable("force")).then(|| value.to_owned())
+        // All other options keep their defaults, as a later version may allow other values.
+        let is_scope = SCOPE.iter().any(|option| variable(option) == name);
+        (is_scope || name.starts_with(&variable("force"))).then(|| value.to_owned())
     };
     let config = config(options, |name| environment(name).or_else(|| installed(name)))?;
     let report = plan::from_cluster(&config.node, api, &config.scope, config.force.as_ref()).await?;

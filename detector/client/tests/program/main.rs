@@ -9,6 +9,7 @@
 mod completion;
 mod impersonation;
 mod oidc;
+mod plan;
 mod proxy;
 mod servers;
 
@@ -48,10 +49,16 @@ impl Laptop {
         self.0.path().join(".kube/config")
     }
 
-    /// The command `status`.
-    fn status(&self) -> Command {
+    /// The program, without a subcommand.
+    fn program(&self) -> Command {
         let mut command = Command::new(PROGRAM);
         command.env_clear().env("HOME", self.0.path());
+        command
+    }
+
+    /// The command `status`.
+    fn status(&self) -> Command {
+        let mut command = self.program();
         command.args(["status", "--output=json"]);
         command
     }
