@@ -199,6 +199,9 @@ impl Publisher {
         if self.in_flight == Some(name) {
             self.in_flight = None;
         }
+        if name == names::STEWARDS {
+            self.stewards.handle_written(done);
+        }
         // Until the watch shows the new version, another write would name the old one, and be refused.
         self.retry_at = now + if done { BATCH } else { RETRY };
     }
@@ -247,6 +250,9 @@ impl Publisher {
         let mut due = small.filter(|(at, _)| now >= *at).map(|(_, write)| write);
         let write = due.next().or_else(|| self.roster_write(now))?;
         self.in_flight = Some(write.name);
+        if write.name == names::STEWARDS {
+            self.stewards.start_write(now);
+        }
         Some(write)
     }
 
@@ -275,9 +281,12 @@ impl Publisher {
         if wanted == self.stewards.entries() && state.is_some_and(|state| state.text.is_some()) {
             return None;
         }
-        // A steward adds itself at once. For other changes, it waits for its turn.
+        // A steward adds itself at once. For other changes, it waits for its turn. That turn must come although the
+        // ledger changes all the time, as those before this steward may be the silent ones.
         let at = if self.stewards.lists_own() {
+            let overdue = self.stewards.overdue_since(now);
             self.turn()
+                .min(overdue.map_or(Instant::NEVER, |since| since + TURN * self.stewards.rank()))
         } else {
             self.stewards.add_own_at(now)
         };

@@ -1,4 +1,7 @@
-//! The list of stewards. Each steward adds itself, and removes those that are silent.
+//! The list of stewards. Each steward adds itself. It moves silent ones to the end, and later removes them.
+//!
+//! Stewards of all versions take their rank from this list. A change of the list therefore reaches them all, while a
+//! rule that each applied for itself would let them disagree about who is first.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,22 +13,50 @@ use detector_core::roster::shard;
 use detector_core::roster::{MAX_STEWARDS, StewardEntry};
 use detector_core::time::Instant;
 
-/// After this time of silence, a steward that was heard before is removed from the list.
+/// After this time of silence, a steward is moved to the end of the list, so that one that runs becomes the first. A
+/// mistake costs little, as the moved steward keeps working.
+const QUIET: Duration = Duration::from_secs(15);
+
+/// After this time of silence, a steward is removed from the list.
 pub(super) const FORGOTTEN: Duration = Duration::from_secs(60);
 
-/// After this time in the list, a steward that was never heard is removed. This happens after an update of
-/// all stewards, as those that heard it are gone, too. The time is longer than [`FORGOTTEN`], as the
-/// heartbeats of a new steward may not arrive here yet.
+/// The same for a steward that was added after this one, and was never heard. The time is longer than [`FORGOTTEN`], as
+/// the heartbeats of a new steward may not arrive here yet.
 pub(super) const NEVER_HEARD: Duration = Duration::from_secs(300);
+
+/// What this steward knows about another one in the list.
+#[derive(Clone, Copy, Debug)]
+struct Fellow {
+    /// Its last heartbeat, or the later time since which both are in the list.
+    silent_since: Instant,
+    /// After this time of silence, it is removed.
+    patience: Duration,
+    /// Whether this steward has moved it to the end in this silence. It does so only once, as two that do not hear each
+    /// other would otherwise swap their places all the time.
+    is_demoted: bool,
+}
+
+impl Fellow {
+    const fn new(patience: Duration, now: Instant) -> Self {
+        Self {
+            silent_since: now,
+            patience,
+            is_demoted: false,
+        }
+    }
+}
 
 /// The list in its ConfigMap, and when each steward was last heard.
 #[derive(Debug)]
 pub(super) struct StewardList {
     own: StewardEntry,
     entries: Vec<StewardEntry>,
-    heard: BTreeMap<MemberId, Instant>,
-    /// When each steward was first seen in the list.
-    listed: BTreeMap<MemberId, Instant>,
+    /// The other stewards in the list.
+    fellows: BTreeMap<MemberId, Fellow>,
+    /// What they become if the write in flight succeeds.
+    after_write: Vec<(MemberId, Fellow)>,
+    /// Whether the list has ever had this steward.
+    has_joined: bool,
     /// When another steward with the address of this one last took its place in the list.
     replaced_at: Option<Instant>,
     /// Whether this has happened twice within [`FORGOTTEN`]. Once can be an old list, from a backup of the API server.
@@ -38,8 +69,9 @@ impl StewardList {
         Self {
             own,
             entries: Vec::new(),
-            heard: BTreeMap::new(),
-            listed: BTreeMap::new(),
+            fellows: BTreeMap::new(),
+            after_write: Vec::new(),
+            has_joined: false,
             replaced_at: None,
             has_rival: false,
         }
@@ -79,15 +111,54 @@ impl StewardList {
             let last = self.replaced_at.replace(now);
             self.has_rival = last.is_some_and(|at| now.since(at) < FORGOTTEN);
         }
-        let before = std::mem::take(&mut self.listed);
-        let of = |entry: &StewardEntry| (entry.id, before.get(&entry.id).copied().unwrap_or(now));
-        self.listed = self.entries.iter().map(of).collect();
+        self.follow_entries(was_listed, now);
         true
+    }
+
+    /// Keeps a [`Fellow`] for each other entry. `was_listed`: the list had this steward before its change.
+    fn follow_entries(&mut self, was_listed: bool, now: Instant) {
+        self.has_joined |= self.lists_own();
+        let new = Fellow::new(if self.has_joined { NEVER_HEARD } else { FORGOTTEN }, now);
+        let before = std::mem::take(&mut self.fellows);
+        for entry in self.entries.iter().filter(|entry| entry.id != self.own.id) {
+            let old = before.get(&entry.id).copied().unwrap_or(new);
+            let fellow = if was_listed {
+                old
+            } else {
+                Fellow::new(old.patience, now)
+            };
+            self.fellows.insert(entry.id, fellow);
+        }
     }
 
     /// Handles a heartbeat of another steward.
     pub(super) fn handle_heard(&mut self, steward: MemberId, now: Instant) {
-        self.heard.insert(steward, now);
+        if let Some(fellow) = self.fellows.get_mut(&steward) {
+            *fellow = Fellow::new(FORGOTTEN, now);
+        }
+    }
+
+    /// Notes that the write of [`Self::wanted`] starts.
+    pub(super) fn start_write(&mut self, now: Instant) {
+        let changed = self.fellows.iter().filter_map(|(&id, &fellow)| {
+            // A removed steward that runs adds itself again at once, and the watch may never show the list without it.
+            let removed = (now >= self.removed_from(id)).then_some(Fellow::new(NEVER_HEARD, now));
+            let demoted = (now >= self.demoted_from(id)).then_some(Fellow {
+                is_demoted: true,
+                ..fellow
+            });
+            Some((id, removed.or(demoted)?))
+        });
+        self.after_write = changed.collect();
+    }
+
+    /// Handles the end of that write.
+    pub(super) fn handle_written(&mut self, done: bool) {
+        for (id, changed) in std::mem::take(&mut self.after_write) {
+            if let Some(fellow) = self.fellows.get_mut(&id).filter(|_| done) {
+                *fellow = changed;
+            }
+        }
     }
 
     /// Position of this steward in the order. It comes after all others if it is not in the list.
@@ -108,24 +179,46 @@ impl StewardList {
         replaced_at.map_or(now, |at| now.max(at + FORGOTTEN))
     }
 
-    /// When the next of the other stewards will count as silent.
+    /// When the next of the other stewards will be moved or removed, if it is not heard before.
     pub(super) fn next_silence(&self, now: Instant) -> Option<Instant> {
-        let others = self.entries.iter().filter(|entry| **entry != self.own);
-        let silent = others.map(|entry| self.silent_from(entry.id));
-        silent.filter(|&at| at > now).min()
+        self.silences().filter(|&at| at > now).min()
     }
 
-    /// When a steward will count as silent if it is not heard before.
-    fn silent_from(&self, steward: MemberId) -> Instant {
-        let listed = self.listed.get(&steward).map(|&listed| listed + NEVER_HEARD);
-        let heard = self.heard.get(&steward).map(|&heard| heard + FORGOTTEN);
-        heard.or(listed).unwrap_or(Instant::NEVER)
+    /// Since when a move or a removal is due.
+    pub(super) fn overdue_since(&self, now: Instant) -> Option<Instant> {
+        self.silences().filter(|&at| at <= now).min()
     }
 
-    /// The list as it should be: with this steward, and without those that are silent or that this one has
-    /// replaced.
+    fn silences(&self) -> impl Iterator<Item = Instant> {
+        let times = |&id: &MemberId| [self.demoted_from(id), self.removed_from(id)];
+        self.fellows.keys().flat_map(times)
+    }
+
+    /// Another steward, if its silence means something. It sends heartbeats only to those in the list.
+    fn expected(&self, steward: MemberId) -> Option<&Fellow> {
+        self.fellows.get(&steward).filter(|_| self.lists_own())
+    }
+
+    /// When a steward is moved to the end if it is not heard before. Only those before this one are moved.
+    fn demoted_from(&self, steward: MemberId) -> Instant {
+        let mut before_own = self.entries.iter().take_while(|entry| entry.id != self.own.id);
+        let is_before = before_own.any(|entry| entry.id == steward);
+        let fellow = self
+            .expected(steward)
+            .filter(|fellow| is_before && !fellow.is_demoted);
+        fellow.map_or(Instant::NEVER, |fellow| fellow.silent_since + QUIET)
+    }
+
+    /// When a steward is removed if it is not heard before.
+    fn removed_from(&self, steward: MemberId) -> Instant {
+        let fellow = self.expected(steward);
+        fellow.map_or(Instant::NEVER, |fellow| fellow.silent_since + fellow.patience)
+    }
+
+    /// The list as it should be: with this steward, with quiet ones at the end, and without those that have been silent
+    /// for long or that this one has replaced.
     pub(super) fn wanted(&self, now: Instant) -> Vec<StewardEntry> {
-        let silent = |entry: &StewardEntry| now >= self.silent_from(entry.id);
+        let silent = |entry: &StewardEntry| now >= self.removed_from(entry.id);
         let current = |entry: &StewardEntry| {
             if entry.id == self.own.id {
                 return Some(self.own.clone());
@@ -134,6 +227,7 @@ impl StewardList {
             stays.then(|| entry.clone())
         };
         let mut wanted: Vec<StewardEntry> = self.entries.iter().filter_map(current).collect();
+        wanted.sort_by_key(|entry| now >= self.demoted_from(entry.id));
         if !wanted.contains(&self.own) {
             // If the list is full, the first of the others are removed.
             while wanted.len() >= MAX_STEWARDS {

@@ -208,6 +208,118 @@ fn steward_stays_in_the_list_when_it_is_heard_late() {
     assert_eq!(publisher.poll_timeout(T + NEVER_HEARD), late + FORGOTTEN);
 }
 
+/// Stewards that share one list. Time passes in steps of one second.
+struct Cluster {
+    list: Vec<StewardEntry>,
+    running: BTreeMap<u8, Publisher>,
+    /// Pairs of stewards that do not hear each other.
+    cut: Vec<(u8, u8)>,
+    /// Whether the ledger changes each second, as in a remediation.
+    is_busy: bool,
+    second: u64,
+    writes: usize,
+}
+
+impl Cluster {
+    /// The stewards `listed` are in the list, and those in `running` have just started.
+    fn new(listed: &[u8], running: &[u8]) -> Self {
+        let list: Vec<_> = listed.iter().map(|&n| steward(n)).collect();
+        Self {
+            running: running.iter().map(|&n| (n, publisher(n, &list))).collect(),
+            list,
+            cut: Vec::new(),
+            is_busy: false,
+            second: 0,
+            writes: 0,
+        }
+    }
+
+    /// Runs until this second, and returns the list.
+    fn run_to(&mut self, second: u64) -> Vec<u64> {
+        while self.second < second {
+            self.second += 1;
+            let now = T + Duration::from_secs(self.second);
+            for own in self.running.keys().copied().collect::<Vec<_>>() {
+                self.step(own, now);
+            }
+        }
+        self.list.iter().map(|entry| entry.id.0).collect()
+    }
+
+    fn step(&mut self, own: u8, now: Instant) {
+        let is_listed = |n: u8| self.list.contains(&steward(n));
+        let is_cut = |other: u8| self.cut.contains(&(own.min(other), own.max(other)));
+        let mut heard: Vec<u8> = self.running.keys().copied().collect();
+        heard.retain(|&other| other != own && is_listed(own) && is_listed(other) && !is_cut(other));
+        let publisher = self.running.get_mut(&own).unwrap();
+        publisher.handle_map(names::STEWARDS, stewards(&self.list), now);
+        for other in heard {
+            publisher.handle_heard(steward(other).id, now);
+        }
+        if self.is_busy {
+            let ledger = ConfigMapState {
+                resource_version: self.second.to_string(),
+                text: None,
+            };
+            publisher.handle_map(names::LEDGER, Some(ledger), now);
+        }
+        if let Some(write) = publisher.poll(now) {
+            self.list = stewards_of(&write.data.unwrap().1);
+            self.writes += 1;
+            publisher.handle_written(names::STEWARDS, true, now);
+        }
+    }
+}
+
+#[test]
+fn stewards_that_were_gone_before_the_others_started_lose_their_rank_and_then_their_entry() {
+    let mut cluster = Cluster::new(&[1, 2], &[3, 4, 5]);
+    assert_eq!(cluster.run_to(10), [1, 2, 3, 4, 5]);
+    assert_eq!(cluster.run_to(25), [3, 4, 5, 1, 2]);
+    assert_eq!(cluster.run_to(70), [3, 4, 5]);
+}
+
+#[test]
+fn silent_stewards_go_although_the_ledger_changes_all_the_time() {
+    let mut cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3]);
+    cluster.is_busy = true;
+    cluster.run_to(10);
+    cluster.running.retain(|&n, _| n == 3);
+    assert_eq!(cluster.run_to(20), [1, 2, 3]);
+    assert_eq!(cluster.run_to(35), [3, 1, 2]);
+    assert_eq!(cluster.run_to(75), [3]);
+}
+
+#[test]
+fn stewards_that_hear_each_other_keep_their_order() {
+    let mut cluster = Cluster::new(&[1, 2], &[1, 2, 3]);
+    assert_eq!((cluster.run_to(600), cluster.writes), (vec![1, 2, 3], 1));
+}
+
+#[test]
+fn steward_that_only_reaches_the_api_server_is_not_first_and_the_list_comes_to_rest() {
+    for lonely in [1, 2, 3] {
+        let mut cluster = Cluster::new(&[1, 2, 3], &[1, 2, 3]);
+        cluster.run_to(10);
+        cluster.cut = vec![(1, 2), (1, 3), (2, 3)];
+        cluster
+            .cut
+            .retain(|&(one, other)| lonely == one || lonely == other);
+        assert_ne!(cluster.run_to(55)[0], u64::from(lonely));
+        // Each side removes the other after a minute, and the removed ones add themselves again.
+        let rest = (cluster.run_to(180), cluster.writes);
+        assert_ne!(rest.0[0], u64::from(lonely));
+        assert_eq!((cluster.run_to(360), cluster.writes), rest, "{lonely}");
+    }
+}
+
+#[test]
+fn steward_that_is_not_listed_yet_finds_nobody_silent() {
+    // The others send it no heartbeats, and its writes have failed for a long time.
+    let mut publisher = publisher(3, &[steward(1), steward(2)]);
+    assert_eq!(listed(&publisher.poll(T + NEVER_HEARD * 2).unwrap()), [1, 2, 3]);
+}
+
 #[test]
 fn roster_is_returned_only_when_it_has_changed() {
     let mut publisher = publisher(1, &[steward(1)]);
