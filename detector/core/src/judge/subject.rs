@@ -14,7 +14,7 @@ use crate::judge::thresholds::Threshold;
 use crate::judge::weigh::WeighedEvidence;
 use crate::long_window::LongWindow;
 use crate::message::GoodbyeReason;
-use crate::profile::{MISSING_REPORT_HALF_WINDOWS, Profile};
+use crate::profile::{MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile};
 use crate::time::{Instant, nanos};
 use crate::verdict::{Cause, Causes, Hold, JudgeEvent, Verdict, VerdictInputs};
 
@@ -49,6 +49,9 @@ pub(super) struct Subject {
     pub(super) agent: Option<u64>,
     /// Arrival of the first message under the subject's current key, of any boot.
     pub(super) key_heard_at: Option<Instant>,
+    /// When this steward first learned of a boot of the subject. None after a sign of life that is at least as new.
+    /// Observers also name hosts that died before this steward started, with their old echoes.
+    awaited_since: Option<Instant>,
     /// The last messages of its agent.
     pub(super) health: HostHealth,
 
@@ -104,6 +107,7 @@ impl Subject {
             other_sign: None,
             agent: None,
             key_heard_at: None,
+            awaited_since: None,
             health: HostHealth::new(now),
             suspicion: None,
             storm_silence: None,
@@ -169,6 +173,7 @@ impl Subject {
             recovery,
             agent: self.agent,
             key_heard_at: self.key_heard_at,
+            awaited_since: (self.boot == BootId(0)).then_some(now),
             shares_identity: self.shares_identity,
             sent_verdict: self.sent_verdict,
             reported_hold: self.reported_hold,
@@ -284,6 +289,8 @@ impl Subject {
         now: Instant,
     ) {
         let is_excused = self.health.excuses_silence(&self.records, now);
+        self.awaited_since
+            .take_if(|since| weighed.last_sign >= Some(*since));
         self.dead.drop_old_annotation(weighed.last_sign, profile.window);
         if let Some(silence) = self.dead.update(weighed, is_excused, hold, now) {
             self.recovery.note_survived_silence(silence, now);
@@ -412,7 +419,9 @@ impl Subject {
         let current = self.current_verdict(now);
         // A host that shares its address may never be heard. An operator must learn of it all the same.
         let is_unheard = self.boot == BootId(0) && !self.shares_identity && self.sent_verdict.is_none();
-        if is_unheard || self.sent_verdict == Some(current) {
+        let is_premature =
+            current.verdict == Verdict::Unknown && self.sent_verdict.is_none() && self.is_awaited(now);
+        if is_unheard || is_premature || self.sent_verdict == Some(current) {
             return None;
         }
         self.sent_verdict = Some(current);
@@ -449,6 +458,13 @@ impl Subject {
         self.sent_verdict = None;
     }
 
+    /// Whether this steward has only just learned of the subject, and knows of no sign of life since then. A new steward
+    /// needs seconds to hear all observers and to measure their clocks. Until then, each `Dead` is on hold.
+    fn is_awaited(&self, now: Instant) -> bool {
+        self.awaited_since
+            .is_some_and(|since| now.since(since) < NEW_STEWARD_WAIT)
+    }
+
     fn current_verdict(&self, now: Instant) -> SentVerdict {
         let goodbye_reason = self.health.goodbye_reason(&self.records, now);
         let is_leaving = matches!(
@@ -456,10 +472,10 @@ impl Subject {
             Some(GoodbyeReason::PowerOff | GoodbyeReason::Reboot)
         );
         let inputs = VerdictInputs {
-            known: self.is_known(),
+            known: self.is_known() && self.awaited_since.is_none(),
             degraded: self.health.is_degraded(&self.records, now),
             away: goodbye_reason.is_some() && !is_leaving,
-            partial: self.dead.is_partial(now),
+            partial: self.dead.is_partial(now) && !self.is_awaited(now),
             deaf: self.deaf.is_deaf(),
             leaving: is_leaving,
             dead: self.dead.is_dead(),

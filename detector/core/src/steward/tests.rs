@@ -232,9 +232,11 @@ fn sealed_reports_become_verdicts() {
     assert_eq!(harness.verdicts(0), [Verdict::Unknown, Verdict::Alive]);
     harness.crash(250);
     assert_eq!(harness.verdicts(0)[2..], [Verdict::Dead]);
-    for number in 1..AGENTS {
+    for number in [1, 2] {
         assert_eq!(harness.verdicts(number), [Verdict::Unknown, Verdict::Alive]);
     }
+    // A quorum lists this host before its own heartbeat arrives, and the first verdict waits for that sign of life.
+    assert_eq!(harness.verdicts(3), [Verdict::Alive]);
     let status = harness.steward.status(Instant(harness.now));
     assert_eq!(status.hold, None);
     assert_eq!(status.subjects.len(), AGENTS);

@@ -16,6 +16,7 @@ mod goodbyes;
 mod guards;
 mod keys;
 mod missing_reports;
+mod new_steward;
 mod properties;
 mod reports;
 mod shared_identity;
