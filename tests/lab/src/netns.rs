@@ -23,6 +23,10 @@ use crate::process::{self, Running};
 /// Time limit of a command in [`Namespace::exec`].
 const EXEC_LIMIT: Duration = Duration::from_secs(20);
 
+/// MAC address of a bridge. Without one, it takes the lowest of its ports. That changes when a host boots, and the
+/// other hosts then miss the hub until their ARP entries expire.
+const BRIDGE_MAC: &str = "02:00:00:00:ff:01";
+
 /// A network namespace. It exists as long as this value or a process inside.
 #[derive(Debug)]
 pub struct Namespace {
@@ -180,7 +184,9 @@ impl<'a> Bridge<'a> {
     /// # Errors
     /// Fails if `ip` refuses.
     pub fn create(hub: &'a Namespace, address: &str) -> Result<Self> {
-        hub.exec(&["ip", "link", "add", "br0", "type", "bridge"])?;
+        hub.exec(&[
+            "ip", "link", "add", "br0", "address", BRIDGE_MAC, "type", "bridge",
+        ])?;
         add_address(hub, "br0", address)?;
         hub.exec(&["ip", "link", "set", "br0", "up"])?;
         Ok(Self { hub })

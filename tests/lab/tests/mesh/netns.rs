@@ -50,6 +50,18 @@ fn namespaces_talk_over_a_bridge_until_a_cable_is_pulled() -> Result<()> {
 }
 
 #[test]
+fn bridge_keeps_its_mac_address_when_ports_come_and_go() -> Result<()> {
+    let (hub, one) = (Namespace::create("hub")?, Namespace::create("one")?);
+    let bridge = Bridge::create(&hub, "10.77.0.1/24")?;
+    let address = hub.hardware_address("br0")?;
+    bridge.connect(&one, "one", "10.77.0.2/24")?;
+    assert_eq!(hub.hardware_address("br0")?, address);
+    hub.exec(&["ip", "link", "del", "one"])?;
+    assert_eq!(hub.hardware_address("br0")?, address);
+    Ok(())
+}
+
+#[test]
 fn command_is_killed_when_it_takes_too_long() -> Result<()> {
     let namespace = Namespace::create("slow")?;
     let started = Instant::now();
