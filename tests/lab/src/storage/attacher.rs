@@ -1,7 +1,7 @@
 //! The controller of the lab's CSI drivers. It answers VolumeAttachments, as external-attacher and a driver's
 //! `ControllerPublishVolume` do together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,33 +30,44 @@ const AGAIN: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct Attacher {
     is_over: Arc<AtomicBool>,
+    detaches_fail: Arc<AtomicBool>,
 }
 
 struct Controller {
     /// The network of the storage server.
     network: Arc<Namespace>,
     addresses: BTreeMap<String, Ipv4Addr>,
+    detaches_fail: Arc<AtomicBool>,
+    /// Each volume with each node that has been granted access to it.
+    access: BTreeSet<(String, String)>,
 }
 
 impl Attacher {
     pub(super) fn start(lab: &Lab, network: Arc<Namespace>) -> Result<Self> {
         let hosts = lab.state()?.hosts.into_iter();
         let addresses = hosts.map(|host| (host.name, host.address)).collect();
-        let controller = Controller { network, addresses };
+        let detaches_fail = Arc::<AtomicBool>::default();
+        let mut controller = Controller {
+            network,
+            addresses,
+            detaches_fail: Arc::clone(&detaches_fail),
+            access: BTreeSet::new(),
+        };
         let (hub, kubeconfig) = (lab.hub()?, lab.layout().kubeconfig("admin"));
         let is_over = Arc::new(AtomicBool::new(false));
         let attacher = Self {
             is_over: Arc::clone(&is_over),
+            detaches_fail,
         };
         std::thread::spawn(move || {
-            let run = || -> Result<()> {
+            let mut run = || -> Result<()> {
                 let cluster = Cluster::new(&kubeconfig)?;
                 while !is_over.load(Ordering::Relaxed) {
                     controller.reconcile(&cluster)?;
                 }
                 Ok(())
             };
-            while let Err(error) = hub.enter(run).flatten()
+            while let Err(error) = hub.enter(&mut run).flatten()
                 && !is_over.load(Ordering::Relaxed)
             {
                 eprintln!("the attacher starts again: {error:#}");
@@ -64,6 +75,10 @@ impl Attacher {
             }
         });
         Ok(attacher)
+    }
+
+    pub(super) fn fail_detaches(&self, fail: bool) {
+        self.detaches_fail.store(fail, Ordering::Relaxed);
     }
 }
 
@@ -75,7 +90,7 @@ impl Drop for Attacher {
 
 impl Controller {
     /// Answers all VolumeAttachments, and waits for the next change.
-    fn reconcile(&self, cluster: &Cluster) -> Result<()> {
+    fn reconcile(&mut self, cluster: &Cluster) -> Result<()> {
         let api: Api<VolumeAttachment> = Api::all(cluster.client());
         let list = cluster.run(api.list(&ListParams::default()))?;
         let parameters = PatchParams::default();
@@ -85,14 +100,26 @@ impl Controller {
                 let patch = Patch::Merge(json!({"metadata": {"finalizers": finalizers}}));
                 cluster.run(api.patch(&name, &parameters, &patch))
             };
+            let set_status = |status| {
+                let patch = Patch::Merge(json!({"status": status}));
+                cluster.run(api.patch_status(&name, &parameters, &patch))
+            };
+            let status = attachment.status.clone().unwrap_or_default();
             if attachment.metadata.deletion_timestamp.is_some() {
-                self.set_access(attachment, false)?;
-                set_finalizers(&[])?;
-            } else if !attachment.status.as_ref().is_some_and(|status| status.attached) {
+                if !self.detaches_fail.load(Ordering::Relaxed) {
+                    self.set_access(attachment, false)?;
+                    set_finalizers(&[])?;
+                } else if status.detach_error.is_none() {
+                    set_status(json!({"detachError": {"message": "the storage does not answer"}}))?;
+                }
+            } else if !status.attached {
                 set_finalizers(&[FINALIZER])?;
-                self.set_access(attachment, true)?;
-                let patch = Patch::Merge(json!({"status": {"attached": true}}));
-                cluster.run(api.patch_status(&name, &parameters, &patch))?;
+                if !self.refuses(attachment) {
+                    self.set_access(attachment, true)?;
+                    set_status(json!({"attached": true, "attachError": null}))?;
+                } else if status.attach_error.is_none() {
+                    set_status(json!({"attachError": {"message": "another node has access"}}))?;
+                }
             }
         }
         let version = list.metadata.resource_version.unwrap_or_default();
@@ -105,10 +132,22 @@ impl Controller {
         Ok(())
     }
 
-    /// Grants or revokes the access of the attachment's node, if its driver restricts it.
-    fn set_access(&self, attachment: &VolumeAttachment, is_granted: bool) -> Result<()> {
+    /// Whether the attach fails, because another node has access.
+    fn refuses(&self, attachment: &VolumeAttachment) -> bool {
         let spec = &attachment.spec;
-        if spec.attacher != Driver::Revoking.name() {
+        let is_rival = |(volume, node): &(String, String)| {
+            Some(volume) == spec.source.persistent_volume_name.as_ref() && *node != spec.node_name
+        };
+        spec.attacher == Driver::Revoking.name() && self.access.iter().any(is_rival)
+    }
+
+    /// Grants or revokes the access of the attachment's node, if its driver restricts it.
+    fn set_access(&mut self, attachment: &VolumeAttachment, is_granted: bool) -> Result<()> {
+        let spec = &attachment.spec;
+        if !Driver::ALL
+            .iter()
+            .any(|driver| driver.revokes() && driver.name() == spec.attacher)
+        {
             return Ok(());
         }
         let volume = spec.source.persistent_volume_name.as_deref();
@@ -121,7 +160,14 @@ impl Controller {
             // nft refuses to delete an element that is not there.
             format!("add {element}; delete {element}")
         };
-        self.network.exec(&["nft", &script]).map(drop)
+        self.network.exec(&["nft", &script])?;
+        let pair = (volume.to_owned(), spec.node_name.clone());
+        if is_granted {
+            self.access.insert(pair);
+        } else {
+            self.access.remove(&pair);
+        }
+        Ok(())
     }
 }
 

@@ -41,12 +41,14 @@ pub enum Driver {
     Plain,
     /// It attaches, but a detach leaves the old node its access.
     Attaching,
-    /// Only attached nodes have access, as with a cloud disk.
+    /// Only attached nodes have access, and an attach fails while another node has it, as with a cloud disk.
     Revoking,
+    /// A detach takes the access away, but an attach does not look at other nodes, as with Ceph's blocklist.
+    Blocklisting,
 }
 
 impl Driver {
-    pub(crate) const ALL: [Self; 3] = [Self::Plain, Self::Attaching, Self::Revoking];
+    pub(crate) const ALL: [Self; 4] = [Self::Plain, Self::Attaching, Self::Revoking, Self::Blocklisting];
 
     /// Its name in Kubernetes.
     #[must_use]
@@ -55,7 +57,13 @@ impl Driver {
             Self::Plain => "plain.csi.lab.local",
             Self::Attaching => "attaching.csi.lab.local",
             Self::Revoking => "revoking.csi.lab.local",
+            Self::Blocklisting => "blocklisting.csi.lab.local",
         }
+    }
+
+    /// Whether a detach takes the node's access away.
+    const fn revokes(self) -> bool {
+        matches!(self, Self::Revoking | Self::Blocklisting)
     }
 }
 
@@ -64,7 +72,7 @@ impl Driver {
 pub struct Storage {
     network: Arc<Namespace>,
     next_port: u16,
-    _attacher: Attacher,
+    attacher: Attacher,
 }
 
 /// A volume with ext4. Its server ends with this value, or with the thread that created it.
@@ -87,10 +95,16 @@ impl Storage {
         let network = Arc::new(Namespace::create("storage")?);
         Bridge::existing(&lab.hub()?).connect(&network, "storage", &on_lan(STORAGE))?;
         Ok(Self {
-            _attacher: Attacher::start(lab, Arc::clone(&network))?,
+            attacher: Attacher::start(lab, Arc::clone(&network))?,
             network,
             next_port: FIRST_PORT,
         })
+    }
+
+    /// Lets all detaches fail, or work again. After a failed one, the VolumeAttachment has a `detachError` and keeps its
+    /// finalizer, and its node keeps the access.
+    pub fn fail_detaches(&self, fail: bool) {
+        self.attacher.fail_detaches(fail);
     }
 
     /// Creates a volume, and its PersistentVolume and claim with the same name.
@@ -111,7 +125,7 @@ impl Storage {
             format.args(["-q", "-b", "4096", "-E", &features]).arg(&file),
             LIMIT,
         )?;
-        if driver == Driver::Revoking {
+        if driver.revokes() {
             attacher::restrict(&self.network, name, address.port())?;
         }
         // nbdkit changes the signal at its parent's end to SIGTERM, and then waits for the connections of dead nodes.
@@ -162,7 +176,7 @@ impl Volume {
     /// Number of packets that the server has rejected, because their node was not attached.
     ///
     /// # Errors
-    /// Fails unless the driver is [`Driver::Revoking`].
+    /// Fails unless the driver revokes access.
     pub fn rejected_packets(&self) -> Result<u64> {
         attacher::rejected_packets(&self.network, &self.name)
     }

@@ -3,6 +3,7 @@
 //! same. `bench failover --production` measures the times.
 
 mod databases;
+mod detaches;
 mod gate;
 mod leaders;
 mod reports;
