@@ -158,7 +158,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     }
     let mut needs = vec![Need::KernelPrograms, Need::Mesh];
     needs.extend(options.bench.needs_cluster().then_some(Need::Cluster));
-    if matches!(options.bench, Bench::Stateful(_)) {
+    if matches!(options.bench, Bench::Chaos(_) | Bench::Stateful(_)) {
         needs.extend([Need::Helm, Need::Databases]);
     }
     needs.extend(options.bench.needs_guests().then_some(Need::Guests));
@@ -176,7 +176,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     };
     let programs: &[&str] = if options.bench.needs_guests() {
         &["guests", "guest_init", "signals_host", "lab"]
-    } else if matches!(options.bench, Bench::Failover(_)) {
+    } else if matches!(options.bench, Bench::Chaos(_) | Bench::Failover(_)) {
         &["lab", "webhook"]
     } else {
         &["lab"]

@@ -35,6 +35,8 @@ pub(crate) enum Request {
     Resume(String),
     /// Kills only the agents of a host, with SIGKILL. The answer is their number.
     KillAgent(String),
+    /// Starts the components in the hub again that have ended.
+    Revive,
     /// Gives agents and stewards other settings.
     Detector(DetectorOptions),
     /// Gives every kube-proxy other settings.

@@ -150,6 +150,8 @@ fn set_up_host(spec: &HostSpec) -> Result<()> {
     mount_bind(&lib, "/var/lib").context("mounting /var/lib")?;
     mount_bind(&log, "/var/log").context("mounting /var/log")?;
     mount("tmpfs", "/run", "tmpfs", MountFlags::empty(), None).context("mounting /run")?;
+    // An agent arms no gate in a container without this file. A lab's host has one link, so nothing can pass its gate.
+    fs::write("/run/unsafe-gate-in-container", "").context("allowing the gate")?;
     // The machine's file system has the pins of its own agent.
     while unmount("/sys/fs/bpf", UnmountFlags::DETACH).is_ok() {}
     if spec.hides_cpu_groups {

@@ -13,7 +13,7 @@ use crate::cache::Cache;
 use crate::control::{self, Request, State, send_request};
 use crate::kubeconfig::{self, Credential};
 use crate::layout::Layout;
-use crate::machine::Cut;
+use crate::machine::{Cut, Power};
 use crate::netns::Namespace;
 use crate::options::{DetectorOptions, Options, ProxyOptions};
 use crate::progress::Progress;
@@ -137,9 +137,22 @@ impl Lab {
     /// # Errors
     /// Fails if it is not off, or not Ready within 90 seconds.
     pub fn heal(&self, host: &str) -> Result<String> {
-        let boot_id: String = send_request(&self.layout, &Request::Heal(host.to_owned()))?;
+        let boot_id = self.switch_on(host)?;
         self.await_ready(host, &boot_id)?;
         Ok(boot_id)
+    }
+
+    /// Cuts a host's power, unless it is off already.
+    pub(crate) fn switch_off(&self, host: &str) -> Result<()> {
+        let Err(error) = self.cut(host) else { return Ok(()) };
+        let mut hosts = self.state()?.hosts.into_iter();
+        let is_off = hosts.any(|found| found.name == host && found.power == Power::Off);
+        if is_off { Ok(()) } else { Err(error) }
+    }
+
+    /// Boots a host that is off, and returns its new boot id. It does not wait for the Node.
+    pub(crate) fn switch_on(&self, host: &str) -> Result<String> {
+        send_request(&self.layout, &Request::Heal(host.to_owned()))
     }
 
     /// Stops all processes of a host. Its kernel still runs. Returns the number of processes.
@@ -165,6 +178,11 @@ impl Lab {
     /// Fails if the host is not on.
     pub fn kill_agent(&self, host: &str) -> Result<usize> {
         send_request(&self.layout, &Request::KillAgent(host.to_owned()))
+    }
+
+    /// Starts the components of the control plane in the hub again that have ended. It does not wait for them.
+    pub(crate) fn revive_control_plane(&self) -> Result<()> {
+        send_request(&self.layout, &Request::Revive)
     }
 
     /// Applies other settings of agents and stewards. Waits until Kubernetes has replaced the pods whose settings

@@ -75,14 +75,15 @@ impl Machine {
     }
 
     /// Fails if the host has ended without a power cut. One that has asked for a reboot is off until it is healed.
-    pub(crate) fn check(&mut self, layout: &Layout) -> Result<()> {
+    pub(crate) fn check(&mut self, layout: &Layout, switch: &LinkSwitch) -> Result<()> {
         if self.power == Power::On
             && let Some(status) = self.init.child().try_wait()?
         {
             // This is how reboot(2) ends a PID namespace.
             if status.signal() == Some(libc::SIGHUP) {
                 self.power = Power::Off;
-                return Ok(());
+                // Its gate has ended with its mounts, but this kernel would still send what its sockets hold.
+                return Ok(switch.set(&self.host.name(), false)?);
             }
             let log = layout.log(&format!("{}/init", self.host.name()));
             bail!(

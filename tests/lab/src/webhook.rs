@@ -53,6 +53,8 @@ pub enum Rule {
     ValidatePods,
     /// It validates CREATE and UPDATE of Nodes.
     ValidateNodes,
+    /// It validates CREATE, UPDATE and DELETE of both.
+    ValidateBoth,
     /// It adds the label [`MUTATED`] to new pods, like a sidecar injector.
     MutatePods,
 }
@@ -160,7 +162,7 @@ impl Running {
                 "rules": [{
                     "apiGroups": [""],
                     "apiVersions": ["v1"],
-                    "resources": [rule.resource()],
+                    "resources": rule.resources(),
                     "operations": rule.operations(),
                 }],
             }],
@@ -219,21 +221,22 @@ impl Running {
 impl Rule {
     const fn configuration(self) -> &'static str {
         match self {
-            Self::ValidatePods | Self::ValidateNodes => "ValidatingWebhookConfiguration",
+            Self::ValidatePods | Self::ValidateNodes | Self::ValidateBoth => "ValidatingWebhookConfiguration",
             Self::MutatePods => "MutatingWebhookConfiguration",
         }
     }
 
-    const fn resource(self) -> &'static str {
+    const fn resources(self) -> &'static [&'static str] {
         match self {
-            Self::ValidatePods | Self::MutatePods => "pods",
-            Self::ValidateNodes => "nodes",
+            Self::ValidatePods | Self::MutatePods => &["pods"],
+            Self::ValidateNodes => &["nodes"],
+            Self::ValidateBoth => &["pods", "nodes"],
         }
     }
 
     const fn operations(self) -> &'static [&'static str] {
         match self {
-            Self::ValidatePods => &["CREATE", "UPDATE", "DELETE"],
+            Self::ValidatePods | Self::ValidateBoth => &["CREATE", "UPDATE", "DELETE"],
             Self::ValidateNodes => &["CREATE", "UPDATE"],
             Self::MutatePods => &["CREATE"],
         }
@@ -242,7 +245,7 @@ impl Rule {
     /// Path and body of a request that reaches the webhook, and changes nothing.
     fn probe(self) -> (&'static str, Value) {
         match self {
-            Self::ValidatePods | Self::MutatePods => (
+            Self::ValidatePods | Self::ValidateBoth | Self::MutatePods => (
                 "/api/v1/namespaces/default/pods?dryRun=All",
                 json!({"metadata": {"name": PROBE}, "spec": {"containers": [{"name": PROBE, "image": images::PAUSE}]}}),
             ),

@@ -11,9 +11,10 @@ mod guests;
 mod lab;
 
 pub use self::bench::{
-    ApiServerOptions, Bench, BenchOptions, CostOptions, DetectionOptions, Echo, EchoOptions, FailoverOptions,
-    OverheadOptions, PapersOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions, Setting,
-    SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions,
+    ApiServerOptions, Bench, BenchOptions, ChaosOptions, CostOptions, DetectionOptions, Echo, EchoOptions,
+    FailoverOptions, OverheadOptions, PapersOptions, PeerName, PeersOptions, PeersRow, Realtime,
+    ScaleOptions, Setting, SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart,
+    TradeoffOptions,
 };
 pub use self::demo::DemoOptions;
 pub use self::guests::GuestOptions;

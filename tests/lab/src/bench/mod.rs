@@ -1,6 +1,7 @@
 //! `lab bench …`: measures on this machine what the project promises.
 
 mod api_server;
+mod chaos;
 pub mod cost;
 pub mod cuts;
 mod detection;
@@ -33,6 +34,7 @@ pub fn run(options: &BenchOptions) -> Result<ExitCode> {
     let detector = || required_detector(options.detector.as_deref());
     match &options.bench {
         Bench::ApiServer(options) => api_server::run(options, detector()?),
+        Bench::Chaos(options) => chaos::run(options, detector()?),
         Bench::Detection(options) => detection::run(options, detector()?),
         Bench::Echo(options) => echo::run(options, detector()?),
         Bench::Failover(options) => match &options.production {

@@ -136,18 +136,22 @@ impl<'a> Database<'a> {
         self.first_commit(since).context("no commit")
     }
 
+    /// Number of rows that the client saw committed, and that the database does not have.
+    pub(crate) fn lost_rows(&self) -> Result<usize> {
+        let commits = self.writer.commits();
+        let stored = query(self.lab, self.engine, "SELECT id FROM lab.entries")?;
+        let stored: BTreeSet<u64> = stored.lines().map(str::parse).collect::<Result<_, _>>()?;
+        let keys = commits.iter().map(|commit| commit.sent.monotonic_ns);
+        Ok(keys.filter(|key| !stored.contains(key)).count())
+    }
+
     /// Compares the rows with the client's, stops the database, and checks its volume.
     ///
     /// # Errors
     /// Fails if the database does not answer, or does not stop.
     pub fn audit(mut self) -> Result<Audit> {
         self.writer.stop()?;
-        let stored = query(self.lab, self.engine, "SELECT id FROM lab.entries")?;
-        let stored: BTreeSet<u64> = stored.lines().map(str::parse).collect::<Result<_, _>>()?;
-        let commits = self.writer.commits();
-        let lost = commits
-            .iter()
-            .filter(|commit| !stored.contains(&commit.sent.monotonic_ns));
+        let lost_rows = self.lost_rows()?;
         let node = self.node()?;
         self.lab
             .kubectl(&["scale", self.engine.workload(), "--replicas=0"])?;
@@ -157,8 +161,8 @@ impl<'a> Database<'a> {
         Ok(Audit {
             mounts: writers.mounts.len(),
             second_writes: writers.second_writes,
-            rows: commits.len(),
-            lost_rows: lost.count(),
+            rows: self.writer.commits().len(),
+            lost_rows,
             damage: self
                 .volume
                 .check_file_system()

@@ -102,7 +102,7 @@ impl Fence {
         Some(self.record.as_ref()?.split_once('/')?.1)
     }
 
-    fn of(node: Node) -> Self {
+    pub(crate) fn of(node: Node) -> Self {
         let is_ready = is_ready(&node, None);
         let mut annotations = node.metadata.annotations.unwrap_or_default();
         let mut taints = node.spec.and_then(|spec| spec.taints).into_iter().flatten();

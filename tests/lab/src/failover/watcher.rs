@@ -138,10 +138,14 @@ fn watch(
             let all = WatchParams::default();
             let pods = all.clone().labels(&format!("app={app}"));
             let slices = all.clone().labels(&format!("kubernetes.io/service-name={app}"));
+            let note = |object| {
+                let at = Moment::now();
+                changes.lock().unwrap_or_else(PoisonError::into_inner).push(Change { at, object });
+            };
             tokio::select! {
-                () = follow(Api::<Node>::all(client.clone()), all, changes, |node, _| of_node(&node)) => {}
-                () = follow(Api::<Pod>::namespaced(client.clone(), namespace), pods, changes, of_pod) => {}
-                () = follow(Api::<EndpointSlice>::namespaced(client, namespace), slices, changes, of_slice) => {}
+                () = follow(Api::<Node>::all(client.clone()), all, |node, _| note(of_node(&node))) => {}
+                () = follow(Api::<Pod>::namespaced(client.clone(), namespace), pods, |pod, gone| note(of_pod(pod, gone))) => {}
+                () = follow(Api::<EndpointSlice>::namespaced(client, namespace), slices, |slice, gone| note(of_slice(slice, gone))) => {}
                 _ = stopped => {}
             }
             anyhow::Ok(())
@@ -150,23 +154,11 @@ fn watch(
 }
 
 /// Watches one kind of objects. An ended watch is started again. Each watch first delivers all objects that
-/// exist.
-async fn follow<K>(
-    api: Api<K>,
-    parameters: WatchParams,
-    changes: &Mutex<Vec<Change>>,
-    reduce: impl Fn(K, bool) -> ObjectState,
-) where
+/// exist. `note` also learns whether the object is gone.
+pub(crate) async fn follow<K>(api: Api<K>, parameters: WatchParams, note: impl Fn(K, bool))
+where
     K: Resource + Clone + DeserializeOwned + std::fmt::Debug,
 {
-    let note = |object: K, gone: bool| {
-        let at = Moment::now();
-        let object = reduce(object, gone);
-        changes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .push(Change { at, object });
-    };
     loop {
         if let Ok(events) = api.watch(&parameters, "0").await {
             let mut events = std::pin::pin!(events);

@@ -253,7 +253,7 @@ impl Supervisor {
                 component.check()?;
             }
             for machine in &mut self.machines {
-                machine.check(&self.layout)?;
+                machine.check(&self.layout, &self.switch)?;
             }
             if Instant::now() > deadline {
                 let lines = last_lines(&self.layout.log(log), 12);

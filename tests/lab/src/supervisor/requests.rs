@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use super::component::Component;
 use super::{Supervisor, Wake, hub_delay};
 use crate::control::{self, HostState, Request, State};
 use crate::machine::{Machine, Power};
@@ -51,6 +52,14 @@ impl Supervisor {
                 let init = self.machine(name, Power::On)?.init();
                 let killed = processes::signal_role(init, "detector", "agent", Signal::KILL)?;
                 Ok(json!(killed))
+            }
+            Request::Revive => {
+                for component in &mut self.components {
+                    if component.check().is_err() {
+                        *component = Component::start(component.service.clone())?;
+                    }
+                }
+                Ok(Value::Null)
             }
             Request::Detector(options) => self.reconfigure(options),
             Request::Proxy(options) => {
@@ -145,6 +154,18 @@ impl Supervisor {
     }
 
     fn state(&mut self) -> State {
+        let components = self
+            .components
+            .iter_mut()
+            .filter_map(|component| component.check().err());
+        let machines = self
+            .machines
+            .iter_mut()
+            .filter_map(|machine| machine.check(&self.layout, &self.switch).err());
+        let ended = components
+            .chain(machines)
+            .map(|error| error.to_string())
+            .collect();
         let roles = |host: Host| {
             let control_plane = self
                 .control_plane_on(host)
@@ -166,19 +187,10 @@ impl Supervisor {
             network: machine.network(),
         };
         let hosts = self.machines.iter().map(host).collect();
-        let components = self
-            .components
-            .iter_mut()
-            .filter_map(|component| component.check().err());
-        let machines = self
-            .machines
-            .iter_mut()
-            .filter_map(|machine| machine.check(&self.layout).err());
-        let ended = components.chain(machines);
         State {
             supervisor: std::process::id(),
             hosts,
-            ended: ended.map(|error| error.to_string()).collect(),
+            ended,
             client: self.client.path(),
             programs: self.setup.programs.clone(),
         }

@@ -1,6 +1,7 @@
 //! Options of `bench`, with one file for each bench.
 
 mod api_server;
+mod chaos;
 mod cost;
 mod detection;
 mod echo;
@@ -22,6 +23,7 @@ use clap::{Args, Subcommand};
 use crate::absolute_path;
 
 pub use self::api_server::ApiServerOptions;
+pub use self::chaos::ChaosOptions;
 pub use self::cost::CostOptions;
 pub use self::detection::{DetectionOptions, Realtime};
 pub use self::echo::{Echo, EchoOptions};
@@ -52,6 +54,8 @@ pub struct BenchOptions {
 pub enum Bench {
     /// Memory of a steward, load of a real API server and time to the first write, with thousands of Nodes
     ApiServer(ApiServerOptions),
+    /// Random faults, several at once, in a cluster with databases: whether the detector ever does harm
+    Chaos(ChaosOptions),
     /// Costs of the kernel programs that read signals, for other work on the host
     Cost(CostOptions),
     /// From a power cut to the verdict of the stewards: agents and three stewards with a static roster
@@ -84,7 +88,10 @@ impl Bench {
     /// Whether the bench needs the control plane of Kubernetes.
     #[must_use]
     pub fn needs_cluster(&self) -> bool {
-        matches!(self, Self::ApiServer(_) | Self::Failover(_) | Self::Stateful(_))
+        matches!(
+            self,
+            Self::ApiServer(_) | Self::Chaos(_) | Self::Failover(_) | Self::Stateful(_)
+        )
     }
 
     /// Whether the program `guests` runs the bench.

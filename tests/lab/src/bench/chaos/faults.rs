@@ -1,0 +1,254 @@
+//! Causes the faults of a round, each on a thread of its own, and ends them.
+
+use std::collections::BTreeMap;
+use std::os::fd::OwnedFd;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use serde::Serialize;
+
+use super::schedule::{Fault, Kind, LAST_COMMIT, Program, When};
+use super::witness::Log;
+use crate::components::{API_SERVER, ETCD};
+use crate::control::HostState;
+use crate::database::Database;
+use crate::failover::gate::host;
+use crate::failover::stateful::Move;
+use crate::lab::Lab;
+use crate::mesh::load::Load;
+use crate::netns::Bridge;
+use crate::power::Power;
+use crate::process::Running;
+use crate::storage::Storage;
+use crate::topology::{CLIENT, HUB, STORAGE};
+use crate::{detector, processes, webhook};
+
+/// Interval in which a fault checks whether its time has come.
+const PACE: Duration = Duration::from_millis(4);
+
+/// A fault as it happened. Times are in ms from the start of its round.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Caused {
+    pub(super) kind: Kind,
+    pub(super) hosts: Vec<String>,
+    pub(super) from: u64,
+    pub(super) until: u64,
+}
+
+/// All that the faults of one round act on.
+pub(super) struct Faults<'a> {
+    pub(super) lab: &'a Lab,
+    pub(super) storage: &'a Storage,
+    pub(super) load: &'a Load,
+    pub(super) log: &'a Log,
+    /// The victim's database.
+    pub(super) database: &'a Database<'a>,
+    /// The victim, and then the other hosts.
+    pub(super) hosts: Vec<String>,
+    /// Number of faults that keep each host off. A host without power is only stopped and has no link, so whoever
+    /// continues a process or restores a link holds this lock too.
+    pub(super) off: Mutex<BTreeMap<String, usize>>,
+}
+
+impl Faults<'_> {
+    /// Returns when all faults have ended. The result leaves out those that found nothing to hit.
+    pub(super) fn cause(&self, faults: &[Fault]) -> Result<Vec<Caused>> {
+        let mut caused = std::thread::scope(|scope| {
+            let start = |(number, fault)| {
+                scope.spawn(move || self.run(number, fault).with_context(|| format!("{fault:?}")))
+            };
+            let threads: Vec<_> = faults.iter().enumerate().map(start).collect();
+            let ended = threads
+                .into_iter()
+                .map(|thread| thread.join().map_err(|_| anyhow!("a fault panicked"))?);
+            ended.filter_map(Result::transpose).collect::<Result<Vec<_>>>()
+        })?;
+        caused.sort_by_key(|fault| fault.from);
+        Ok(caused)
+    }
+
+    fn run(&self, number: usize, fault: &Fault) -> Result<Option<Caused>> {
+        let names = fault
+            .hosts
+            .iter()
+            .filter_map(|index| self.hosts.get(usize::from(*index)));
+        let mut hosts: Vec<String> = names.cloned().collect();
+        let first = hosts.first().cloned().unwrap_or_default();
+        self.wait(fault.from);
+        let (kind, from) = (fault.kind, self.log.now());
+        let wait = || {
+            self.wait(fault.until);
+            Ok(())
+        };
+        let (sent, received) = (format!("iifname \"{first}\""), format!("oifname \"{first}\""));
+        match kind {
+            Kind::Power | Kind::Reboot => self.without_power(&first, wait)?,
+            Kind::Fence => self.without_power(&first, || {
+                // The command may refuse, as it would for a real operator. It ends before the host boots.
+                let mut command = detector::cluster(self.lab.layout());
+                self.lab.hub()?.enter_command(&mut command);
+                let output = std::fs::File::options()
+                    .create(true)
+                    .append(true)
+                    .open(self.lab.layout().log("fence"))?;
+                command
+                    .args(["fence", &first, "--yes"])
+                    .stdout(output.try_clone()?)
+                    .stderr(output);
+                let _running = Running::start(command)?;
+                wait()
+            })?,
+            Kind::Cable => {
+                self.set_links(&hosts, false)?;
+                wait()?;
+                self.set_links(&hosts, true)?;
+            }
+            Kind::Gap => self.dropping(number, &[&sent, &received], wait)?,
+            Kind::Mute => self.dropping(number, &[&sent], wait)?,
+            Kind::Deaf => self.dropping(number, &[&received], wait)?,
+            Kind::OnlyStorage => {
+                let kept = format!("{{ {STORAGE}, {CLIENT} }}");
+                let rules = [
+                    format!("{sent} ip daddr != {kept}"),
+                    format!("{received} ip saddr != {kept}"),
+                ];
+                self.dropping(number, &[&rules[0], &rules[1]], wait)?;
+            }
+            Kind::Freeze(program) | Kind::Kill(program) => {
+                let found = self.find(program, &hosts)?;
+                if found.is_empty() {
+                    return Ok(None);
+                }
+                hosts.retain(|name| {
+                    found
+                        .iter()
+                        .any(|(on, _)| on.as_ref().is_some_and(|on| on.name == *name))
+                });
+                let kills = kind == Kind::Kill(program);
+                self.signal(&found, if kills { Signal::KILL } else { Signal::STOP })?;
+                wait()?;
+                if kills {
+                    self.lab.revive_control_plane()?;
+                } else {
+                    self.signal(&found, Signal::CONT)?;
+                }
+            }
+            Kind::FailingDetaches => {
+                self.storage.fail_detaches(true);
+                wait()?;
+                self.storage.fail_detaches(false);
+            }
+            Kind::BusyCpus => {
+                self.load.on(HUB.into())?;
+                wait()?;
+                self.load.off()?;
+            }
+            Kind::Guess => Move::watch(self.lab, self.database)?.force_without_proof()?,
+        }
+        Ok(Some(Caused {
+            kind,
+            hosts,
+            from,
+            until: self.log.now(),
+        }))
+    }
+
+    fn wait(&self, when: When) {
+        let commit = || self.hosts.first().and_then(|victim| self.log.commit(victim));
+        let due = || match when {
+            When::At(at) => at,
+            When::AfterCommit(after) => commit().map_or(LAST_COMMIT, |at| at.min(LAST_COMMIT)) + after,
+        };
+        while self.log.now() < due() {
+            std::thread::sleep(PACE);
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.off.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn without_power(&self, name: &str, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+        {
+            let mut off = self.lock();
+            *off.entry(name.to_owned()).or_default() += 1;
+            self.lab.switch_off(name)?;
+        }
+        meanwhile()?;
+        let mut off = self.lock();
+        let faults = off.entry(name.to_owned()).or_default();
+        *faults -= 1;
+        if *faults == 0 {
+            self.lab.switch_on(name)?;
+        }
+        Ok(())
+    }
+
+    fn set_links(&self, names: &[String], up: bool) -> Result<()> {
+        let (_lock, state, hub) = (self.lock(), self.lab.state()?, self.lab.hub()?);
+        let mut on = state
+            .hosts
+            .iter()
+            .filter(|host| host.power == Power::On && names.contains(&host.name));
+        on.try_for_each(|host| Bridge::existing(&hub).set_link(&host.name, up))
+    }
+
+    /// Drops the packets that match these rules in the bridge, also those from and to the hub itself.
+    fn dropping(&self, number: usize, rules: &[&str], meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+        let rules: String = rules.iter().map(|rule| format!("{rule} drop; ")).collect();
+        let chains = ["prerouting", "postrouting"]
+            .map(|hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }};"));
+        let (hub, table) = (self.lab.hub()?, format!("table bridge fault{number}"));
+        hub.exec(&["nft", &format!("{table} {{ {} }}", chains.join(" "))])?;
+        meanwhile()?;
+        hub.exec(&["nft", &format!("delete {table}")]).map(drop)
+    }
+
+    /// The processes of a program on these hosts, or in the hub.
+    fn find(&self, program: Program, names: &[String]) -> Result<Vec<(Option<HostState>, OwnedFd)>> {
+        let state = self.lab.state()?;
+        let hosts = state
+            .hosts
+            .into_iter()
+            .filter(|host| host.power == Power::On && names.contains(&host.name));
+        let roots: Vec<_> = match program {
+            Program::ApiServer | Program::Etcd => vec![(state.supervisor, None)],
+            _ => hosts.map(|host| (host.init, Some(host))).collect(),
+        };
+        let mut found = Vec::new();
+        for (root, on) in roots {
+            let role = |role| anyhow::Ok(processes::find_role(root, "detector", role)?.first().copied());
+            let process = match program {
+                Program::Steward => role("steward")?,
+                Program::Agent => role("agent")?,
+                Program::ApiServer => processes::find_program(root, API_SERVER)?,
+                Program::Etcd => processes::find_program(root, ETCD)?,
+                Program::Kubelet => processes::find_program(root, "kubelet")?,
+                Program::Webhook => processes::find_program(root, webhook::NAME)?,
+            };
+            // Unlike its number, the descriptor of a process that has ended never names another one.
+            let descriptor = process.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+            found.extend(descriptor.map(|descriptor| (on, descriptor)));
+        }
+        Ok(found)
+    }
+
+    fn signal(&self, processes: &[(Option<HostState>, OwnedFd)], signal: Signal) -> Result<()> {
+        for (on, process) in processes {
+            let lock = on
+                .as_ref()
+                .filter(|_| signal == Signal::CONT)
+                .map(|on| (self.lock(), on));
+            if let Some((_, on)) = &lock
+                && host(self.lab, &on.name)?.power != Power::On
+            {
+                continue;
+            }
+            // Another fault may have killed it.
+            let _ = pidfd_send_signal(process, signal);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! `bench chaos`, run as a user runs it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use detector_lab::process;
+use serde_json::Value;
+
+use crate::{LAB, detector};
+
+/// The start of the lab, the rounds, and the longest wait for the calm.
+const LIMIT: Duration = Duration::from_mins(18);
+
+/// Runs the bench. Returns what it printed, and the rounds of its report.
+fn chaos(arguments: &[&str]) -> Result<(Result<String>, Vec<Value>)> {
+    let folder = tempfile::tempdir()?;
+    let json = folder.path().join("chaos.json");
+    let mut command = Command::new(LAB);
+    process::die_with_parent(&mut command);
+    command
+        .args(["bench", "chaos"])
+        .args(arguments)
+        .arg("--json")
+        .arg(&json)
+        .arg("--detector")
+        .arg(detector());
+    let printed = process::output(&mut command, LIMIT);
+    let report: Value =
+        serde_json::from_slice(&std::fs::read(json).with_context(|| format!("{printed:?}"))?)?;
+    let rounds = report
+        .get("rounds")
+        .and_then(Value::as_array)
+        .context("no rounds")?;
+    Ok((printed, rounds.clone()))
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn three_minutes_of_random_faults() -> Result<()> {
+    let (printed, rounds) = chaos(&["--minutes=3", "--seed=1"])?;
+    eprintln!("{}", printed?);
+    let moves = rounds.iter().filter_map(|round| round.get("moves")?.as_array());
+    ensure!(
+        moves.flatten().count() > 0,
+        "no database was forced, so this shows nothing"
+    );
+    Ok(())
+}
+
+/// Without this, the other test could pass because its judges see nothing.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn control_without_a_proof_fails_with_a_second_writer() -> Result<()> {
+    let (printed, _) = chaos(&["--control", "--seed=2"])?;
+    let printed = format!("{:#}", printed.err().context("the control has passed")?);
+    for text in [
+        "seed 2",
+        "fault Guess",
+        "VIOLATION in round 1",
+        "postgres has",
+        "second writes",
+    ] {
+        ensure!(printed.contains(text), "no {text:?} in: {printed}");
+    }
+    Ok(())
+}
