@@ -95,6 +95,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
         return Ok(ExitCode::SUCCESS);
     };
     print(&announcement)?;
+    print(&plan.data_warning())?;
     let question = format!(
         "If {node} still runs, two pods write to one volume and can destroy its data. Is the machine off?"
     );

@@ -126,7 +126,7 @@ impl Api {
             .map(|node| node.name.clone());
         let work = if node.is_some() { Work::Started } else { Work::Bind };
         let bound = self.server.update_pod(uid, |pod| {
-            (pod.node, pod.bound_ms) = (node.unwrap_or_default(), timestamp(now))
+            (pod.node, pod.bound_ms) = (node.unwrap_or_default(), timestamp(now));
         });
         if bound.is_some() {
             self.work.push(now + START, work(uid.to_owned()));
