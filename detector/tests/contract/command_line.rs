@@ -519,6 +519,7 @@ fn plan_keeps_its_options_and_words() {
             pod: "shop/web".to_owned(),
             action,
             why: "so".to_owned(),
+            stay_reason: None,
             wait: None,
         };
         let json = format!("{{\"pod\":\"shop/web\",\"action\":\"{word}\",\"why\":\"so\"}}");

@@ -63,9 +63,9 @@ fn hostname(outcome: &Outcome) -> Option<String> {
 }
 
 /// Whether a pod stays because two of it must not run at once. A proof moves it, unless its data is on the node.
-fn runs_once(row: &PlannedPod) -> bool {
+const fn runs_once(row: &PlannedPod) -> bool {
     matches!(
-        StayReason::from_text(&row.why),
+        row.stay_reason,
         Some(
             StayReason::StatefulSet
                 | StayReason::OtherController

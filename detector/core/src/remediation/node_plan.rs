@@ -60,6 +60,9 @@ pub struct PlannedPod {
     pub action: PlannedAction,
     /// The reason, for people.
     pub why: String,
+    /// The same for programs. None: it is replaced, or its whole node is left alone.
+    #[serde(skip)]
+    pub stay_reason: Option<StayReason>,
     /// What its delete waits for. None: it is not deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<DeleteWait>,
@@ -403,7 +406,7 @@ impl NodePlan {
     }
 
     fn plan_pod(&self, pod: &Pod) -> Option<PlannedPod> {
-        let mut wait = None;
+        let (mut wait, mut stay_reason) = (None, None);
         let (action, mut why) = if let Some(reason) = self.left_alone {
             let why = format!("the whole node is left alone: {reason}");
             (PlannedAction::Ignore, why)
@@ -424,10 +427,15 @@ impl NodePlan {
                     wait = Some(reason.wait());
                     (PlannedAction::Delete, why_deleted(pod, &reason))
                 }
-                PodAction::Stay(reason) if reason.is_marked() => {
-                    (PlannedAction::Stay, reason.text().to_owned())
+                PodAction::Stay(reason) => {
+                    stay_reason = Some(reason);
+                    let action = if reason.is_marked() {
+                        PlannedAction::Stay
+                    } else {
+                        PlannedAction::Ignore
+                    };
+                    (action, reason.text().to_owned())
                 }
-                PodAction::Stay(reason) => (PlannedAction::Ignore, reason.text().to_owned()),
             }
         };
         if let Some((kind, name)) = self.unreadable_object(pod) {
@@ -439,6 +447,7 @@ impl NodePlan {
             pod: pod.id.to_string(),
             action,
             why,
+            stay_reason,
             wait,
             force: None,
         })

@@ -220,3 +220,14 @@ fn read_only_mount_of_a_disk_is_not_enough_for_the_proof_storage() {
         Some(Proof::Storage)
     );
 }
+
+#[test]
+fn advice_also_counts_a_pod_whose_claim_was_not_read() {
+    let mut objects = objects();
+    objects.retain(|object| object["kind"] != "PersistentVolumeClaim");
+    let table = plan_with(&objects, None).table();
+    assert!(
+        table.contains("(not read: PersistentVolumeClaim disk)") && table.contains("force may move 2 more"),
+        "{table}"
+    );
+}
