@@ -82,6 +82,15 @@ groups:
           summary: "{{ $value }} nodes are fenced, and get no pods until their hosts reboot."
           description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
 
+      - alert: NodeFailureDetectorWorkloadIsSuspect
+        expr: max by (workload, hosts) (node_failure_detector_suspect_workload) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.workload }} may kill its hosts: it was on {{ $labels.hosts }} when they died."
+          description: Its young pods are left to Kubernetes for an hour. Read the kernel logs of these hosts, and scale the workload down if it is the cause.
+
       - alert: NodeFailureDetectorLosesProbes
         expr: node_failure_detector_probe_loss_ratio > 0.1
         for: 10m

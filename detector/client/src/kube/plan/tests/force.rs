@@ -172,8 +172,8 @@ fn pods_that_block_the_gate_are_named() {
     let mut spared = pod("spared", "worker-1", &owner("DaemonSet", "spared"), &json!([]));
     spared["metadata"]["annotations"] = json!({"node-failure-detector.io/remediation": "off"});
     let mut objects = with_disk(&[spared]);
-    objects[7]["spec"]["accessModes"] = json!(["ReadWriteMany"]);
-    objects[7]["spec"]["volumeMode"] = json!("Block");
+    objects[8]["spec"]["accessModes"] = json!(["ReadWriteMany"]);
+    objects[8]["spec"]["volumeMode"] = json!("Block");
     assert!(!plan_with(&objects, Some(&[])).table().contains("Gate"));
 
     let mut armed = objects.clone();
