@@ -160,7 +160,9 @@ fn play(lab: &Lab, wanted: &ChaosOptions, records: &mut Vec<Record>) -> Result<(
     for (number, round) in rounds.take_while(|_| Instant::now() < end) {
         if !records.is_empty() && records.len().is_multiple_of(ROUNDS_OF_STEWARDS) {
             lab.restart_stewards()?;
-            chaos.await_calm()?;
+            chaos
+                .await_calm()
+                .context("VIOLATION after all stewards were replaced")?;
         }
         let mut record = Record {
             round: number,
@@ -223,7 +225,7 @@ struct Chaos<'a> {
 impl Chaos<'_> {
     fn await_calm(&self) -> Result<()> {
         let left = calm::wait(self.lab, &self.databases);
-        ensure!(left.is_empty(), "no calm without any fault: {left:#?}");
+        ensure!(left.is_empty(), "no calm after {:?}: {left:#?}", calm::LIMIT);
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::TryStreamExt;
@@ -25,6 +25,8 @@ const FINALIZER: &str = "lab.local/attacher";
 const WATCH_SECONDS: u32 = 2;
 /// Delay after an error.
 const AGAIN: Duration = Duration::from_millis(200);
+/// Time in which no further error is printed. Each try fails while the API server is down.
+const QUIET: Duration = Duration::from_secs(60);
 
 /// A thread that works until this value is dropped.
 #[derive(Debug)]
@@ -67,10 +69,14 @@ impl Attacher {
                 }
                 Ok(())
             };
+            let mut printed: Option<Instant> = None;
             while let Err(error) = hub.enter(&mut run).flatten()
                 && !is_over.load(Ordering::Relaxed)
             {
-                eprintln!("the attacher starts again: {error:#}");
+                if printed.is_none_or(|at| at.elapsed() > QUIET) {
+                    eprintln!("the attacher starts again: {error:#}");
+                    printed = Some(Instant::now());
+                }
                 std::thread::sleep(AGAIN);
             }
         });
