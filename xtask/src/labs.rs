@@ -157,9 +157,10 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         return start(&program, &[]);
     }
     let mut needs = vec![Need::KernelPrograms, Need::Mesh];
-    needs.extend(options.bench.needs_cluster().then_some(Need::Cluster));
-    if matches!(options.bench, Bench::Chaos(_) | Bench::Stateful(_)) {
-        needs.extend([Need::Helm, Need::Databases]);
+    match options.bench {
+        Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
+        Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),
+        _ => needs.extend(options.bench.needs_cluster().then_some(Need::Cluster)),
     }
     needs.extend(options.bench.needs_guests().then_some(Need::Guests));
     needs.extend(options.bench.needs_peers().then_some(Need::Peers));

@@ -53,7 +53,7 @@ const ROUNDS_OF_STEWARDS: usize = 5;
 const FAULTS_AN_HOUR: u64 = 100;
 const MOVES_AN_HOUR: u64 = 30;
 
-/// Its pod is the only workload that may become suspect.
+/// The webhook that a fault can freeze.
 const WEBHOOK: Webhook = Webhook {
     rule: Rule::ValidateBoth,
     failure_policy: FailurePolicy::Ignore,
@@ -186,8 +186,7 @@ fn play(lab: &Lab, wanted: &ChaosOptions, records: &mut Vec<Record>) -> Result<(
 
 /// Deploys nginx and the webhook, and gives the client routes to all pods.
 fn deploy_others(lab: &Lab) -> Result<()> {
-    let never = "metadata: {annotations: {node-failure-detector.io/suspect: never}, labels:";
-    lab.apply(&NGINX.replace("metadata: {labels:", never))?;
+    lab.apply(NGINX)?;
     webhook::install(lab, &std::env::current_exe()?.with_file_name("webhook"))?;
     WEBHOOK.start(lab, LIMIT)?.register(lab)?;
     // No gate is armed while a webhook can delay its agent's write for long.

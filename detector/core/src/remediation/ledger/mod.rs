@@ -3,7 +3,7 @@
 //! the one steward for each node are decided here, even if the stewards have different rosters.
 //!
 //! Fields and steps that a later version has written are kept. This version must write nothing that the stewards of
-//! version 0.1.0 cannot read: an unknown step, or an unknown field outside the entries, stops all their work.
+//! the first release cannot read: an unknown step, or an unknown field outside the entries, stops all their work.
 
 pub mod budget;
 pub(super) mod ownership;

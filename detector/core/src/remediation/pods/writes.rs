@@ -9,7 +9,7 @@ use crate::time::Instant;
 /// What a mark writes beside `Ready=False` and `DisruptionTarget`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MarkForm {
-    /// Nothing, as in version 0.1.0. Each admission policy of ours accepts it.
+    /// Nothing, as in the first release. Each admission policy of ours accepts it.
     Plain,
     /// The boot in which it may be undone.
     Undoable,

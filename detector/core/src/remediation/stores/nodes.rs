@@ -78,7 +78,7 @@ impl Nodes {
     /// Stores the new state of a Node.
     pub(crate) fn insert(&mut self, subject: MemberId, mut node: Node) {
         self.labels.share(&mut node.labels);
-        // The client of version 0.1.0 removes its request while the host is still silent.
+        // The client of a build without the forced move removes its request while the host is still silent.
         node.drill_ms = node.drill_ms.or_else(|| self.get(subject)?.drill_ms);
         self.reading.remove(&subject);
         self.any_version.remove(&subject);

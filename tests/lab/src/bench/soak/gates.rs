@@ -2,7 +2,7 @@
 //! calls a pod on each host all the time.
 //!
 //! A host that loses all three guards at once must reach the API server before its lease ends. If that is slow, the gate shuts,
-//! which is part of its price. The bench counts these rounds apart, and allows one in ten of them.
+//! which is part of its price. The bench fails all the same, and counts these rounds apart to show the cause.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -122,7 +122,7 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
         "a pod has answered less than half of its requests, so its gate had too little to drop: {answers:?}"
     );
     ensure!(
-        harm.is_within_the_price() && reboots == 0,
+        dropped == 0 && harm.shut_with_a_guard == 0 && reboots == 0,
         "healthy hosts were harmed: {harm:?}, {gates:?}"
     );
     Ok(ExitCode::SUCCESS)
@@ -141,10 +141,6 @@ impl Harm {
         self.lost_all_guards += u64::from(has_lost_all_guards);
         self.shut_without_guards += u64::from(was_shut && has_lost_all_guards);
         self.shut_with_a_guard += u64::from(was_shut && !has_lost_all_guards);
-    }
-
-    const fn is_within_the_price(&self) -> bool {
-        self.shut_with_a_guard == 0 && self.shut_without_guards <= self.lost_all_guards.div_ceil(10)
     }
 }
 

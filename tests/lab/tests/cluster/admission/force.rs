@@ -112,7 +112,7 @@ pub(super) fn prepare(admin: &Cluster) -> Result<Forced> {
     };
     pod("held", "StatefulSet", true, Some(0))?;
     pod("held-unmarked", "StatefulSet", false, Some(0))?;
-    pod("unmarked", "StatefulSet", false, None)?;
+    pod("running-unmarked", "StatefulSet", false, None)?;
     pod("succeeded", "Database", true, None)?;
     let Write(method, status, content, succeeded) = phase("succeeded", "Succeeded");
     admin.request(method, &status, content, &succeeded)?;
@@ -376,7 +376,7 @@ fn forced_pods(account: &mut Account<'_>, pods: &Pods, on: &Forced) -> Result<()
         write.refused(account, DELETES, message);
     }
     for (pod, to) in [
-        ("unmarked", "Failed"),
+        ("running-unmarked", "Failed"),
         ("held-unmarked", "Failed"),
         ("succeeded", "Failed"),
         ("waiting", "Succeeded"),
