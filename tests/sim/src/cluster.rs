@@ -171,6 +171,7 @@ impl Cluster {
             api.report_boots();
             api.deploy(&Workload {
                 controller: setup.controller,
+                is_never_suspect: setup.is_never_suspect,
                 ..Workload::new("web", replicas)
             });
             for workload in &setup.other_workloads {

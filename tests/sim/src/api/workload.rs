@@ -70,6 +70,8 @@ pub struct Workload {
     pub opt_out: Option<OptOut>,
     /// Its volume.
     pub volume: Option<Volume>,
+    /// Whether its pods have the annotation `suspect: never`.
+    pub is_never_suspect: bool,
 }
 
 impl Workload {
@@ -84,6 +86,7 @@ impl Workload {
             hosts: &[],
             opt_out: None,
             volume: None,
+            is_never_suspect: false,
         }
     }
 
@@ -154,6 +157,7 @@ impl Workload {
             addresses: vec![IpAddr::from([10, 200, high, low])],
             owner: Some(self.pod_owner()),
             opted_out: self.opt_out == Some(OptOut::Pods),
+            is_never_suspect: self.is_never_suspect,
             claims: Vec::from_iter(self.has_claim().then(|| self.name.to_owned())),
             shared_volume: self.volume == Some(Volume::Share),
             // The API server adds this to each pod.

@@ -116,6 +116,7 @@ pub fn run(options: &ScaleOptions) -> Result<()> {
 pub fn measure(nodes: u32, kills: usize, seed: u64) -> Result<Point> {
     let setup = Setup {
         replicas: Some(nodes as usize),
+        is_never_suspect: true,
         is_strict: false,
         has_small_rosters: true,
         ..Setup::new(seed, nodes)

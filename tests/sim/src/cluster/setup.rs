@@ -28,6 +28,8 @@ pub struct Setup {
     pub replicas: Option<usize>,
     /// The controller of `web`.
     pub controller: Controller,
+    /// Whether `web` keeps moving if the hosts of its replacements die.
+    pub is_never_suspect: bool,
     /// Workloads beside `web`.
     pub other_workloads: Vec<Workload>,
     /// The stewards' options for the forced move.
@@ -62,6 +64,7 @@ impl Setup {
             delay: Delay::LAN,
             replicas: None,
             controller: Controller::Deployment,
+            is_never_suspect: false,
             other_workloads: Vec::new(),
             force: None,
             gated: 0..0,

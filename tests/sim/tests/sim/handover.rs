@@ -117,6 +117,7 @@ fn earlier_deaths_do_not_hide_the_next_one() {
     seeds::each(2, |seed| {
         let setup = Setup {
             replicas: Some(10),
+            is_never_suspect: true,
             ..Setup::with_separate_stewards(seed, 5)
         };
         let mut cluster = settled(setup, 0.0);
