@@ -120,7 +120,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     Ok(ExitCode::from(u8::from(!unforced(&report, &pods).is_empty())))
 }
 
-/// What a fence would do to these pods, or else to the volumes of these claims. None: nothing.
+/// Describes the effect of a fence on these pods, or else on the volumes of these claims. None: nothing.
 fn announce(pods: &[&str], claims: &[String]) -> Option<String> {
     let first = match (pods, claims) {
         ([], []) => return None,

@@ -319,7 +319,7 @@ pub fn epoch_at(now: Instant) -> u32 {
     u32::try_from(now.0 / nanos(EPOCH_UNIT)).unwrap_or(u32::MAX)
 }
 
-/// What keeps guards from failing all at once, and together with the API server. More is better, and zones count most.
+/// The properties that keep guards from failing all at once, and together with the API server. More is better, and zones count most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Spread {
     spans_two_zones: bool,

@@ -8,9 +8,10 @@ use detector_sim::scenario::{SETTLED, settled};
 use detector_sim::{members, seeds};
 
 const NODES: u32 = 30;
+const FIRST_HOST: u32 = 7;
 
 const KILLER: Workload = Workload {
-    hosts: &[7],
+    hosts: &[FIRST_HOST],
     ..Workload::new("killer", 1)
 };
 
@@ -19,23 +20,25 @@ const START: u64 = 650 * MS;
 
 /// The number of hosts that the pod takes in this time, if it crashes each one `delay` after its start.
 fn victims(mut cluster: Cluster, delay: u64, time: u64) -> usize {
-    let mut victims = BTreeSet::new();
-    while cluster.world().now() < SETTLED + time {
-        let now = cluster.world().now();
-        let pods = cluster
-            .api()
-            .pods()
-            .filter(|pod| pod.id.namespace == KILLER.namespace);
-        let hosts = pods.filter_map(|pod| (0..NODES).find(|&host| members::name(host) == pod.node));
-        for host in hosts.collect::<Vec<_>>() {
-            let crash = now + START + delay;
-            if crash < SETTLED + time && victims.insert(host) {
-                cluster.at(crash, Fault::Crash(host));
-            }
+    let (end, mut visited, mut victims) = (SETTLED + time, BTreeSet::new(), 0);
+    let mut crashes = vec![(SETTLED + START + delay, FIRST_HOST)];
+    visited.insert(members::name(FIRST_HOST));
+    while cluster.world().now() < end {
+        for (at, host) in crashes.drain(..).filter(|(at, _)| *at < end) {
+            cluster.at(at, Fault::Crash(host));
+            victims += 1;
         }
-        cluster.run(now + 50 * MS);
+        cluster.run_checked(cluster.world().now() + START, |cluster| {
+            let pods = cluster.api().pods();
+            for pod in pods.filter(|pod| pod.id.namespace == KILLER.namespace) {
+                if visited.insert(pod.node.clone()) {
+                    let host = (0..NODES).find(|&host| members::name(host) == pod.node);
+                    crashes.extend(host.map(|host| (cluster.world().now() + START + delay, host)));
+                }
+            }
+        });
     }
-    victims.len()
+    victims
 }
 
 fn assert_at_most_two_more_victims(seed: u64, delay: u64, time: u64) {

@@ -53,7 +53,7 @@ fn is_within(path: &str, directory: &str) -> bool {
 }
 
 impl HostPath {
-    /// What the volume holds for a container that mounts it at `mount_path`.
+    /// The content of the volume for a container that mounts it at `mount_path`.
     pub(super) fn content(&self, mount_path: &str) -> HostContent {
         let parts = parts(&self.path);
         let is_in = |directories: &[&str]| directories.iter().any(|known| is_within(&self.path, known));
