@@ -50,7 +50,13 @@ pub(crate) fn check(workspace: &Workspace, steps: &Steps, deadline: Deadline) ->
     let ring = native_library_of_ring(&fs::read_to_string(workspace.root.join("Cargo.lock"))?)?;
     let mut skipped = Vec::new();
     for triple in [MACOS, WINDOWS] {
-        let mut cargo = match build::cargo_for(steps, triple) {
+        // Even for a check, rustc makes the import libraries of Windows with `dlltool`.
+        let packages: &[&str] = match triple {
+            WINDOWS => &["binutils-mingw-w64-x86-64"],
+            _ => &[],
+        };
+        let cargo = debian::install(steps, packages).and_then(|()| build::cargo_for(steps, triple));
+        let mut cargo = match cargo {
             Ok((cargo, _)) => cargo,
             Err(error) => {
                 skipped.push(format!("skipped {triple}: {error:#}"));
