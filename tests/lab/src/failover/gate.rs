@@ -5,8 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use detector_core::gate::{GateState, GateStatus};
+use detector_core::gate::{GateState, GateStatus, Record};
+use detector_core::identity::BootId;
 use detector_core::names::GATE;
+use kube::ResourceExt as _;
 
 use super::stateful::{Fence, LIMIT, Move};
 use crate::control::HostState;
@@ -64,6 +66,24 @@ pub fn await_status(lab: &Lab, node: &str, holds: impl Fn(&GateStatus) -> bool) 
 /// As for [`await_status`].
 pub fn await_state(lab: &Lab, node: &str, state: GateState) -> Result<GateStatus> {
     await_status(lab, node, |gate| gate.state == state && gate.obstacle.is_none())
+}
+
+/// Waits until the record on a Node says that its gate is on.
+///
+/// # Errors
+/// Fails if it does not within the limit.
+pub fn await_record(lab: &Lab, node: &str) -> Result<()> {
+    let boot = BootId::of(&host(lab, node)?.boot_id);
+    lab.with_cluster(|cluster| {
+        until(&format!("the record of {node} has guards"), LIMIT, || {
+            let found = cluster
+                .nodes()?
+                .into_iter()
+                .find(|found| found.name_any() == node);
+            let record = found.and_then(|found| Record::parse(found.annotations().get(GATE)?));
+            Ok(record.is_some_and(|record| record.is_on_in(boot)))
+        })
+    })
 }
 
 /// Number of hosts that have rebooted themselves, or whose power was cut.

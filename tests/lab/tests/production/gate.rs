@@ -13,8 +13,8 @@ use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
 use detector_lab::failover::gap::Gap;
 use detector_lab::failover::gate::{
-    await_state, await_status, host, hosts_off, opt_in, reboot_switch, while_cut_off_from_cluster,
-    while_dropping,
+    await_record, await_state, await_status, host, hosts_off, opt_in, reboot_switch,
+    while_cut_off_from_cluster, while_dropping,
 };
 use detector_lab::failover::stateful::{Fence, LIMIT, Move, boot};
 use detector_lab::lab::Lab;
@@ -263,6 +263,8 @@ fn gate_open_refuses_a_boot_that_may_be_fenced() -> Result<()> {
         };
         let assert_says = |output: String, text: &str| assert!(output.contains(text), "{output}");
         assert_says(open(&[]), "the gate is off; an agent");
+        // The agent reports the former gate until its next tick, but the command has ended the record.
+        await_record(lab, FIRST_NODE)?;
         await_state(lab, FIRST_NODE, GateState::Armed)?;
 
         let failure = Move::watch(lab, &database)?;
