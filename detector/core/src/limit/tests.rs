@@ -95,7 +95,8 @@ fn urgent_request_waits_for_no_place_and_no_token_of_others() {
         assert_eq!(bench.limiter.poll_timeout(), Instant::NEVER);
 
         let mut bench = Bench::new(limit);
-        while bench.send(&normal("many"), End::Answered).is_zero() {}
+        let has_to_wait = (0..=limit.burst).any(|_| !bench.send(&normal("many"), End::Answered).is_zero());
+        assert!(has_to_wait, "a burst has not used up the tokens");
         bench.enqueue(&normal("many"));
         for _ in 0..limit.reserved {
             assert_eq!(bench.send(&urgent("a"), End::Answered), Duration::ZERO);
