@@ -19,7 +19,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use detector_core::fence::Proof;
 use detector_core::gate::GateState;
 use detector_core::names::GATE;
@@ -72,6 +72,8 @@ struct Record {
     moves: Vec<String>,
     /// Time from the end of the faults to the calm.
     calm_ms: u64,
+    /// The traces that went last.
+    last_traces: Vec<String>,
     /// Calls of the Deployment through all nodes, also dead ones, and those without an answer.
     calls: usize,
     failed_calls: usize,
@@ -223,9 +225,9 @@ struct Chaos<'a> {
 
 impl Chaos<'_> {
     fn await_calm(&self) -> Result<()> {
-        let left = calm::wait(self.lab, &self.databases);
-        ensure!(left.is_empty(), "no calm after {:?}: {left:#?}", calm::LIMIT);
-        Ok(())
+        calm::wait(self.lab, &self.databases)
+            .map(drop)
+            .map_err(|left| anyhow!("no calm after {:?}: {left:#?}", calm::LIMIT))
     }
 
     /// Plays a round, and fills in as much of its record as it can.
@@ -261,13 +263,19 @@ impl Chaos<'_> {
             // A damaged database may never be calm.
             record.violations = self.judge_data(false)?;
             if record.violations.is_empty() {
-                let left = calm::wait(lab, &self.databases);
+                let calm = calm::wait(lab, &self.databases);
                 record.calm_ms = log.now() - ended;
-                record.violations.extend(
-                    left.iter()
-                        .map(|trace| format!("after {:?}: {trace}", calm::LIMIT)),
-                );
-                record.violations.extend(self.judge_data(left.is_empty())?);
+                record.violations = self.judge_data(calm.is_ok())?;
+                match calm {
+                    Ok(last) => {
+                        record.last_traces = last;
+                        record.violations.extend(calm::overdue(lab)?);
+                    }
+                    Err(left) => record.violations.extend(
+                        left.iter()
+                            .map(|trace| format!("after {:?}: {trace}", calm::LIMIT)),
+                    ),
+                }
             }
             Ok(())
         });

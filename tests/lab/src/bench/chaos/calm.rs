@@ -10,11 +10,12 @@ use detector_core::identity::BootId;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names::{LEDGER, REACHABLE};
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
+use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt as _};
 use serde::Deserialize;
 
-use super::witness::is_marked;
+use super::witness::{disrupted_at, is_marked};
 use crate::api::PodState;
 use crate::client::await_pods;
 use crate::database::Database;
@@ -30,6 +31,8 @@ use crate::workload::{NGINX_PODS, nginx_targets};
 /// Time from the end of the faults in which all their traces must be gone. The longest recovery of a flapping host takes
 /// 256 s with four observers.
 pub(super) const LIMIT: Duration = Duration::from_secs(300);
+/// The same for a `DisruptionTarget` on a pod that is ready again, from its write. The next round does not wait for it.
+const DISRUPTION_LIMIT: Duration = Duration::from_secs(180);
 const PACE: Duration = Duration::from_secs(1);
 
 /// What the API server has.
@@ -49,16 +52,31 @@ struct Agent {
     has_steward: bool,
 }
 
-/// Waits for the calm. Returns what is left at the limit.
-pub(super) fn wait(lab: &Lab, databases: &[Database<'_>]) -> Vec<String> {
-    let deadline = Instant::now() + LIMIT;
+/// Waits for the calm. Returns the traces that went last, or as an error those that are left at the limit.
+pub(super) fn wait(lab: &Lab, databases: &[Database<'_>]) -> Result<Vec<String>, Vec<String>> {
+    let (deadline, mut last) = (Instant::now() + LIMIT, Vec::new());
     loop {
         let left = look(lab, databases).unwrap_or_else(|error| vec![format!("{error:#}")]);
-        if left.is_empty() || Instant::now() > deadline {
-            return left;
+        if left.is_empty() {
+            return Ok(last);
         }
+        if Instant::now() > deadline {
+            return Err(left);
+        }
+        last = left;
         std::thread::sleep(PACE);
     }
+}
+
+/// The pods that have a steward's `DisruptionTarget` for too long.
+pub(super) fn overdue(lab: &Lab) -> Result<Vec<String>> {
+    let (now, pods) = (Timestamp::now(), read(lab)?.pods);
+    Ok(pods.iter().filter_map(|pod| overdue_mark(pod, now)).collect())
+}
+
+fn overdue_mark(pod: &Pod, now: Timestamp) -> Option<String> {
+    let age = Duration::try_from(now.duration_since(disrupted_at(pod)?)).ok()?;
+    (age > DISRUPTION_LIMIT).then(|| format!("{} has had DisruptionTarget for {age:.0?}", pod.name_any()))
 }
 
 /// The cheap checks come first, as all hosts share the CPUs with them.
@@ -232,12 +250,26 @@ mod tests {
         }
         for pod in [
             object(&json!({HANDED_OVER: "x"}), harmless),
-            object(&none, ["DisruptionTarget", "True", REASON]),
             object(&none, ["ContainersReady", "False", REASON]),
             json!({}),
         ] {
             assert_eq!(of(&calm, &pod, "")?, 1, "{pod}");
         }
+        Ok(())
+    }
+
+    #[test]
+    fn only_our_own_disruption_target_is_overdue_after_its_limit() -> Result<()> {
+        let is_overdue = |status, reason, seconds| {
+            let condition = json!({"type": "DisruptionTarget", "status": status, "reason": reason,
+                "lastTransitionTime": "1970-01-01T00:01:00Z"});
+            let pod = from_value(json!({"status": {"conditions": [condition]}}))?;
+            anyhow::Ok(overdue_mark(&pod, Timestamp::from_second(60 + seconds)?).is_some())
+        };
+        assert!(is_overdue("True", REASON, 181)?);
+        assert!(!is_overdue("True", REASON, 180)?);
+        assert!(!is_overdue("False", REASON, 181)?);
+        assert!(!is_overdue("True", "PreemptionByScheduler", 181)?);
         Ok(())
     }
 
@@ -250,46 +282,30 @@ mod tests {
             anyhow::Ok(disagreements(&from_value(mesh)?, &BTreeMap::from([("a".to_owned(), agent)])).len())
         };
         use detector_core::verdict::Verdict::{Alive, Dead};
-        let shut = Some(GateStatus {
-            state: GateState::Shut,
-            ..GateStatus::default()
-        });
+        let with = |change: fn(&mut Agent)| {
+            let mut agent = Agent::default();
+            change(&mut agent);
+            agent
+        };
         assert_eq!(of(Alive, GateState::Off, Agent::default())?, 0);
-        assert_eq!(of(Dead, GateState::Off, Agent::default())?, 1);
-        assert_eq!(of(Alive, GateState::Armed, Agent::default())?, 1);
-        assert_eq!(
-            of(
+        for (verdict, gate, agent) in [
+            (Dead, GateState::Off, Agent::default()),
+            (Alive, GateState::Armed, Agent::default()),
+            (
                 Alive,
                 GateState::Shut,
-                Agent {
-                    gate: shut,
-                    ..Agent::default()
-                }
-            )?,
-            1
-        );
-        assert_eq!(
-            of(
+                with(|agent| agent.gate.get_or_insert_default().state = GateState::Shut),
+            ),
+            (Alive, GateState::Off, with(|agent| agent.has_steward = true)),
+            (
                 Alive,
                 GateState::Off,
-                Agent {
-                    has_steward: true,
-                    ..Agent::default()
-                }
-            )?,
-            1
-        );
-        assert_eq!(
-            of(
-                Alive,
-                GateState::Off,
-                Agent {
-                    alarm: Some(String::new()),
-                    ..Agent::default()
-                }
-            )?,
-            1
-        );
+                with(|agent| agent.alarm = Some(String::new())),
+            ),
+        ] {
+            let case = format!("{verdict:?}, {gate:?}, {agent:?}");
+            assert_eq!(of(verdict, gate, agent)?, 1, "{case}");
+        }
         Ok(())
     }
 }

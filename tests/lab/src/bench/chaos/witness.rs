@@ -10,7 +10,8 @@ use anyhow::{Context, Result, anyhow};
 use detector_core::fence::{Fence, Proof};
 use detector_core::identity::BootId;
 use detector_core::names::{FENCED, HANDED_OVER, REASON};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
+use k8s_openapi::jiff::Timestamp;
 use kube::api::WatchParams;
 use kube::{Api, ResourceExt as _};
 use serde::Serialize;
@@ -26,6 +27,7 @@ use crate::topology::CLIENT;
 const PACE: Duration = Duration::from_millis(50);
 /// A packet that has not arrived after this time is lost. The lab's links have no delay.
 const LOST: Duration = Duration::from_secs(1);
+const DISRUPTION: &str = "DisruptionTarget";
 
 /// Something that happened to a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -143,12 +145,15 @@ impl Log {
                 self.note(&node.name_any(), Event::Fenced { boot, proof }, self.now());
             }
         };
+        // Conditions have whole seconds.
+        let began = Timestamp::now().as_second();
         let on_pod = |pod: Pod, _| {
+            let is_disrupted = disrupted_at(&pod).is_some_and(|at| at.as_second() >= began);
             if let Some(host) = pod
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.node_name.as_ref())
-                .filter(|_| is_marked(&pod))
+                .filter(|_| is_disrupted || is_marked(&pod))
             {
                 self.note(host, Event::Marked(pod.name_any()), self.now());
             }
@@ -247,15 +252,24 @@ impl Log {
     }
 }
 
-/// Whether a pod has a steward's mark, or is handed over.
+/// Whether a steward's mark keeps a pod from being ready, or the pod is handed over.
 pub(super) fn is_marked(pod: &Pod) -> bool {
-    let mut conditions = pod
+    pod.labels().contains_key(HANDED_OVER)
+        || own_conditions(pod).any(|condition| condition.type_ != DISRUPTION && condition.status != "True")
+}
+
+/// When a steward has set the pod's `DisruptionTarget`. A kubelet that makes the pod ready again leaves this part of the
+/// mark, and Kubernetes resets it two minutes after this time.
+pub(super) fn disrupted_at(pod: &Pod) -> Option<Timestamp> {
+    let condition = own_conditions(pod).find(|own| own.type_ == DISRUPTION && own.status == "True")?;
+    let time = condition.last_transition_time.as_ref();
+    Some(time.map_or(Timestamp::UNIX_EPOCH, |time| time.0))
+}
+
+fn own_conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
+    let conditions = pod
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
-    pod.labels().contains_key(HANDED_OVER)
-        || conditions.any(|condition| {
-            let is_set = (condition.type_ == "DisruptionTarget") == (condition.status == "True");
-            is_set && condition.reason.as_deref() == Some(REASON)
-        })
+    conditions.filter(|condition| condition.reason.as_deref() == Some(REASON))
 }
