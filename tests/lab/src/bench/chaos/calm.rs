@@ -260,7 +260,7 @@ mod tests {
 
     #[test]
     fn only_our_own_disruption_target_is_overdue_after_its_limit() -> Result<()> {
-        let is_overdue = |status, reason, seconds| {
+        let is_overdue = |status, reason, seconds: i64| {
             let condition = json!({"type": "DisruptionTarget", "status": status, "reason": reason,
                 "lastTransitionTime": "1970-01-01T00:01:00Z"});
             let pod = from_value(json!({"status": {"conditions": [condition]}}))?;
