@@ -15,6 +15,7 @@ const TESTS: &[(&str, &str)] = &[
     ("cluster", "upgrade::two_versions_work_together"),
     // The kernel of the quick guest has no tcx, so these tests are skipped there.
     ("echo", "gate::"),
+    ("production", "chaos::three_minutes_of_random_faults"),
     // The scenarios about second writers.
     ("production", "databases::"),
     (

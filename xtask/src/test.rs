@@ -62,7 +62,7 @@ pub(crate) struct Options {
     /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, and stalls of softirqs
     #[arg(long)]
     all: bool,
-    /// Also runs the slow tests that each commit must pass: the upgrade, and the scenarios about second writers
+    /// Also runs the slow tests that each commit must pass: the upgrade, the scenarios about second writers, and random faults
     #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
     required: bool,
     /// First runs the checks of `cargo xtask lint`, as stages of the table
