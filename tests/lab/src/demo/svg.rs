@@ -22,15 +22,16 @@ const ROW: f64 = 36.0;
 const DECADE: f64 = 112.0;
 
 const STYLE: &str = "\
-svg { --paper: #fff; --ink: #1f2328; --faint: #59636e; --ours: #0969da; --stock: #afb8c1; font: 12px system-ui, sans-serif }
-@media (prefers-color-scheme: dark) { svg { --paper: #0d1117; --ink: #f0f6fc; --faint: #9198a1; --ours: #4493f8; --stock: #59636e } }
-text { fill: var(--faint) }
-.title { fill: var(--ink); font-size: 16px; font-weight: 600 }
-.label { fill: var(--ink); font-size: 14px }
-.paper { fill: var(--paper) }
-.ours { fill: var(--ours); font-weight: 600 }
-rect.stock { fill: var(--stock) }
-.grid { stroke: var(--faint); stroke-opacity: .2 }
+svg { font: 12px system-ui, sans-serif }
+text { fill: #59636e }
+.title { fill: #1f2328; font-size: 16px; font-weight: 600 }
+.label { fill: #1f2328; font-size: 14px }
+.paper { fill: #fff }
+.ours { fill: #0969da; font-weight: 600 }
+rect.stock { fill: #afb8c1 }
+.grid { stroke: #59636e; stroke-opacity: .2 }
+@media (prefers-color-scheme: dark) { text { fill: #9198a1 } .title, .label { fill: #f0f6fc } .paper { fill: #0d1117 }
+  .ours { fill: #4493f8 } rect.stock { fill: #59636e } .grid { stroke: #9198a1 } }
 .curtain { animation: open 15s linear infinite }
 @media (prefers-reduced-motion: reduce) { .curtain { animation: none } }";
 

@@ -42,22 +42,23 @@ const SHAPES: [&str; CONTENDERS.len()] = [
 ];
 
 const STYLE: &str = "\
-svg { --paper: #fff; --band: #f0f3f6; --ink: #1f2328; --faint: #59636e; font: 12px system-ui, sans-serif;
-  --c0: #0969da; --c1: #bc4c00; --c2: #1a7f37; --c3: #a040a0 }
-@media (prefers-color-scheme: dark) { svg { --paper: #0d1117; --band: #1c222b; --ink: #f0f6fc; --faint: #9198a1;
-  --c0: #58a6ff; --c1: #f0883e; --c2: #3fb950; --c3: #db8fdb } }
-text { fill: var(--faint) }
-.title { fill: var(--ink); font-size: 16px; font-weight: 600 }
-.label { fill: var(--ink); font-size: 13px; font-weight: 600 }
+svg { font: 12px system-ui, sans-serif }
+text { fill: #59636e }
+.title { fill: #1f2328; font-size: 16px; font-weight: 600 }
+.label { fill: #1f2328; font-size: 13px; font-weight: 600 }
 .middle { text-anchor: middle }
 .end { text-anchor: end }
-.paper { fill: var(--paper) }
-.band { fill: var(--band) }
-.grid { stroke: var(--faint); stroke-opacity: .25 }
+.paper { fill: #fff }
+.band { fill: #f0f3f6 }
+.grid { stroke: #59636e; stroke-opacity: .25 }
+.c0 { color: #0969da } .c1 { color: #bc4c00 } .c2 { color: #1a7f37 } .c3 { color: #a040a0 }
 .curve { fill: none; stroke: currentColor; stroke-width: 1.3 }
 .ours .curve { stroke-width: 2.6 }
 .seen { fill: currentColor }
-.unseen { fill: var(--paper); stroke: currentColor; stroke-width: 1.5 }";
+.unseen { fill: #fff; stroke: currentColor; stroke-width: 1.5 }
+@media (prefers-color-scheme: dark) { text { fill: #9198a1 } .title, .label { fill: #f0f6fc }
+  .paper, .unseen { fill: #0d1117 } .band { fill: #1c222b } .grid { stroke: #9198a1 }
+  .c0 { color: #58a6ff } .c1 { color: #f0883e } .c2 { color: #3fb950 } .c3 { color: #db8fdb } }";
 
 /// Draws the points that were measured on this machine.
 pub(super) fn draw(points: &[Point], machine: &str) -> String {
@@ -189,7 +190,7 @@ fn series(index: usize, places: &[(f64, f64, &str)]) -> String {
         .iter()
         .map(|(x, y, class)| format!("<path class=\"{class}\" d=\"M{x:.1} {y:.1}{shape}\"/>"));
     format!(
-        "<g class=\"{}\" style=\"color: var(--c{index})\"><polyline class=\"curve\" points=\"{}\"/>{}</g>\n",
+        "<g class=\"{} c{index}\"><polyline class=\"curve\" points=\"{}\"/>{}</g>\n",
         if index == 0 { "ours" } else { "peer" },
         line.join(" "),
         marks.collect::<String>()
