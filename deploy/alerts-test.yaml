@@ -104,6 +104,7 @@ tests:
             exp_annotations:
               summary: Pods on 2 dead nodes wait for a proof that they can no longer write.
               description: Check your fence agent. Or power the machine off yourself, and then run `kubectl detector fence NODE`.
+              runbook: deploy/databases.md#any-storage-by-hand
       - alertname: NodeFailureDetectorFencedHostNeedsReboot
         eval_time: 44m
       - alertname: NodeFailureDetectorFencedHostNeedsReboot
@@ -114,6 +115,7 @@ tests:
             exp_annotations:
               summary: 1 nodes are fenced, and get no pods until their hosts reboot.
               description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
+              runbook: deploy/databases.md#bring-the-node-back
 
   # Two stewards know the same suspect.
   - interval: 1m
@@ -135,6 +137,7 @@ tests:
             exp_annotations:
               summary: "Deployment shop/web may kill its hosts: it was on n1, n2 when they died."
               description: Its young pods are left to Kubernetes for an hour. Read the kernel logs of these hosts, and scale the workload down if it is the cause.
+              runbook: deploy/remediation.md#pods-that-kill-their-hosts
 
   # Prometheus reaches agents only.
   - interval: 1m
@@ -153,3 +156,4 @@ tests:
             exp_annotations:
               summary: Prometheus finds no steward, so perhaps no dead host is replaced.
               description: Check the pods of the stewards, and whether Prometheus reaches their option `metrics`.
+              runbook: deploy/troubleshooting.md#an-agent-or-steward-does-not-start

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. deploy/metrics.md describes the metrics.
+# Alert rules for Prometheus. deploy/reference/metrics.md describes the metrics, and each `runbook` is a section of the manual.
 # Check a change with `promtool test rules deploy/alerts-test.yaml`.
 groups:
   - name: node-failure-detector
@@ -11,6 +11,7 @@ groups:
         annotations:
           summary: Prometheus finds no steward, so perhaps no dead host is replaced.
           description: Check the pods of the stewards, and whether Prometheus reaches their option `metrics`.
+          runbook: deploy/troubleshooting.md#an-agent-or-steward-does-not-start
 
       - alert: NodeFailureDetectorAlarm
         expr: increase(node_failure_detector_alarms_total[10m]) > 0
@@ -19,6 +20,7 @@ groups:
         annotations:
           summary: The steward {{ $labels.instance }} has a problem that an operator must solve.
           description: Its log names the problem. Search for "an operator must act".
+          runbook: deploy/troubleshooting.md#a-steward-raises-an-alarm
 
       - alert: NodeFailureDetectorKeyAlarm
         expr: node_failure_detector_key_alarm > 0
@@ -27,6 +29,7 @@ groups:
         annotations:
           summary: The agent {{ $labels.instance }} has a problem with the key of its host.
           description: The field `alarm` of `detector status` names the problem.
+          runbook: deploy/troubleshooting.md#lost-key-file
 
       - alert: NodeFailureDetectorMistakenVerdict
         expr: max(increase(node_failure_detector_mistaken_verdicts_total[1h])) > 0
@@ -35,6 +38,7 @@ groups:
         annotations:
           summary: A host was declared dead and was heard again without a restart.
           description: The host was paused or cut off. If this happens often, choose a profile with a longer window.
+          runbook: deploy/troubleshooting.md#a-healthy-node-is-declared-dead
 
       - alert: NodeFailureDetectorWritesFail
         expr: sum by (write) (increase(node_failure_detector_writes_total{result="failed"}[10m])) > 0
@@ -43,6 +47,7 @@ groups:
         annotations:
           summary: Writes of kind {{ $labels.write }} to the API server fail.
           description: The log of the stewards names the reason of each failure.
+          runbook: deploy/troubleshooting.md#writes-fail
 
       - alert: NodeFailureDetectorMakesNoProgress
         expr: max by (write) (node_failure_detector_stalled_nodes) > 0
@@ -52,6 +57,7 @@ groups:
         annotations:
           summary: The remediation or the return of a Node is stuck at writes of kind {{ $labels.write }}.
           description: Often, an admission webhook is slow or down. `kubectl detector explain NODE` shows the last error.
+          runbook: deploy/troubleshooting.md#writes-fail
 
       - alert: NodeFailureDetectorBudgetIsUsedUp
         expr: max(node_failure_detector_budget_used) >= max(node_failure_detector_budget_limit)
@@ -61,6 +67,7 @@ groups:
         annotations:
           summary: As many dead Nodes as allowed have been in remediation for 5 minutes, so others wait.
           description: A place is usually free after some seconds. The log of the stewards says what delays them.
+          runbook: deploy/remediation.md#several-nodes-at-once
 
       - alert: NodeFailureDetectorPodsWaitForFence
         expr: max(node_failure_detector_fence_wanted_nodes) > 0
@@ -70,6 +77,7 @@ groups:
         annotations:
           summary: Pods on {{ $value }} dead nodes wait for a proof that they can no longer write.
           description: Check your fence agent. Or power the machine off yourself, and then run `kubectl detector fence NODE`.
+          runbook: deploy/databases.md#any-storage-by-hand
 
       - alert: NodeFailureDetectorFencedHostNeedsReboot
         expr: max(node_failure_detector_fenced_nodes) > 0
@@ -79,6 +87,7 @@ groups:
         annotations:
           summary: "{{ $value }} nodes are fenced, and get no pods until their hosts reboot."
           description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
+          runbook: deploy/databases.md#bring-the-node-back
 
       - alert: NodeFailureDetectorWorkloadIsSuspect
         expr: max by (workload, hosts) (node_failure_detector_suspect_workload) > 0
@@ -88,6 +97,7 @@ groups:
         annotations:
           summary: "{{ $labels.workload }} may kill its hosts: it was on {{ $labels.hosts }} when they died."
           description: Its young pods are left to Kubernetes for an hour. Read the kernel logs of these hosts, and scale the workload down if it is the cause.
+          runbook: deploy/remediation.md#pods-that-kill-their-hosts
 
       - alert: NodeFailureDetectorLosesProbes
         expr: node_failure_detector_probe_loss_ratio > 0.1
@@ -97,6 +107,7 @@ groups:
         annotations:
           summary: The link from {{ $labels.instance }} to {{ $labels.node }} loses {{ $value | humanizePercentage }} of the probes.
           description: Verdicts on this host take longer. Check the network between the two hosts.
+          runbook: deploy/troubleshooting.md#a-link-loses-probes
 
       - alert: NodeFailureDetectorPortIsClosed
         expr: node_failure_detector_unreachable_agents > 0
@@ -106,3 +117,4 @@ groups:
         annotations:
           summary: "{{ $value }} hosts answer the probes of {{ $labels.instance }}, but their agents answer no message."
           description: Usually, a firewall drops the UDP port of the agents. `control_lost` in `detector status` names the hosts.
+          runbook: deploy/troubleshooting.md#a-firewall-closes-the-mesh-port

@@ -99,7 +99,7 @@ agent:
     #   softirq: auto
 
   # With false, the container has only the capabilities below, and a privileged init container mounts the BPF file
-  # system. The agent then cannot read the kernel's log. deploy/README.md says what else each capability is for.
+  # system. The agent then cannot read the kernel's log. deploy/reference/installation.md explains each capability.
   privileged: true
   capabilities: [SYS_ADMIN, NET_ADMIN, NET_RAW, NET_BIND_SERVICE, SYS_NICE, IPC_LOCK, SYS_PTRACE]
 

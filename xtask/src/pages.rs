@@ -1,5 +1,5 @@
 //! Checks the Markdown pages of the repository: the target of each relative link exists, and each `cargo
-//! xtask …` command exists. So does each page and heading to which the detector refers its users.
+//! xtask …` command exists. So does each page and heading to which the detector, an alert or a manifest refers users.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,7 +24,9 @@ pub(crate) fn check(root: &Path) -> Result<()> {
             errors.extend(problems.map(|problem| format!("\n  {}:{line}: {problem}", page.display())));
         }
     }
-    for (source, text) in texts(root, "detector/*.rs")? {
+    let mut sources = texts(root, "detector/*.rs")?;
+    sources.extend(texts(root, "deploy/*.yaml")?);
+    for (source, text) in sources {
         for (line, content) in (1..).zip(text.lines()) {
             let problems = references(content)
                 .filter_map(|link| broken_link(root, Path::new("README.md"), link, &pages));

@@ -1,6 +1,4 @@
-//! The table of all metrics, and the page `deploy/metrics.md` that a test generates from it.
-
-use std::fmt::Write as _;
+//! The table of all metrics. A test generates `deploy/reference/metrics.md` from it.
 
 use crate::cli::raw::Role;
 
@@ -258,68 +256,12 @@ pub const TABLE: [Metric; 24] = [
     ALARMS,
 ];
 
-const INTRODUCTION: &str = "# Metrics
-
-<!-- A test generates this page from detector/src/metrics/table.rs. -->
-
-Agents and stewards serve `/metrics` for Prometheus if the option `metrics` has an address.
-
-```sh
-helm upgrade node-failure-detector deploy/chart --reset-then-reuse-values --set metrics.enabled=true   # agents at port 9273, stewards at 9274
-```
-
-- There is no encryption and no login: whoever reaches the port learns the names and the health of some Nodes.
-- Values can be up to 1 s old.
-- All stewards judge, but usually one writes. Use their maximum for verdicts and holds, and their sum for writes.
-
-## Alerts and dashboard
-
-- [alerts.yaml](alerts.yaml) is for Prometheus' `rule_files`. Each alert says what to do.
-- Import [dashboard.json](dashboard.json) in Grafana, or set `metrics.dashboard: true` in the chart. It shows verdicts, holds, recovery, links and cost.
-- The cost comes from the kubelets' own metrics. All other panels need only the metrics below.
-";
-
-/// The text of `deploy/metrics.md`.
-#[must_use]
-pub fn page() -> String {
-    let mut page = INTRODUCTION.to_owned();
-    let sections = [
-        (Role::Both, "Agents and stewards"),
-        (Role::Agent, "Agents"),
-        (Role::Steward, "Stewards"),
-    ];
-    for (role, title) in sections {
-        let _infallible = write!(
-            page,
-            "\n## {title}\n\n| Metric | Type | Labels | Meaning |\n|---|---|---|---|\n"
-        );
-        for metric in TABLE.iter().filter(|metric| metric.role == role) {
-            let labels: Vec<String> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
-            let (name, kind, labels) = (metric.name, metric.kind.word(), labels.join(", "));
-            let _infallible = writeln!(page, "| `{name}` | {kind} | {labels} | {}. |", metric.help);
-        }
-    }
-    page
-}
-
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::collections::BTreeSet;
-    use std::fs;
-    use std::path::Path;
 
-    use super::{Kind, TABLE, page};
-
-    /// Writes the page anew if it is out of date, and fails all the same. So the change gets into a commit.
-    #[test]
-    fn page_shows_the_current_table() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/metrics.md");
-        if fs::read_to_string(&path).unwrap_or_default() != page() {
-            fs::write(&path, page()).unwrap();
-            panic!("deploy/metrics.md was out of date; this test has written it anew, so commit it");
-        }
-    }
+    use super::{Kind, TABLE};
 
     #[test]
     fn names_follow_the_rules_of_prometheus() {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use detector::host::rules::Problem;
+use detector_core::names::{GATE, PREFIX};
 
 const END: &str = "<!-- end -->";
 
@@ -18,11 +19,21 @@ type Part = (&'static str, fn() -> Result<String>);
 
 const PAGES: &[(&str, &[Part])] = &[
     ("README.md", &[("headline", figures::headline)]),
-    ("deploy/options.md", &[("options", reference::options)]),
-    ("deploy/remediation.md", &[("pods", reference::pods)]),
     (
-        "deploy/troubleshooting.md",
-        &[("holds", reference::holds), ("causes", reference::causes)],
+        "deploy/reference/metrics.md",
+        &[("metrics", || Ok(reference::metrics()))],
+    ),
+    (
+        "deploy/reference/options.md",
+        &[("options", || Ok(reference::options()))],
+    ),
+    (
+        "deploy/reference/reasons.md",
+        &[
+            ("holds", reference::holds),
+            ("causes", reference::causes),
+            ("pods", reference::pods),
+        ],
     ),
     ("tests/lab/measured/README.md", figures::PARTS),
 ];
@@ -86,11 +97,38 @@ fn part_without_its_end_does_not_swallow_the_next_one() {
 }
 
 #[test]
-fn troubleshooting_names_each_problem_of_a_host() -> Result<()> {
-    let page = read("deploy/troubleshooting.md")?;
+fn reference_names_each_problem_of_a_host() -> Result<()> {
+    let page = read("deploy/reference/health.md")?;
     let missing: Vec<_> = Problem::reasons()
         .filter(|reason| !page.contains(&format!("`{reason}`")))
         .collect();
     ensure!(missing.is_empty(), "the page lacks {missing:?}");
+    Ok(())
+}
+
+#[test]
+fn reference_names_each_label_annotation_taint_and_condition() -> Result<()> {
+    let (page, source) = (
+        read("deploy/reference/objects.md")?,
+        read("detector/core/src/names.rs")?,
+    );
+    let literals = source.split('"').skip(1).step_by(2);
+    let keys: Vec<_> = literals
+        .filter(|text| text.contains('/') && *text != PREFIX)
+        .collect();
+    ensure!(keys.contains(&GATE), "{keys:?} are not the keys");
+    let is_missing = |key: &&str| !page.contains(&format!("`{}`", key.trim_start_matches(PREFIX)));
+    let missing: Vec<_> = keys.into_iter().filter(is_missing).collect();
+    ensure!(missing.is_empty(), "the page lacks {missing:?}");
+    Ok(())
+}
+
+/// `cargo xtask lint` checks that these sections exist.
+#[test]
+fn each_alert_names_its_section() -> Result<()> {
+    let rules = read("deploy/alerts.yaml")?;
+    let mut alerts = rules.split("- alert: ").skip(1);
+    let without = alerts.find(|alert| !alert.contains("runbook: deploy/"));
+    ensure!(without.is_none(), "no runbook in {without:?}");
     Ok(())
 }

@@ -177,6 +177,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::incident_list::tests::{incident, observed};
+    use crate::cluster::manual::assert_shown;
 
     #[test]
     fn newest_incident_of_a_node_is_found_and_a_name_finds_its_own() {
@@ -237,5 +238,10 @@ mod tests {
         let first = list.incidents.first().unwrap();
         let again: NamedIncident = serde_json::from_str(&to_json(first).unwrap()).unwrap();
         assert_eq!((again.name(), &again.report), (first.name(), &first.report));
+    }
+
+    #[test]
+    fn manual_shows_an_observed_death() {
+        assert_shown("explain", &explain(find(&observed(), "node-2").unwrap()));
     }
 }

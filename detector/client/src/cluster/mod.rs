@@ -14,6 +14,8 @@ mod gates;
 mod host_reports;
 mod incident_list;
 mod installation;
+#[cfg(test)]
+mod manual;
 mod paragraph;
 mod plan;
 mod report;

@@ -65,3 +65,31 @@ pub(super) fn show(report: &PlanReport, options: &ArgMatches) -> anyhow::Result<
     }
     Ok(ExitCode::SUCCESS)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::cluster::manual::assert_shown;
+
+    #[test]
+    fn manual_shows_the_plans_for_a_shop() -> anyhow::Result<()> {
+        let saved = concat!(
+            "--from=",
+            env!("CARGO_MANIFEST_DIR"),
+            "/src/cluster/testdata/shop.yaml"
+        );
+        for (name, flags) in [
+            ("plan", &[][..]),
+            ("plan without a proof", &["--force=on"]),
+            (
+                "plan with Storage",
+                &["--force=on", "--force-drivers=ebs.csi.aws.com"],
+            ),
+        ] {
+            let options =
+                super::command().try_get_matches_from([&["plan", "node-2", saved], flags].concat())?;
+            let report = super::from_files(&options)?.ok_or(anyhow::anyhow!("no files"))?;
+            assert_shown(name, &report.texts(false)?.0);
+        }
+        Ok(())
+    }
+}

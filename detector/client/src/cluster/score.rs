@@ -456,6 +456,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::incident_list::tests::{incident, observed};
+    use crate::cluster::manual::assert_shown;
 
     fn score(reports: Vec<Value>) -> Score {
         Score::new(&IncidentList {
@@ -579,5 +580,10 @@ mod tests {
                 .all(|death| death.clients.saved_ms() > Some(30_000)),
             "{score:#?}"
         );
+    }
+
+    #[test]
+    fn manual_shows_the_score_of_observed_incidents() {
+        assert_shown("score", &render(&Score::new(&observed())));
     }
 }

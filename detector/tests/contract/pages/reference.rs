@@ -3,6 +3,7 @@
 use anyhow::{Context as _, Result};
 use detector::cli::config::TABLE;
 use detector::cli::raw::Role;
+use detector::metrics::table::TABLE as METRICS;
 use detector_client::cluster::advice::{Advice, explain_hold, explain_spared};
 use detector_core::remediation::policy::StayReason;
 use detector_core::verdict::{Cause, Hold};
@@ -16,13 +17,35 @@ fn name(value: impl Serialize) -> Result<String> {
     Ok(format!("`{}`", json.as_str().context("no plain name")?))
 }
 
-pub(super) fn options() -> Result<String> {
+/// One section for each role, with the table that `of` gives.
+fn by_role(of: impl Fn(Role) -> String) -> String {
     let roles = [
         (Role::Both, "Agents and stewards"),
         (Role::Agent, "Agents"),
         (Role::Steward, "Stewards"),
     ];
-    let sections = roles.map(|(role, title)| {
+    roles
+        .map(|(role, title)| format!("## {title}\n\n{}", of(role)))
+        .join("\n")
+}
+
+pub(super) fn metrics() -> String {
+    by_role(|role| {
+        let rows = METRICS.iter().filter(|metric| metric.role == role).map(|metric| {
+            let labels: Vec<_> = metric.labels.iter().map(|label| format!("`{label}`")).collect();
+            vec![
+                format!("`{}`", metric.name),
+                metric.kind.word().to_owned(),
+                labels.join(", "),
+                format!("{}.", metric.help),
+            ]
+        });
+        table(&["Metric", "Type", "Labels", "Meaning"], rows)
+    })
+}
+
+pub(super) fn options() -> String {
+    by_role(|role| {
         let rows = TABLE.iter().filter(|option| option.role == role).map(|option| {
             let default = match option.default {
                 "" => String::new(),
@@ -35,9 +58,8 @@ pub(super) fn options() -> Result<String> {
                 option.help.replace('<', "&lt;"),
             ]
         });
-        format!("## {title}\n\n{}", table(&["Option", "Default", "Meaning"], rows))
-    });
-    Ok(sections.join("\n"))
+        table(&["Option", "Default", "Meaning"], rows)
+    })
 }
 
 pub(super) fn holds() -> Result<String> {
@@ -68,9 +90,9 @@ pub(super) fn causes() -> Result<String> {
             Cause::Agent => "It crashed, or hangs for 3 s. Check its pod, log and memory limit.",
             Cause::Kubelet => "Three health checks failed. Read its log, or correct `kubelet-healthz`.",
             Cause::Runtime => "Start it, or correct `container-runtimes`.",
-            Cause::Kernel | Cause::Network | Cause::Storage => "See its [condition](#health-conditions).",
-            Cause::Key => "See [lost key file](#lost-key-file).",
-            Cause::ControlPath => "[Open the port](#a-firewall-closes-the-mesh-port).",
+            Cause::Kernel | Cause::Network | Cause::Storage => "See its [condition](health.md).",
+            Cause::Key => "See [lost key file](../troubleshooting.md#lost-key-file).",
+            Cause::ControlPath => "[Open the port](../troubleshooting.md#a-firewall-closes-the-mesh-port).",
             Cause::SharedIdentity => "See the [hold](#holds) of this name.",
         };
         Ok(vec![name(cause)?, cause.to_string(), fix.to_owned()])

@@ -310,6 +310,25 @@ fn chart_accepts_the_values_of_the_examples() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn values_of_the_platforms_reach_the_pods() -> Result<()> {
+    for (platforms, settings) in [
+        (&["k3s"][..], &["kube-system/kube-scheduler"][..]),
+        (&["cloud", "cilium"], &["cloud", "own", "off", "cilium-agent"]),
+    ] {
+        let mut command = helm::command()?;
+        for platform in platforms {
+            command.arg(format!("--values={CHART}/../examples/values-{platform}.yaml"));
+        }
+        let rendered = run(command, &["template", NAME, CHART], &[])?.map_err(anyhow::Error::msg)?;
+        for setting in settings {
+            let value = format!("value: \"{setting}\"");
+            assert!(rendered.contains(&value), "{platforms:?}: no {value}");
+        }
+    }
+    Ok(())
+}
+
 /// Writes the manifests anew if they are out of date, and fails all the same. So the change gets into a commit.
 #[test]
 fn manifests_are_those_of_the_chart() -> Result<()> {

@@ -15,6 +15,7 @@ use super::finding::{Finding, render, worst};
 use super::{diagnose, installed};
 use crate::cluster::fixture::mesh;
 use crate::cluster::installation::{Installation, Workload};
+use crate::cluster::manual::assert_shown;
 use crate::diagnosis::Level;
 use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
@@ -311,4 +312,9 @@ fn problem_has_lines_with_cure_and_page() {
          \x20                   cure: run chrony\n\
          \x20                   see deploy/cluster.md#clocks\n"
     );
+}
+
+#[test]
+fn manual_shows_a_healthy_cluster() {
+    assert_shown("check", &render(&diagnose(&healthy())));
 }

@@ -2,7 +2,9 @@
 
 use super::{check, describe, is_back, is_of_drill};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
+use crate::cluster::incident_list::tests::observed;
 use crate::cluster::installation::Installation;
+use crate::cluster::manual::assert_shown;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::node_incident::NodeIncident;
 use detector_core::remediation::Mode;
@@ -94,4 +96,11 @@ fn only_a_newer_state_shows_the_return() {
     assert!(is_back(&mesh, "n1", WRITTEN_MS - 1));
     mesh.nodes.get_mut("n1").unwrap().verdict = Verdict::Partial;
     assert!(!is_back(&mesh, "n1", WRITTEN_MS - 1));
+}
+
+#[test]
+fn manual_shows_a_drill_in_mode_observe() {
+    let mut incidents = observed().incidents.into_iter();
+    let found = incidents.find(|incident| incident.report.node == "node-2");
+    assert_shown("drill", &describe("node-2", &found.unwrap().report));
 }

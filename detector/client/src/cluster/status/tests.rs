@@ -5,6 +5,7 @@ use serde_json::json;
 use super::{StatusReport, installation_problems, mesh_problems, missing_pods};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::installation::{Component, Installation, Workload};
+use crate::cluster::manual::assert_shown;
 use detector_core::long_window::{LongWindow, WindowReason};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};
@@ -158,4 +159,20 @@ fn problems_of_the_mesh_are_found() {
     ] {
         assert!(found.contains(part), "{part} is not in\n{found}");
     }
+}
+
+#[test]
+fn manual_shows_a_healthy_cluster() {
+    let mut mesh = mesh(3);
+    mesh.stewards = (1..=3).map(|number| format!("node-{number}")).collect();
+    mesh.nodes = mesh
+        .stewards
+        .iter()
+        .cloned()
+        .zip(mesh.nodes.into_values())
+        .collect();
+    for node in mesh.nodes.values_mut() {
+        env!("CARGO_PKG_VERSION").clone_into(&mut node.version);
+    }
+    assert_shown("status", &report(mesh).text());
 }

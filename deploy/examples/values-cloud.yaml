@@ -1,0 +1,8 @@
+# Values for EKS on EC2, GKE Standard and AKS. See deploy/platforms.md#eks-gke-and-aks.
+options:
+  # A live migration pauses a VM for about 100 ms, which the default profile could take for a death.
+  profile: cloud
+agent:
+  options:
+    # With shared names, EKS and Karpenter replace a machine as soon as one of our health conditions is False.
+    conditions: own

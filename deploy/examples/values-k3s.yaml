@@ -1,0 +1,9 @@
+# Values for k3s and RKE2 with three servers that also run pods. See deploy/platforms.md#k3s-and-rke2.
+options:
+  # For physical machines. On VMs, use cloud.
+  profile: lan
+steward:
+  options:
+    # In mode enforce, another scheduler then takes over within seconds if its leader dies. The price: if that server
+    # was only paused, two schedulers work for up to 12 s. See deploy/remediation.md#leaders.
+    release-leases: [kube-system/kube-scheduler]
