@@ -13,6 +13,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
@@ -21,6 +22,9 @@ import (
 
 // The kubelet registers each socket that appears in this directory.
 const registry = "/var/lib/kubelet/plugins_registry"
+
+// The kubelet looks at that directory once a second, and must see that a socket was gone.
+const restartPause = 3 * time.Second
 
 func main() {
 	log.SetFlags(log.Ltime | log.Lmicroseconds)
@@ -35,8 +39,19 @@ func main() {
 	log.Fatal(<-ended)
 }
 
-// serve answers the registration of a driver and its CSI calls on one socket.
+// serve starts a driver again whenever its registration has failed, as happens while the API server is down. The kubelet
+// tries again only for a new socket, so the sidecar of a real driver exits and is restarted.
 func serve(driver string, plugin csi.NodeServer) error {
+	for {
+		if err := serveUntilRefused(driver, plugin); err != nil {
+			return err
+		}
+		time.Sleep(restartPause)
+	}
+}
+
+// serveUntilRefused answers the registration of a driver and its CSI calls on one socket.
+func serveUntilRefused(driver string, plugin csi.NodeServer) error {
 	if err := os.MkdirAll(registry, 0o750); err != nil {
 		return err
 	}
@@ -50,7 +65,7 @@ func serve(driver string, plugin csi.NodeServer) error {
 		return err
 	}
 	server := grpc.NewServer(grpc.UnaryInterceptor(logCall))
-	registration.RegisterRegistrationServer(server, registrar{driver: driver})
+	registration.RegisterRegistrationServer(server, registrar{driver: driver, server: server})
 	csi.RegisterNodeServer(server, plugin)
 	return server.Serve(listener)
 }
@@ -65,12 +80,17 @@ func logCall(ctx context.Context, request any, call *grpc.UnaryServerInfo, handl
 type registrar struct {
 	registration.UnimplementedRegistrationServer
 	driver string
+	server *grpc.Server
 }
 
 func (r registrar) GetInfo(context.Context, *registration.InfoRequest) (*registration.PluginInfo, error) {
 	return &registration.PluginInfo{Type: registration.CSIPlugin, Name: r.driver, SupportedVersions: []string{"1.0.0"}}, nil
 }
 
-func (registrar) NotifyRegistrationStatus(context.Context, *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
+func (r registrar) NotifyRegistrationStatus(_ context.Context, status *registration.RegistrationStatus) (*registration.RegistrationStatusResponse, error) {
+	if !status.PluginRegistered {
+		// This waits for the end of the present call.
+		go r.server.GracefulStop()
+	}
 	return &registration.RegistrationStatusResponse{}, nil
 }

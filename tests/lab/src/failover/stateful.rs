@@ -5,15 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
+use rustix::process::{Signal, kill_process};
 
 use super::gap::Gap;
 use super::round::{await_alive, await_recovery};
 use super::watcher::{ObjectState, Watcher};
 use crate::api::{PodState, is_ready};
+use crate::components::API_SERVER;
 use crate::database::Database;
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
 use crate::options::{DetectorOptions, Options};
+use crate::processes::find_program;
 use crate::progress::Progress;
 use crate::storage::Driver;
 use crate::wait::until;
@@ -41,6 +44,23 @@ pub fn options(detector: Option<&Path>) -> Options {
         }),
         ..Options::new(&format!("stateful-{}", std::process::id()))
     }
+}
+
+/// Power-cycles a host while the API server is down. The server starts again after `meanwhile`.
+///
+/// # Errors
+/// Fails if the lab or `meanwhile` does.
+pub fn reboot_without_api_server(
+    lab: &Lab,
+    node: &str,
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    lab.switch_off(node)?;
+    let server = find_program(lab.state()?.supervisor, API_SERVER)?;
+    kill_process(server.context("no API server runs")?, Signal::KILL)?;
+    lab.switch_on(node)?;
+    meanwhile()?;
+    lab.revive_control_plane()
 }
 
 /// Starts a lab, and waits until its stewards hear all nodes.

@@ -1,12 +1,18 @@
-//! `bench chaos`, run as a user runs it.
+//! `bench chaos`, run as a user runs it, and what it needs of the lab.
 
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_lab::database::{Database, Engine, FIRST_NODE};
+use detector_lab::failover::stateful;
+use detector_lab::moment::Moment;
 use detector_lab::process;
+use detector_lab::storage::Driver;
+use detector_lab::wait::until;
 use serde_json::Value;
 
+use crate::databases::in_lab;
 use crate::{LAB, detector};
 
 /// The start of the lab, the rounds, and the longest wait for the calm.
@@ -64,4 +70,21 @@ fn control_without_a_proof_fails_with_a_second_writer() -> Result<()> {
         ensure!(printed.contains(text), "no {text:?} in: {printed}");
     }
     Ok(())
+}
+
+/// Otherwise the bench would blame the detector for a volume that this host can neither mount nor release.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn driver_registers_although_its_host_boots_without_the_api_server() -> Result<()> {
+    in_lab(None, |lab, storage| {
+        let database = Database::deploy(lab, storage, Engine::Postgres, Driver::Revoking)?;
+        let log = lab.layout().log(&format!("{FIRST_NODE}/kubelet"));
+        let failure = format!("{}.sock\" failed", Driver::Revoking.name());
+        stateful::reboot_without_api_server(lab, FIRST_NODE, || {
+            until("the registration has failed", stateful::LIMIT, || {
+                Ok(std::fs::read_to_string(&log)?.contains(&failure))
+            })
+        })?;
+        database.await_commit(Moment::now(), stateful::LIMIT).map(drop)
+    })
 }
