@@ -1,7 +1,5 @@
-# Values for Cilium without kube-proxy, on top of those for the platform. See deploy/platforms.md#cilium-and-calico.
+# Values for Cilium, on top of those for the platform. See deploy/platforms.md#cilium-and-calico.
 agent:
   options:
-    # Remove this line if kube-proxy runs.
-    kube-proxy-healthz: "off"
     # A node whose Cilium agent has ended is then Degraded, even if the cloud's own network agent still runs.
     network-agents: cilium-agent

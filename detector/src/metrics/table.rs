@@ -258,7 +258,6 @@ pub const TABLE: [Metric; 24] = [
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::collections::BTreeSet;
 
     use super::{Kind, TABLE};

@@ -314,7 +314,7 @@ fn chart_accepts_the_values_of_the_examples() -> Result<()> {
 fn values_of_the_platforms_reach_the_pods() -> Result<()> {
     for (platforms, settings) in [
         (&["k3s"][..], &["kube-system/kube-scheduler"][..]),
-        (&["cloud", "cilium"], &["cloud", "own", "off", "cilium-agent"]),
+        (&["cloud", "cilium"], &["cloud", "own", "cilium-agent"]),
     ] {
         let mut command = helm::command()?;
         for platform in platforms {
