@@ -14,6 +14,7 @@
 // Building blocks.
 pub mod certificates;
 pub mod cgroup;
+mod cpu_group;
 pub mod debian;
 mod incident_file;
 pub mod kubeconfig;

@@ -64,9 +64,20 @@ pub fn find_role(root: u32, program: &str, role: &str) -> Result<Vec<Pid>> {
 
 /// Finds the process of a tree that runs this program, from a file of its own or as a subcommand.
 pub(crate) fn find_program(root: u32, program: &str) -> Result<Option<Pid>> {
+    Ok(tree(root)?.into_iter().find(|pid| runs(*pid, program)))
+}
+
+/// The same among the children of a process. So the supervisor's API server is not taken for that of a node.
+pub(crate) fn find_child(parent: u32, program: &str) -> Result<Option<Pid>> {
+    let parent = Pid::from_raw(i32::try_from(parent)?);
+    let is_child = |process: &Process| process.stat().is_ok_and(|stat| stat.parent == parent);
+    let children = Process::all()?.into_iter().filter(is_child);
+    Ok(children.map(|child| child.id()).find(|pid| runs(*pid, program)))
+}
+
+fn runs(process: Pid, program: &str) -> bool {
     let is_it = |word: &String| Path::new(word).ends_with(program);
-    let mut all = tree(root)?.into_iter();
-    Ok(all.find(|pid| command_line(*pid).iter().take(2).any(is_it)))
+    command_line(process).iter().take(2).any(is_it)
 }
 
 /// Signals the processes that [`find_role`] finds, and returns their number.

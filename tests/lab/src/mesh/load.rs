@@ -13,8 +13,8 @@ use rustix::process::{Signal, kill_process};
 use serde::Serialize;
 
 use super::Mesh;
-use super::cpu::{CpuGroup, DEFAULT_SHARES, LARGE_SHARES, MIN_SHARES};
 use super::host::join_cgroup;
+use crate::cpu_group::{CpuGroup, DEFAULT_SHARES, LARGE_SHARES, MIN_SHARES};
 use crate::netns::Namespace;
 use crate::process::{self, Running};
 

@@ -8,7 +8,6 @@
 //! All hosts are children of the thread that started the mesh, and die with it. The sweeper removes the files.
 //! The stewards' incident files show what happened, and `detector status` shows the present state.
 
-mod cpu;
 mod doctor;
 mod external;
 mod files;
@@ -37,11 +36,11 @@ use detector_core::identity::BootId;
 use detector_core::incident::IncidentRecord;
 use rustix::process::{Pid, Signal};
 
-use self::cpu::CpuGroup;
 use self::files::Files;
 use self::host::Host;
 use self::identity::HostIdentity;
 use self::incident_log::IncidentLog;
+use crate::cpu_group::{CpuGroup, DEFAULT_SHARES};
 use crate::link::LinkSwitch;
 use crate::netns::{Bridge, Namespace};
 use crate::power::{self, Power};
@@ -104,7 +103,7 @@ impl Mesh {
         // Every mesh uses the same seed. The random delays need no replay, as the scheduler cannot be
         // replayed either.
         let relay = options.delay.map(|delay| Relay::start(delay, 1)).transpose()?;
-        let group = || CpuGroup::create(&files.layout, "agents", cpu::DEFAULT_SHARES);
+        let group = || CpuGroup::create(&files.layout, "agents", DEFAULT_SHARES);
         let agents = options.has_cpu_group.then(group).transpose()?;
         let stewards = identities
             .iter()

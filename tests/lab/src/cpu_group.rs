@@ -1,4 +1,4 @@
-//! A cgroup of the cpu controller of version 1. Benches use it to starve agents.
+//! A cgroup of the cpu controller of version 1. Benches use it to starve agents, and tests to favour the API server.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -9,21 +9,21 @@ use crate::cgroup::CPU;
 use crate::layout::Layout;
 
 /// Default share of a group.
-pub(super) const DEFAULT_SHARES: u32 = 1024;
+pub(crate) const DEFAULT_SHARES: u32 = 1024;
 /// Smallest share that the kernel accepts.
-pub(super) const MIN_SHARES: u32 = 2;
+pub(crate) const MIN_SHARES: u32 = 2;
 /// 64 times the share of an ordinary group.
-pub(super) const LARGE_SHARES: u32 = 65_536;
+pub(crate) const LARGE_SHARES: u32 = 65_536;
 
-/// A group of the mesh. The sweeper removes it when its processes are gone.
+/// A group of a lab or a mesh. The sweeper removes it when its processes are gone.
 #[derive(Debug, Clone)]
-pub(super) struct CpuGroup {
+pub(crate) struct CpuGroup {
     path: PathBuf,
 }
 
 impl CpuGroup {
     /// Whether this machine has the controller in version 1.
-    pub(super) fn is_available() -> bool {
+    pub(crate) fn is_available() -> bool {
         Path::new(CPU).join("cpu.shares").exists()
     }
 
@@ -31,7 +31,7 @@ impl CpuGroup {
     ///
     /// # Errors
     /// Fails if there is no such controller.
-    pub(super) fn create(layout: &Layout, name: &str, shares: u32) -> Result<Self> {
+    pub(crate) fn create(layout: &Layout, name: &str, shares: u32) -> Result<Self> {
         let path = Path::new(CPU).join(layout.cgroup(name));
         fs::create_dir(&path).with_context(|| format!("{} (cgroup version 1 is needed)", path.display()))?;
         let group = Self { path };
@@ -43,7 +43,7 @@ impl CpuGroup {
     ///
     /// # Errors
     /// Fails if the kernel refuses.
-    pub(super) fn set_shares(&self, shares: u32) -> Result<()> {
+    pub(crate) fn set_shares(&self, shares: u32) -> Result<()> {
         let path = self.path.join("cpu.shares");
         fs::write(&path, shares.to_string()).with_context(|| format!("{} = {shares}", path.display()))
     }
@@ -52,7 +52,7 @@ impl CpuGroup {
     ///
     /// # Errors
     /// Fails if the group is gone.
-    pub(super) fn processes(&self) -> Result<File> {
+    pub(crate) fn processes(&self) -> Result<File> {
         let path = self.path.join("cgroup.procs");
         fs::OpenOptions::new()
             .write(true)
