@@ -65,7 +65,7 @@ pub(crate) struct Options {
     /// Also runs the slow tests that each commit must pass: the upgrade, the scenarios about second writers, and random faults
     #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
     required: bool,
-    /// First runs the checks of `cargo xtask lint`, as stages of the table
+    /// Also runs the checks of `cargo xtask lint`: first, or with --required beside those tests
     #[arg(long)]
     lint: bool,
     /// Leaves out labs and guests, which need root
@@ -87,7 +87,8 @@ pub(crate) struct Options {
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let mut table = Table::default();
     table.add_build_of_xtask();
-    let checks: &[lint::Check] = if options.lint {
+    // The required labs mostly wait, so the checks run beside them.
+    let checks: &[lint::Check] = if options.lint && !options.required {
         table.run_stage("components", || {
             setup::install_components(&workspace.steps()?).map(|()| String::new())
         });
@@ -217,7 +218,11 @@ impl<'a> Tests<'a> {
             table.run_stage("client for Windows", || self.build_windows_client(steps));
         }
         if self.options.required {
+            let lint = self.options.lint.then(|| lint::Background::start(workspace));
             table.add(self.run_required(built));
+            if let Some(lint) = lint {
+                table.run_stage("rest of lint", || lint?.finish().map(|()| String::new()));
+            }
         }
         table.add(self.run_group(Group::Labs, built));
     }
