@@ -151,7 +151,7 @@ steward:
     # Helm chart grants the permission. Example: kube-system/kube-scheduler
     #   release-leases: ""
     # Whether pods that must run only once, such as databases, move when there is a proof that their host writes no
-    # more: off or on. Such a host then needs a reboot.
+    # more: off or on. Such a host then needs a reset.
     #   force: off
     # With force: seconds of silence before pods are forced or a fence is asked for, 2-3600. It should outlast the
     # longest gap of your network.

@@ -152,7 +152,9 @@ impl FenceRequest {
             ),
             Self::NeedsReboot => (
                 "NeedsReboot",
-                String::from("this host is fenced, and gets no pods until it has rebooted"),
+                String::from(
+                    "this host is fenced, and gets no pods until it is reset without a clean shutdown",
+                ),
             ),
         }
     }

@@ -189,7 +189,7 @@ pub(super) const FENCE_WANTED: Metric = metric(
     Kind::Gauge,
     Role::Steward,
     &[],
-    "Nodes that wait for a proof, or for a reboot after one",
+    "Nodes that wait for a proof, or for a reset after one",
 );
 pub(super) const SUSPECTS: Metric = metric(
     "node_failure_detector_suspect_workload",

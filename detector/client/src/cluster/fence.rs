@@ -50,7 +50,7 @@ const TRIES: usize = 10;
 
 pub(super) fn command() -> Command {
     Command::new("fence")
-        .about("Say that the machine of a dead node is off, so that stewards force its pods. It then needs a reboot.")
+        .about("Say that the machine of a dead node is off, so that stewards force its pods. It then needs a reset.")
         .arg(plan::node())
         .arg(yes())
 }
@@ -400,7 +400,7 @@ fn has_recovered(report: &NodeIncident, pods: &[&str]) -> bool {
 
 fn fenced(node: &str, fence: Fence) -> String {
     format!(
-        "{node} is fenced (proof {}), and gets no pods until it has rebooted.",
+        "{node} is fenced (proof {}), and gets no pods until it is reset. Do not shut it down cleanly.",
         fence.proof.word()
     )
 }

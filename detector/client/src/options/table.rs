@@ -143,7 +143,7 @@ pub const TABLE: &[OptionSpec] = &[
         Kind::OneOf(&["off", "on"]),
         "off",
         "Whether pods that must run only once, such as databases, move when there is a proof that their host writes no \
-         more: off or on. Such a host then needs a reboot.",
+         more: off or on. Such a host then needs a reset.",
     ),
     option(
         "force-after",

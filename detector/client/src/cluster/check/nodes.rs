@@ -13,7 +13,7 @@ use detector_core::long_window::WindowReason;
 use detector_core::names;
 
 const REQUIREMENTS: &str = "deploy/README.md#requirements";
-const PLATFORMS: &str = "deploy/README.md#platforms";
+const PLATFORMS: &str = "deploy/platforms.md#others";
 const STALLS: &str = "deploy/troubleshooting.md#stalls";
 
 /// The first kernel that never leaves softirqs to ksoftirqd. Some vendors have backported the change.
@@ -91,7 +91,7 @@ fn kubernetes(facts: &Facts) -> Finding {
 }
 
 fn rights(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/README.md#installed-objects";
+    const DOCS: &str = "deploy/reference/installation.md";
     let mut missing: Vec<String> = facts
         .forbidden
         .iter()

@@ -620,7 +620,7 @@ impl ForcedMove {
             ForceWrite::Commit(proof) => tell(
                 "NodeFenced",
                 format!(
-                    "its pods are forced on the proof {proof:?}, and it gets new ones only after a reboot"
+                    "its pods are forced on the proof {proof:?}, and it gets new ones only after a reset without a clean shutdown"
                 ),
             ),
             ForceWrite::ReleaseLease(name) => {

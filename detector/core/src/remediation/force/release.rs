@@ -126,8 +126,7 @@ impl Release {
                 }
             }
             (ReleaseCall::Write(ReleaseWrite::AskForReboot), _) => {
-                let note =
-                    "it is heard again, but it was fenced: reboot it, without a sync of its old volumes";
+                let note = "it is heard again, but it was fenced: reset it, as a clean shutdown could write to its old volumes";
                 context.alarm(format!("{}: {note}", incident.node));
                 context.create_event(incident, true, "FencedHostIsBack", note.to_owned());
             }

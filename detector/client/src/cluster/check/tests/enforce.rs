@@ -5,8 +5,8 @@ use crate::cluster::score::windows::WEEK_MS;
 use detector_core::remediation::Mode;
 use detector_core::steward::silences::{WindowAdvice, WindowScore};
 
-/// The line for a cluster that is ready, after this change.
-fn line(change: impl FnOnce(&mut Facts)) -> Option<Finding> {
+/// A cluster that is ready.
+fn ready() -> Facts {
     let mut facts = rehearsal::with_problem(Write::Taint, Fault::Slow, &json!([]));
     let report = &mut facts.rehearsal.as_mut().unwrap().as_mut().unwrap().report;
     report.problems.clear();
@@ -27,10 +27,21 @@ fn line(change: impl FnOnce(&mut Facts)) -> Option<Finding> {
         safe_window_ms: Some(120),
         windows: vec![score],
     });
+    facts
+}
+
+/// The line for such a cluster after this change.
+fn line(change: impl FnOnce(&mut Facts)) -> Option<Finding> {
+    let mut facts = ready();
     change(&mut facts);
     diagnose(&facts)
         .into_iter()
         .find(|finding| finding.check == "ready to remediate")
+}
+
+#[test]
+fn manual_shows_a_cluster_that_is_ready() {
+    assert_shown("check when ready", &render(&diagnose(&ready())));
 }
 
 #[test]
