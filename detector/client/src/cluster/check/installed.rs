@@ -106,7 +106,7 @@ fn ready(name: &str, workload: &Workload) -> (String, bool) {
 }
 
 fn check_policies(facts: &Facts, policies: &BTreeSet<String>) -> Finding {
-    const DOCS: &str = "deploy/reference/installation.md";
+    const DOCS: &str = "deploy/reference/installation.md#the-installation";
     let force = facts
         .installation
         .settings()

@@ -91,7 +91,7 @@ fn kubernetes(facts: &Facts) -> Finding {
 }
 
 fn rights(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/reference/installation.md";
+    const DOCS: &str = "deploy/reference/installation.md#the-installation";
     let mut missing: Vec<String> = facts
         .forbidden
         .iter()
