@@ -148,12 +148,11 @@ impl Log {
         // Conditions have whole seconds.
         let began = Timestamp::now().as_second();
         let on_pod = |pod: Pod, _| {
-            let is_disrupted = disrupted_at(&pod).is_some_and(|at| at.as_second() >= began);
             if let Some(host) = pod
                 .spec
                 .as_ref()
                 .and_then(|spec| spec.node_name.as_ref())
-                .filter(|_| is_disrupted || is_marked(&pod))
+                .filter(|_| is_disrupted_since(&pod, began) || is_marked(&pod))
             {
                 self.note(host, Event::Marked(pod.name_any()), self.now());
             }
@@ -266,10 +265,46 @@ pub(super) fn disrupted_at(pod: &Pod) -> Option<Timestamp> {
     Some(time.map_or(Timestamp::UNIX_EPOCH, |time| time.0))
 }
 
+/// Whether a steward has set the pod's `DisruptionTarget` in this second or later.
+///
+/// A kubelet that ends a deleted pod can write an earlier one again, with a new time, after Kubernetes has reset it. That
+/// hides no mark, because stewards mark a pod before they delete it.
+fn is_disrupted_since(pod: &Pod, second: i64) -> bool {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    let has_ended =
+        pod.metadata.deletion_timestamp.is_some() && matches!(phase, Some("Succeeded" | "Failed"));
+    !has_ended && disrupted_at(pod).is_some_and(|at| at.as_second() >= second)
+}
+
 fn own_conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
     let conditions = pod
         .status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten());
     conditions.filter(|condition| condition.reason.as_deref() == Some(REASON))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn condition_that_a_kubelet_repeats_at_the_end_of_a_pod_is_no_new_mark() -> Result<()> {
+        const TIME: &str = "1970-01-01T00:01:00Z";
+        let is_new = |phase: &str, deleted: Option<&str>, second| {
+            let condition =
+                json!({"type": DISRUPTION, "status": "True", "reason": REASON, "lastTransitionTime": TIME});
+            let pod = json!({"metadata": {"deletionTimestamp": deleted}, "status": {"phase": phase, "conditions": [condition]}});
+            anyhow::Ok(is_disrupted_since(&from_value(pod)?, second))
+        };
+        assert!(is_new("Running", None, 60)?);
+        assert!(!is_new("Running", None, 61)?);
+        assert!(is_new("Running", Some(TIME), 60)?);
+        assert!(is_new("Failed", None, 60)?);
+        assert!(!is_new("Succeeded", Some(TIME), 60)?);
+        assert!(!is_new("Failed", Some(TIME), 60)?);
+        Ok(())
+    }
 }
