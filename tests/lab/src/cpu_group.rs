@@ -1,4 +1,4 @@
-//! A cgroup of the cpu controller of version 1. Benches use it to starve agents, and tests to favour the API server.
+//! A cgroup of the cpu controller of version 1. Benches use it to starve agents, and tests to favour a remediation.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -27,14 +27,25 @@ impl CpuGroup {
         Path::new(CPU).join("cpu.shares").exists()
     }
 
+    /// The group with this name, without creating it. The group of a host's pods has the name of the host.
+    pub(crate) fn named(layout: &Layout, name: &str) -> Self {
+        let path = Path::new(CPU).join(layout.cgroup(name));
+        Self { path }
+    }
+
+    /// Whether the group was created, and not removed since.
+    pub(crate) fn exists(&self) -> bool {
+        self.path.exists()
+    }
+
     /// Creates a group with this share of the processors.
     ///
     /// # Errors
     /// Fails if there is no such controller.
     pub(crate) fn create(layout: &Layout, name: &str, shares: u32) -> Result<Self> {
-        let path = Path::new(CPU).join(layout.cgroup(name));
-        fs::create_dir(&path).with_context(|| format!("{} (cgroup version 1 is needed)", path.display()))?;
-        let group = Self { path };
+        let group = Self::named(layout, name);
+        let path = &group.path;
+        fs::create_dir(path).with_context(|| format!("{} (cgroup version 1 is needed)", path.display()))?;
         group.set_shares(shares)?;
         Ok(group)
     }

@@ -1,7 +1,6 @@
 //! Interface of a lab for its users: start, cut the power, heal, read the state, stop.
 
 use std::fs;
-use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
@@ -11,9 +10,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::api::{Cluster, is_ready};
 use crate::cache::Cache;
-use crate::components::{API_SERVER, ETCD};
 use crate::control::{self, Request, State, send_request};
-use crate::cpu_group::{CpuGroup, LARGE_SHARES};
 use crate::kubeconfig::{self, Credential};
 use crate::layout::Layout;
 use crate::machine::{Cut, Power};
@@ -23,9 +20,10 @@ use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::supervisor::Setup;
 use crate::topology::{API_PORT, HUB};
-use crate::{detector, helm, images, process, processes, requirements, sweeper};
+use crate::{detector, helm, images, process, requirements, sweeper};
 
 mod etcd;
+mod favour;
 mod launch;
 mod leaders;
 mod programs;
@@ -186,27 +184,6 @@ impl Lab {
     /// Starts the components of the control plane in the hub again that have ended. It does not wait for them.
     pub(crate) fn revive_control_plane(&self) -> Result<()> {
         send_request(&self.layout, &Request::Revive)
-    }
-
-    /// Lets the hub's API server and etcd run before all other processes, as if they had CPUs of their own. Otherwise
-    /// a write can take half a second while the nodes start containers. Does nothing without cgroups of version 1.
-    ///
-    /// # Errors
-    /// Fails if one of them does not run in the hub, or if the kernel refuses.
-    pub fn favour_api_server(&self) -> Result<()> {
-        if !CpuGroup::is_available() {
-            return Ok(());
-        }
-        let group = CpuGroup::create(&self.layout, "control-plane", LARGE_SHARES)?;
-        let supervisor = self.state()?.supervisor;
-        for program in [API_SERVER, ETCD] {
-            let process =
-                processes::find_child(supervisor, program)?.with_context(|| format!("no {program} runs"))?;
-            group
-                .processes()?
-                .write_all(process.as_raw_pid().to_string().as_bytes())?;
-        }
-        Ok(())
     }
 
     /// Applies other settings of agents and stewards. Waits until Kubernetes has replaced the pods whose settings

@@ -335,7 +335,8 @@ pub(crate) fn enforce(lab: &Lab) -> Result<()> {
     let victim = "node-1";
     let plan = planned(lab, victim)?;
     let logs = audit_logs(lab)?;
-    let found = Round::begin(lab, victim)?.cut(Goal::Closed, LIMIT)?;
+    // No write may fail below, so each must be sent and answered in time.
+    let found = lab.favouring_remediation(|| Round::begin(lab, victim)?.cut(Goal::Closed, LIMIT))?;
     // An API server logs a request after its answer.
     eventually(|| check_plan(lab, &plan, &logs))?;
     check_common(&found)?;

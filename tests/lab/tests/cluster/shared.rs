@@ -132,8 +132,6 @@ fn start(state: State) -> Result<Lab> {
         api_servers: 2,
         ..Options::new(&format!("cluster-{}", std::process::id()))
     })?;
-    // The scenarios expect each write to be answered in time.
-    lab.favour_api_server()?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;
     Ok(lab)
