@@ -1,5 +1,5 @@
 # Values of the chart node-failure-detector. Helm refuses unknown names and wrong values. A test writes the lists of
-# options in this file, and values.schema.json, from detector/client/src/options/table.rs.
+# options in this file, and values.schema.json, from detector/options/src/table.rs.
 
 # Image of agents and stewards. One text also works in place of this map: NAME:TAG or NAME@sha256:…
 # The two forms do not merge. If your release has the text, set `repository` along with `tag`.

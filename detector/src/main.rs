@@ -12,9 +12,10 @@ use detector::host::saved_log::{Diagnosis, SavedMounts};
 use detector::kube::agent::AgentApi;
 use detector::kube::client::Servers;
 use detector::{datapath, disk, doctor, gate, refusals, status};
+use detector_client::cluster;
 use detector_client::kube::{give_back, plan};
-use detector_client::{cluster, saved_file, text};
 use detector_core::roster;
+use detector_support::{saved_file, text};
 
 fn main() -> ExitCode {
     let matches = command().get_matches_from(cluster::arguments(std::env::args_os().collect()));

@@ -1,5 +1,5 @@
 {{- $labels := include "detector.labelsField" . -}}
-# The verbs that the code uses, and no others. Tests compare this file with the table in detector/client/src/kube/rights.rs, and with the audit
+# The verbs that the code uses, and no others. Tests compare this file with the table in detector/k8s/src/rights.rs, and with the audit
 # log of an API server.
 #
 # An agent reads Nodes and the roster. It patches annotations and conditions of Nodes, and creates Events. admission.yaml limits the

@@ -10,7 +10,8 @@ use std::thread;
 
 use anyhow::Context;
 use clap::Command;
-use detector_client::{cluster, text};
+use detector_client::cluster;
+use detector_support::text;
 
 fn command() -> Command {
     cluster::command()

@@ -1,16 +1,17 @@
-//! The decisions of the detector, without IO.
+//! The mesh: all decisions from a probe to a verdict, without IO. It knows hosts, and nothing of pods.
 //!
 //! ```text
-//!  echoes ──▶ observer ──▶ control ──▶ wire ──▶ control ──▶ judge ──▶ remediation ──▶ calls to Kubernetes
-//!             (agent: one on each node, sealed)           (steward: three, pure steps)
+//!  echoes ──▶ observer ──▶ control ──▶ wire ──▶ control ──▶ judge ──▶ verdicts
+//!             (agent: one on each node, sealed)           (steward: three)
 //! ```
 //!
 //! Every module is a state machine or plain data. Bytes, events and `now` go in, commands come out. The crate
-//! `detector` runs them with real clocks, sockets and API servers. The simulation and the fuzzers run the
-//! same code.
+//! `detector` runs them with real clocks and sockets. The simulation and the fuzzers run the same code.
 
 // Words that every module uses.
+pub mod backoff;
 pub mod identity;
+pub mod mode;
 pub mod names;
 pub mod profile;
 pub mod time;
@@ -28,14 +29,13 @@ pub mod seal;
 // The agent: it observes its subjects, and reports what it did not hear.
 pub mod agent;
 pub mod canary;
-pub mod fence;
 pub mod gossip;
 pub mod observer;
+pub mod peer_states;
 pub mod refusals;
 
 // The steward: from reports to a verdict.
 pub mod clock_offset;
-pub mod incident;
 pub mod judge;
 pub mod steward;
 pub mod verdict;
@@ -43,15 +43,9 @@ pub mod verdict;
 // The proof that a host's kernel has stopped its traffic.
 pub mod gate;
 
-// From a verdict to calls of the API.
-pub mod leases;
-pub mod rehearsal;
-pub mod remediation;
-
 // How many requests agents and stewards may send to the API servers.
 pub mod limit;
 
 // What users see from outside.
 pub mod long_window;
 pub mod mesh_status;
-pub mod node_incident;

@@ -70,8 +70,7 @@ pub const FENCE_WANTED: &str = "node-failure-detector.io/FenceWanted";
 /// Kubernetes' own taint of a Node that is off. Its volumes are then detached without a word from its kubelet.
 pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Annotation of a pod: `gate`, `true` or `always` says what its owner accepts in a forced move, see
-/// [`ForceConsent`](crate::remediation::api::objects::ForceConsent).
+/// Annotation of a pod: `gate`, `true` or `always` says what its owner accepts in a forced move.
 pub const FORCE: &str = "node-failure-detector.io/force";
 
 /// Kubernetes' own annotation of a pod. If a ReplicaSet has too many pods, it deletes those with the lowest value

@@ -596,5 +596,9 @@ fn parse_time(text: &str) -> Option<Duration> {
     Some(Duration::from_secs(number(whole)?) + ms(number(fraction)? * unit))
 }
 
+/// Time limit of the last try of a request. A webhook that hangs gets 10 s by default, and with `failurePolicy: Ignore` the
+/// write then succeeds.
+pub const LONGEST_TRY: Duration = WRITE_TIMEOUT.saturating_mul(32);
+
 #[cfg(test)]
 mod tests;

@@ -23,7 +23,7 @@ use crate::clock_offset::PeerTime;
 use crate::control::{Control, Delivery, PeerStatus, Received, Transmit};
 use crate::gate::GateStatus;
 use crate::identity::{BootId, MemberId};
-use crate::judge::{Command, Judge, JudgeCounters, LostPath, SubjectStatus};
+use crate::judge::{Command, Judge, JudgeCounters, JudgeEvent, JudgeRequest, LostPath, SubjectStatus};
 use crate::keys::{HostKey, PairSecret};
 use crate::message::{AgentInfo, DRILL_PAUSE, Heartbeat, Message, RefusalList};
 use crate::profile::{HEARTBEAT_INTERVAL, Profile};
@@ -31,7 +31,7 @@ use crate::rings::Rings;
 use crate::roster::shard::RosterCopy;
 use crate::roster::{Roster, RosterRevision, RosterVersion};
 use crate::time::Instant;
-use crate::verdict::{Hold, JudgeEvent, JudgeRequest};
+use crate::verdict::Hold;
 
 use gates::Gates;
 use news::{NewsWriter, RECEIVERS};

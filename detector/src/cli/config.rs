@@ -18,10 +18,11 @@ use crate::host::user_rules::UserRules;
 use crate::kube::conditions::ConditionNames;
 use crate::refusals::RefusalChoice;
 use crate::softirq::fix::SoftirqMode;
-pub use detector_client::options::TABLE;
-use detector_client::options::steward::{force, kubeconfig, scope};
+use detector_controller::Settings;
+use detector_core::mode::Mode;
 use detector_core::profile::Profile;
-use detector_core::remediation::{Mode, Settings};
+pub use detector_options::TABLE;
+use detector_options::steward::{force, kubeconfig, scope};
 
 /// Source of the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use super::raw::{ConfigError, Role};
 use super::{config_file, flags, parse, raw};
 use crate::host::rules::{Problem, Rule};
 use crate::host::user_rules::UserRules;
-use detector_client::saved_file::STANDARD_INPUT;
+use detector_support::saved_file::STANDARD_INPUT;
 
 /// Options of the agent that `detector diagnose` has, too.
 const OPTIONS: &[&str] = &["kernel-log-rules", "problem-rules"];

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-pub(super) use detector_client::options::parse::{
-    SWITCH, list, member_name, node_name, one_of, optional, path,
-};
 use detector_common::signal::MAX_WATCHED;
-use detector_core::leases::LeaseName;
+use detector_k8s::objects::lease::LeaseName;
+pub(super) use detector_options::parse::{SWITCH, list, member_name, node_name, one_of, optional, path};
 use tracing_subscriber::filter::Targets;
 
 use crate::host::rules::{Problem, Rule, Severity};

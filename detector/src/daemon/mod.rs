@@ -17,7 +17,7 @@ use detector::memory;
 use detector::realtime::mailbox::{AsyncInbox, Inbox, Outbox, mailbox};
 use detector::realtime::socket::MeshSocket;
 use detector::thread::{self, Scheduling};
-use detector_client::text::clean;
+use detector_support::text::clean;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::level_filters::LevelFilter;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 
 /// Maximum length of a file in bytes. It holds about 30,000 entries, or a thousand incidents.
 const MAX_FILE: u64 = 8 * 1024 * 1024;
@@ -98,8 +98,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::IncidentLog;
+    use detector_controller::incident::{IncidentRecord, MAX_LINE, SCHEMA, Step};
     use detector_core::identity::{BootId, IncidentId};
-    use detector_core::incident::{IncidentRecord, MAX_LINE, SCHEMA, Step};
 
     fn entry(number: u64, node: &str) -> IncidentRecord {
         IncidentRecord {

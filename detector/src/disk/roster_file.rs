@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::Interval;
 
 use crate::clock;
-use detector_client::encoding::decode;
 use detector_core::roster::{Roster, file};
+use detector_support::encoding::decode;
 
 /// Interval at which the file is read again.
 const RELOAD: Duration = Duration::from_secs(1);

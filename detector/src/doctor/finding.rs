@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use detector_client::diagnosis::{Level, format_finding};
+use detector_support::diagnosis::{Level, format_finding};
 
 /// Result of the checks of one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -5,7 +5,7 @@ use super::finding::Finding;
 use crate::datapath::{EchoChoice, EchoMode, KernelSupport};
 use crate::realtime::socket::RECEIVE_BUFFER;
 use crate::thread::Scheduling;
-use detector_client::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version};
+use detector_support::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version};
 
 const SOCKET_ANSWERS: &str = "the agent's socket answers probes. It is slower on a busy host, and does not answer while the agent restarts";
 

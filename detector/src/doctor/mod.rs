@@ -13,7 +13,7 @@ mod kernel;
 mod node;
 mod read;
 
-pub use detector_client::diagnosis::Level;
+pub use detector_support::diagnosis::Level;
 pub use facts::{Capabilities, Cgroups, Config, Facts, Port, RunningAgent, StateDirFacts};
 pub use finding::{Finding, render, worst};
 pub use read::read;

@@ -3,8 +3,8 @@
 use super::facts::{Config, Facts, Port, RunningAgent};
 use super::finding::Finding;
 use crate::datapath::EchoChoice;
-use detector_client::diagnosis::{Level, window_level};
 use detector_core::identity::MemberId;
+use detector_support::diagnosis::{Level, window_level};
 
 pub(super) fn findings(config: &Config, facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![port(config, facts), state(config, facts), interfaces(facts)];

@@ -13,7 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use super::log_rules::meaning;
 use super::rules::Problem;
-pub use detector_client::crash::Crash;
+pub use detector_support::crash::Crash;
 
 const PSTORE: &str = "sys/fs/pstore";
 const ARCHIVE: &str = "var/lib/systemd/pstore";

@@ -15,18 +15,18 @@ use crate::clock;
 use crate::host::problems::{HostCondition, HostProblem};
 use crate::kube::client::{Reply, Servers};
 use crate::kube::conditions::{self, ConditionNames};
-use crate::kube::view::NodeView;
 use detector_core::agent::alive;
 use detector_core::gate::{NodeState, Record};
 use detector_core::identity::BootId;
 use detector_core::limit::Priority;
 use detector_core::names;
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::http::{self, Http, node_path};
-use detector_core::remediation::api::objects::EventObject;
-use detector_core::remediation::scope::Scope;
 use detector_core::roster::PublicKey;
 use detector_core::time::Wall;
+use detector_k8s::http::{self, Http, node_path};
+use detector_k8s::objects::EventObject;
+use detector_k8s::scope::Scope;
+use detector_k8s::view::NodeView;
 
 /// Time limits of the tries of one call. The caller decides whether to start again. A far or busy API server needs
 /// more than the first limit, above all for a new connection.

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use hyper::header::HeaderMap;
 
-use detector_client::kube::exchange::date_ms;
 use detector_core::time::Wall;
+use detector_support::exchange::date_ms;
 
 /// A smaller difference counts as none. The server names whole seconds, and its answer is on the way for some time.
 const TOLERANCE_MS: i64 = 3_000;

@@ -27,18 +27,18 @@ use tower::{BoxError, ServiceBuilder};
 
 use crate::clock;
 use crate::kube::api_clock::ApiClock;
-use crate::kube::view::{Page, SliceView};
 use crate::kube::watch_lines::WatchLines;
-pub use detector_client::kube::exchange::Reply;
-use detector_client::kube::exchange::request;
-use detector_client::kube::operator::OperatorApi;
-use detector_client::kube::rights::PING_PATH;
-use detector_client::kube::{kubeconfig, tls};
-use detector_client::text::error_with_causes;
 use detector_core::limit::{End, Flow, Limit, Priority};
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::http::{self, Http};
 use detector_core::time::{Instant, Wall};
+use detector_k8s::http::{self, Http};
+use detector_k8s::rights::PING_PATH;
+use detector_k8s::view::{Page, SliceView};
+pub use detector_support::exchange::Reply;
+use detector_support::exchange::request;
+use detector_support::operator::OperatorApi;
+use detector_support::text::error_with_causes;
+use detector_support::{kubeconfig, tls};
 use throttle::Throttle;
 pub use throttle::Turn;
 
@@ -213,7 +213,7 @@ impl Server {
     /// Too many requests already wait.
     pub async fn turn(&self, priority: Priority, http: &Http) -> Result<Turn, String> {
         self.throttle
-            .turn(Flow::of(priority, &self.address(), http))
+            .turn(Flow::of(priority, &self.address(), http.method, &http.path))
             .await
     }
 

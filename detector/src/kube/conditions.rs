@@ -4,7 +4,7 @@ use serde_json::{Map, Value, json};
 
 use crate::host::problems::HostCondition;
 use detector_core::names;
-use detector_core::remediation::api::http::time;
+use detector_k8s::http::time;
 
 /// Names of the conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

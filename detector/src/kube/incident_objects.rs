@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 use crate::kube::client::Servers;
 use crate::kube::steward::StewardOutput;
 use crate::kube::steward::watches::WatchUpdate;
-use detector_core::incident::IncidentRecord;
-use detector_core::node_incident::{
+use detector_controller::incident::IncidentRecord;
+use detector_controller::node_incident::{
     Finding, IncidentReporter, LabelSelector, NodeIncident, PodChange, ReportCommand, ReportId,
 };
 use detector_core::time::Instant;

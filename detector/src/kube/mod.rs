@@ -1,4 +1,4 @@
-//! Calls and watches of the API server. [`detector_core::remediation`] decides, and this module executes.
+//! Calls and watches of the API server. [`detector_controller`] decides, and this module executes.
 //!
 //! ```text
 //!  API servers ──watch──▶ view ──▶ steward ──▶ remediation ──▶ writer ──▶ API servers
@@ -31,5 +31,3 @@ mod steward_list;
 
 #[cfg(test)]
 mod fake_api;
-
-pub use detector_client::kube::{reply, view};

@@ -12,11 +12,11 @@ use serde_json::{Value, json};
 use crate::kube::roster_maps::RosterMaps;
 use crate::kube::steward_list::StewardList;
 use detector_core::identity::MemberId;
+use detector_core::mode::Mode;
 use detector_core::names;
-use detector_core::remediation::Mode;
-use detector_core::remediation::api::http::{self, Http, config_map};
 use detector_core::roster::{MAX_MEMBERS, Member, Roster, StewardEntry, shard};
 use detector_core::time::Instant;
+use detector_k8s::http::{self, Http, config_map};
 
 /// Time for which changes of Nodes are collected, as a rollout changes many of them.
 const BATCH: Duration = Duration::from_millis(200);

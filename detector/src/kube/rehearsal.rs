@@ -1,4 +1,4 @@
-//! IO: sends the requests of [`detector_core::rehearsal`].
+//! IO: sends the requests of [`detector_controller::rehearsal`].
 #![expect(clippy::disallowed_methods, reason = "an IO file: each request is a task")]
 
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use kube::core::Status;
 use tokio::task::JoinHandle;
 
 use crate::kube::client::{Server, Servers};
-use crate::kube::reply::{self, TryResult};
-use detector_core::rehearsal::{Rehearser, Reply, Request, TIME_LIMIT};
-use detector_core::remediation::Remediator;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::scope::Scope;
+use detector_controller::Remediator;
+use detector_controller::rehearsal::{Rehearser, Reply, Request, TIME_LIMIT};
 use detector_core::time::{Instant, Wall};
+use detector_k8s::call::build_request;
+use detector_k8s::reply::{self, TryResult};
+use detector_k8s::scope::Scope;
 
 /// The rehearsals of this steward.
 pub(super) struct Rehearsals {

@@ -8,12 +8,12 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use crate::kube::client::Servers;
-use crate::kube::view::ConfigMapView;
 use crate::kube::watch::{KnownVersion, WatchEvent, WatchTarget, follow};
 use detector_core::gossip::ReceivedRoster;
 use detector_core::names;
 use detector_core::roster::shard::{MEMBERS, STEWARDS, Shards};
 use detector_core::roster::{Roster, RosterRevision};
+use detector_k8s::view::ConfigMapView;
 
 /// After an outage in which all stewards were replaced, the agents list the new ones within this time. The list is short.
 const STEWARDS_SPREAD: Duration = Duration::from_secs(5);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use detector_controller::rehearsal::report::{self, Report};
 use detector_core::mesh_status::{KEY, MeshStatus, WRITE_INTERVAL, write_interval};
 use detector_core::names;
-use detector_core::rehearsal::report::{self, Report};
-use detector_core::remediation::api::http::{self, Http, config_map};
 use detector_core::time::Instant;
+use detector_k8s::http::{self, Http, config_map};
 
 /// The last write.
 #[derive(Debug, Default)]

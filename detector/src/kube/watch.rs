@@ -13,11 +13,11 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::kube::client::{Reply, Server, Servers, WatchStart};
-use crate::kube::view::{Object, Page};
 use detector_core::limit::Priority;
 use detector_core::names;
-use detector_core::remediation::api::http;
-use detector_core::remediation::api::objects::is_older;
+use detector_k8s::http;
+use detector_k8s::objects::is_older;
+use detector_k8s::view::{Object, Page};
 
 /// Maximum number of objects in a page. One answer then has a few megabytes at most.
 const PAGE: u32 = 500;

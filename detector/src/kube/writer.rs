@@ -18,14 +18,15 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::clock;
 use crate::kube::client::{Reply, Servers};
-use crate::kube::reply::{self, TryResult};
-use detector_core::limit::calls;
+use detector_controller::api::{ApiEvent, Request, RequestId};
+use detector_controller::permission;
+use detector_controller::stores::verdicts::Verdicts;
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::http::{Http, build_request};
-use detector_core::remediation::api::tries::{self, Lane, MAX_TRIES};
-use detector_core::remediation::api::{ApiEvent, Call, Outcome, Request, RequestId};
-use detector_core::remediation::scope::Scope;
-use detector_core::remediation::stores::verdicts::Verdicts;
+use detector_k8s::call::{Call, Lane, build_request};
+use detector_k8s::http::Http;
+use detector_k8s::reply::{self, Outcome, TryResult};
+use detector_k8s::scope::Scope;
+use detector_k8s::tries::{self, MAX_TRIES};
 
 /// An Event is created after this time. Before, it would delay the writes of a remediation, and the controllers of
 /// Kubernetes that create replacement pods.
@@ -119,7 +120,7 @@ impl Writer {
     }
 
     fn may_start(&self, request: &Request) -> bool {
-        calls::may_start(request, &self.verdicts, clock::now())
+        permission::may_start(request, &self.verdicts, clock::now())
     }
 
     /// Returns when the verdict or the pause switch does not allow a try any more. So a long try outlives its verdict no
@@ -127,7 +128,7 @@ impl Writer {
     async fn permission_ends(&self, request: &Request) {
         loop {
             tokio::time::sleep(WRITE_TIMEOUT).await;
-            if !calls::may_go_on(request, &self.verdicts, clock::now()) {
+            if !permission::may_go_on(request, &self.verdicts, clock::now()) {
                 return;
             }
         }
@@ -149,7 +150,7 @@ impl Writer {
         if let Call::Event { .. } = request.call {
             tokio::time::sleep(EVENT_DELAY).await;
         }
-        let lane = Lane::of(&request.call);
+        let lane = request.call.lane();
         let places = self.places_in(&lane);
         let _place = places.acquire().await;
         let mut call = pin!(self.run(request, tries));
@@ -200,7 +201,7 @@ impl Writer {
         tried: u32,
         tries: &mut u32,
     ) -> Option<Result<Reply, String>> {
-        let priority = calls::priority(&request.call);
+        let priority = request.call.priority();
         let (server, turn) = loop {
             if !self.may_start(request) {
                 return None;

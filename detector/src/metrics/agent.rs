@@ -56,7 +56,7 @@ mod tests {
     use detector_core::agent::{Agent, AgentRoster};
     use detector_core::identity::{BootId, MemberId};
     use detector_core::keys::PairSecret;
-    use detector_core::observer::PeerStates;
+    use detector_core::peer_states::PeerStates;
     use detector_core::profile::Profile;
     use detector_core::rings::Rings;
     use detector_core::roster::{Member, PublicKey, Roster};

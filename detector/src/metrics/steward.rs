@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use detector_controller::incident::{CANCELLED, IncidentRecord, Step};
+use detector_controller::ledger::budget;
+use detector_controller::ledger::history::Suspect;
 use detector_core::identity::{BootId, IncidentId};
-use detector_core::incident::{IncidentRecord, Step, WriteKind};
-use detector_core::node_incident::CANCELLED;
-use detector_core::remediation::api::Outcome;
-use detector_core::remediation::ledger::budget;
-use detector_core::remediation::suspects::Suspect;
 use detector_core::roster::Roster;
 use detector_core::verdict::{Evidence, Hold, Verdict};
+use detector_k8s::call::WriteKind;
+use detector_k8s::reply::Outcome;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -50,30 +50,6 @@ const ALL_HOLDS: [Hold; 11] = [
     Hold::OptedOut,
     Hold::OwnNode,
     Hold::Ledger,
-];
-
-const ALL_WRITES: [WriteKind; 21] = [
-    WriteKind::Ledger,
-    WriteKind::Taint,
-    WriteKind::Slice,
-    WriteKind::HandOver,
-    WriteKind::Mark,
-    WriteKind::Delete,
-    WriteKind::GiveBack,
-    WriteKind::Untaint,
-    WriteKind::Evict,
-    WriteKind::DegradedTaint,
-    WriteKind::DegradedUntaint,
-    WriteKind::Condition,
-    WriteKind::Event,
-    WriteKind::Lease,
-    WriteKind::Restore,
-    WriteKind::FenceWanted,
-    WriteKind::Fence,
-    WriteKind::NodeLost,
-    WriteKind::Force,
-    WriteKind::FailPod,
-    WriteKind::Unfence,
 ];
 
 /// Values of the label `result`.
@@ -157,7 +133,7 @@ impl StewardMetrics {
         for hold in ALL_HOLDS {
             metrics.holds.get_or_create_owned(&HOLDS.labels([&word(&hold)]));
         }
-        for write in ALL_WRITES {
+        for write in WriteKind::ALL {
             metrics
                 .write_time
                 .get_or_create_owned(&WRITE_TIME.labels([&word(&write)]));
@@ -210,7 +186,7 @@ impl StewardMetrics {
     }
 
     fn count_stalls(&self) {
-        for write in ALL_WRITES {
+        for write in WriteKind::ALL {
             let nodes = self.stalls.iter().filter(|(kind, _)| *kind == write).count();
             let series = self.stalled.get_or_create(&STALLED.labels([&word(&write)]));
             series.set(i64::try_from(nodes).unwrap_or(i64::MAX));

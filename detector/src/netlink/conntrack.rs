@@ -300,7 +300,7 @@ mod tests {
             let [answered, silent] = servers;
             assert_eq!(sent_by_kernel(answered, Selection::All), [answered]);
             let release = rustix::system::uname().release().to_string_lossy().into_owned();
-            if detector_client::diagnosis::version(&release) >= Some((5, 15)) {
+            if detector_support::diagnosis::version(&release) >= Some((5, 15)) {
                 assert_eq!(sent_by_kernel(silent, Selection::Unanswered), [silent]);
             }
         });

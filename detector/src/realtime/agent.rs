@@ -25,7 +25,7 @@ use detector_core::gate::{GateCommand, GateInput};
 use detector_core::gossip::{GossipSnapshot, ReceivedRoster};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::{GoodbyeReason, RefusalList};
-use detector_core::observer::PeerStates;
+use detector_core::peer_states::PeerStates;
 use detector_core::time::Instant;
 
 /// Time limit of the goodbye. Stewards acknowledge it within a round trip, and the kubelet kills the agent

@@ -10,11 +10,11 @@ use super::{BATCH, MAX_DATAGRAM};
 use crate::clock;
 use crate::thread::Scheduling;
 use detector_core::identity::MemberId;
+use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::roster::RosterRevision;
 use detector_core::steward::silences::SeenSilences;
 use detector_core::steward::{Steward, StewardCommand, StewardRoster, StewardStatus};
 use detector_core::time::Instant;
-use detector_core::verdict::{JudgeEvent, JudgeRequest};
 
 /// Messages from tokio to the real-time thread.
 pub enum ToSteward {
@@ -193,15 +193,14 @@ mod tests {
     use crate::realtime::socket::MeshSocket;
     use crate::thread::Scheduling;
     use detector_core::control::{Control, Delivery};
-    use detector_core::identity::BootId;
-    use detector_core::identity::MemberId;
+    use detector_core::identity::{BootId, MemberId};
+    use detector_core::judge::JudgeEvent;
     use detector_core::keys::PairSecret;
     use detector_core::message::{Heartbeat, Message};
     use detector_core::profile::Profile;
     use detector_core::roster::{Member, PublicKey, Roster, StewardEntry};
     use detector_core::steward::{Steward, StewardCommand, StewardRoster};
     use detector_core::time::Instant;
-    use detector_core::verdict::JudgeEvent;
     use socket2::{Domain, Socket, Type};
     use std::collections::BTreeMap;
     use std::fs::File;

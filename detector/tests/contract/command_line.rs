@@ -14,10 +14,10 @@ use detector::doctor::Level;
 use detector::host::rules::{Problem, Severity};
 use detector::kube::conditions::ConditionNames;
 use detector::softirq::fix::SoftirqMode;
+use detector_controller::plan::{PlannedAction, PlannedPod};
+use detector_core::mode::Mode;
 use detector_core::profile::Profile;
-use detector_core::remediation::Mode;
-use detector_core::remediation::node_plan::{PlannedAction, PlannedPod};
-use detector_core::remediation::scope::{Labels, Scope};
+use detector_k8s::scope::{Labels, Scope};
 
 const AGENT: &[&str] = &["agent"];
 const STEWARD: &[&str] = &["steward"];

@@ -8,8 +8,8 @@ use detector_common::packet::{Packet, kind};
 use detector_core::gate::{Ballot, GateNotice, GateState, GateStatus, LapseStatus, Obstacle, Record, Terms};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::Message;
+use detector_core::mode::Mode;
 use detector_core::names;
-use detector_core::remediation::Mode;
 use serde_json::json;
 use zerocopy::IntoBytes as _;
 

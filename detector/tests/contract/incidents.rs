@@ -7,19 +7,20 @@ use std::net::UdpSocket;
 
 use detector::clock;
 use detector_common::state::PeerState;
-use detector_core::agent::{Agent, AgentCommand};
-use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::incident::{IncidentRecord, Step, WriteKind};
-use detector_core::keys::HostKey;
-use detector_core::message::GoodbyeReason;
-use detector_core::node_incident::{
+use detector_controller::incident::{IncidentRecord, Step};
+use detector_controller::node_incident::{
     IncidentReporter, NodeIncident, Obstacle, ReplacementState, ReportCommand,
 };
-use detector_core::observer::PeerStates;
+use detector_core::agent::{Agent, AgentCommand};
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::keys::HostKey;
+use detector_core::message::GoodbyeReason;
+use detector_core::peer_states::PeerStates;
 use detector_core::profile::Profile;
 use detector_core::roster::file;
 use detector_core::time::Instant;
 use detector_core::verdict::{Cause, Causes, Evidence, Hold, Verdict};
+use detector_k8s::call::WriteKind;
 use serde_json::{Value, json};
 
 use crate::documents::{Files, Role, free_port, until};

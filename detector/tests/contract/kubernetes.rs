@@ -10,24 +10,27 @@ use detector::kube::agent::AgentApi;
 use detector::kube::client::Servers;
 use detector::kube::conditions::{self, ConditionNames};
 use detector::kube::publisher::ConfigMapWrite;
-use detector::kube::view::{NamespaceView, NodeView, PodView};
+use detector_controller::api::{ApiEvent, Command, Request};
+use detector_controller::plan::PlannedForce;
+use detector_controller::rehearsal::report::{self, Report};
+use detector_controller::stores::verdicts;
+use detector_controller::{Config, Remediator, Settings};
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::leases::{Lease, LeaseName};
+use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::names;
 use detector_core::profile::Profile;
-use detector_core::rehearsal::report::{self, Report};
-use detector_core::remediation::api::http::{Http, build_request};
-use detector_core::remediation::api::objects::{
-    Endpoint, EndpointSlice, ForceConsent, Node, Owner, Pod, PodRef,
-};
-use detector_core::remediation::api::{Answer, ApiEvent, Call, Command, Outcome, Request};
-use detector_core::remediation::node_plan::PlannedForce;
-use detector_core::remediation::scope::Scope;
-use detector_core::remediation::stores::verdicts;
-use detector_core::remediation::{Config, Remediator, Settings, ledger};
 use detector_core::roster::{Member, PublicKey, Roster, StewardEntry, shard};
 use detector_core::time::{Instant, Wall};
-use detector_core::verdict::{Cause, Causes, Evidence, JudgeEvent, JudgeRequest, Verdict};
+use detector_core::verdict::{Cause, Causes, Evidence, Verdict};
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::http::Http;
+use detector_k8s::objects::lease::{Lease, LeaseName};
+use detector_k8s::objects::{Endpoint, EndpointSlice, ForceConsent, Node, Owner, Pod, PodRef, ledger};
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
+use detector_k8s::scope::Scope;
+use detector_k8s::view::{NamespaceView, NodeView, PodView};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -436,11 +439,13 @@ impl Cluster {
             Command::DryRun(request) => self.requests.push(build_request(&request.call, "n9")),
             Command::Call(Request { id, call, .. }) => {
                 let outcome = match call {
-                    Call::ReadNode { .. } => Outcome::Done(Answer::Node(self.node.clone().into())),
-                    Call::ListLeases => Outcome::Done(Answer::Leases(vec![scheduler_lease()])),
-                    Call::ListPods { .. } if self.is_list_broken => Outcome::GaveUp("503".to_owned()),
-                    Call::ListPods { .. } => Outcome::Done(Answer::Pods(vec![self.pod.clone()])),
-                    Call::ReadNamespace { .. } => Outcome::Done(Answer::Namespace {
+                    Call::Read(Read::Node { .. }) => Outcome::Done(Answer::Node(self.node.clone().into())),
+                    Call::Read(Read::Leases) => Outcome::Done(Answer::Leases(vec![scheduler_lease()])),
+                    Call::Read(Read::PodsOn { .. }) if self.is_list_broken => {
+                        Outcome::GaveUp("503".to_owned())
+                    }
+                    Call::Read(Read::PodsOn { .. }) => Outcome::Done(Answer::Pods(vec![self.pod.clone()])),
+                    Call::Read(Read::Namespace { .. }) => Outcome::Done(Answer::Namespace {
                         opted_out: false,
                         is_observed: false,
                         labels: BTreeMap::new(),

@@ -7,15 +7,16 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use detector::disk::StateDir;
+use detector_controller::decide::action::StayReason;
+use detector_controller::incident::{IncidentRecord as IncidentEntry, SCHEMA as INCIDENT_SCHEMA, Step};
+use detector_controller::stores::verdicts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::incident::{IncidentRecord as IncidentEntry, SCHEMA as INCIDENT_SCHEMA, Step, WriteKind};
 use detector_core::keys::HostKey;
 use detector_core::keys::record::KeyRecord;
-use detector_core::remediation::ledger::{self, Ledger, LedgerEntry, Progress};
-use detector_core::remediation::policy::StayReason;
-use detector_core::remediation::stores::verdicts;
 use detector_core::roster::shard::{self, Shards, decode_copy, encode_copy, encode_members, encode_stewards};
 use detector_core::roster::{Member, PublicKey, Roster, StewardEntry, file};
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::ledger::{self, Ledger, LedgerEntry, Progress};
 
 const EMPTY_LEDGER: &str = r#"{"v":1,"entries":[]}"#;
 

@@ -1,8 +1,9 @@
 //! Target `incident`: the lines of an incident file.
 
+use detector_controller::incident::{IncidentRecord, SCHEMA, Step};
 use detector_core::identity::{BootId, IncidentId};
-use detector_core::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
 use detector_core::verdict::{Cause, Causes, Evidence, Hold, Verdict};
+use detector_k8s::call::WriteKind;
 
 /// Runs the target. Each line is a record or is refused. A record must stay the same when it is written and
 /// read again.

@@ -5,7 +5,7 @@ use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 
 /// The incident file of one steward.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ mod tests {
     use std::io::Write;
 
     use anyhow::Result;
-    use detector_core::incident::SCHEMA;
+    use detector_controller::incident::SCHEMA;
 
     use super::IncidentFile;
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 use serde_json::Value;
 
 use crate::control::{HostState, State};

@@ -19,9 +19,10 @@ mod workload;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use detector_core::remediation::api::objects::{Endpoint, Node, Pod, PodRef};
-use detector_core::remediation::api::{ApiEvent, LedgerObject};
-use detector_core::remediation::double::{ApiServer, Faults, key};
+use detector_controller::api::ApiEvent;
+use detector_controller::double::{ApiServer, Faults, key};
+use detector_k8s::objects::ledger::LedgerObject;
+use detector_k8s::objects::{Endpoint, Node, Pod, PodRef};
 
 use crate::members;
 use crate::queue::Queue;

@@ -27,11 +27,12 @@ mod writer;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+use detector_controller::api::RequestId;
 use detector_core::identity::MemberId;
-use detector_core::remediation::api::RequestId;
+use detector_core::judge::JudgeEvent;
 use detector_core::rings::Rings;
 use detector_core::roster::{PublicKey, Roster};
-use detector_core::verdict::{JudgeEvent, Verdict};
+use detector_core::verdict::Verdict;
 
 use crate::api::{Api, Workload};
 use crate::clock::HostClock;

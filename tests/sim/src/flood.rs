@@ -9,7 +9,7 @@ use detector_common::state::PeerState;
 use detector_core::agent::{IsolationDetector, alive};
 use detector_core::identity::MemberId;
 use detector_core::limit::{End, Limit, Limiter, Ticket};
-use detector_core::observer::PeerStates;
+use detector_core::peer_states::PeerStates;
 use detector_core::profile::{ALIVE_REPEAT, Profile};
 use detector_core::time::{Instant, nanos};
 

@@ -11,7 +11,7 @@ use detector_common::packet::{Packet, kind};
 use detector_common::state::{LocalNode, PeerKey, PeerState};
 use detector_core::canary::ReceivePathState;
 use detector_core::identity::MemberId;
-use detector_core::observer::PeerStates;
+use detector_core::peer_states::PeerStates;
 use detector_core::time::Instant;
 
 struct Peer {

@@ -1,7 +1,7 @@
 //! Common parts of the scenarios: a settled cluster, and the time from a death to its verdicts.
 
-use detector_core::remediation::api::objects::PodRef;
 use detector_core::verdict::Verdict;
+use detector_k8s::objects::PodRef;
 
 use crate::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use crate::rng::Rng;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use detector_core::gate::Record;
+use detector_core::mode::Mode;
 use detector_core::names::GATE;
-use detector_core::remediation::Mode;
 use detector_lab::failover::gate::while_cut_off_from_cluster;
 use detector_lab::failover::stateful::{self, Fence};
 use detector_lab::lab::{Lab, Launcher};

@@ -16,7 +16,7 @@ use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, ServiceExt, service_fn};
 
 use super::proxy::{INVALID, Protocol, Proxy, port};
-use crate::kube::tls;
+use detector_support::tls;
 
 /// Time limit of a connection and of a pause in an answer. The server may be far away.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);

@@ -20,9 +20,9 @@ use hyper::header::AUTHORIZATION;
 use kube::Client;
 use kube::config::{AuthInfo, Config, Kubeconfig};
 
-use crate::kube::{exchange, kubeconfig};
-use crate::options::environment;
-use detector_core::remediation::api::http::Http;
+use detector_k8s::http::Http;
+use detector_options::environment;
+use detector_support::{exchange, kubeconfig};
 use oidc::Oidc;
 use proxy::Proxy;
 use stored_tokens::StoredTokens;

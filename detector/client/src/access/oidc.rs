@@ -26,7 +26,7 @@ use tokio::sync::Mutex;
 use super::connection::{self, TIMEOUT};
 use super::proxy::Proxy;
 use super::stored_tokens::{StoredTokens, Tokens};
-use crate::options::environment;
+use detector_options::environment;
 
 /// A token is refreshed so many seconds before its end, because it must still be valid at the API server.
 const MARGIN: f64 = 10.0;

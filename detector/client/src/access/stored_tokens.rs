@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use kube::config::Kubeconfig;
 use serde_json::Value;
 
-use crate::encoding::decode_any;
+use detector_support::encoding::decode_any;
 
 /// The tokens of a login. A missing one is empty.
 #[derive(Clone, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::access::Access;
-use crate::kube::exchange::{Reply, date_ms};
-use crate::kube::operator::OperatorApi;
-use crate::text::error_with_causes;
+use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{KEY, MeshStatus};
 use detector_core::names;
-use detector_core::node_incident::NodeIncident;
-use detector_core::remediation::api::http::{Http, config_map, get};
+use detector_k8s::http::{Http, config_map, get};
+use detector_support::exchange::{Reply, date_ms};
+use detector_support::operator::OperatorApi;
+use detector_support::text::error_with_causes;
 
 /// Access to a cluster.
 #[derive(Clone)]

@@ -14,16 +14,16 @@ use super::installation::Installation;
 use super::status::{is_stale, remark};
 use super::story::count;
 use super::{confirm, pause, print, print_error, yes};
-use crate::kube::view::NodeView;
-use crate::options::plan;
-use crate::text::explain_hold;
+use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{MeshStatus, write_interval};
 use detector_core::message::MAX_DRILL;
+use detector_core::mode::Mode;
 use detector_core::names;
-use detector_core::node_incident::NodeIncident;
-use detector_core::remediation::Mode;
-use detector_core::remediation::api::http::{MERGE, node_path, patch};
 use detector_core::verdict::Verdict;
+use detector_k8s::http::{MERGE, node_path, patch};
+use detector_k8s::view::NodeView;
+use detector_options::plan;
+use detector_support::text::explain_hold;
 
 /// Interval between two requests while the command waits.
 const POLL: Duration = Duration::from_secs(1);

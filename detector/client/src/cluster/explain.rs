@@ -11,11 +11,11 @@ use super::incident_list::{IncidentList, from};
 use super::paragraph::{hang, wrap};
 use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
 use super::{host_reports, output, print, taints};
-use crate::options::is_json;
-use crate::text::{self, explain_hold, printable};
+use detector_controller::node_incident::API_VERSION;
 use detector_core::mesh_status::MeshStatus;
-use detector_core::node_incident::API_VERSION;
 use detector_core::verdict::Verdict;
+use detector_options::is_json;
+use detector_support::text::{self, explain_hold, printable};
 
 /// Defines the subcommand.
 pub(super) fn command() -> Command {
@@ -215,7 +215,7 @@ mod tests {
     use super::*;
     use crate::cluster::incident_list::tests::{incident, observed};
     use crate::cluster::manual::assert_shown;
-    use detector_core::remediation::policy::StayReason;
+    use detector_controller::decide::action::StayReason;
 
     #[test]
     fn newest_incident_of_a_node_is_found_and_a_name_finds_its_own() {

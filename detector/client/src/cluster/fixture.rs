@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::installation::Workload;
-use crate::options::raw::variable;
 use detector_core::mesh_status::{LinkStatus, MemberStatus, MeshStatus, VERSION};
-use detector_core::remediation::Mode;
+use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Verdict};
+use detector_options::raw::variable;
 
 /// When the state was written, in ms since the epoch.
 pub(crate) const WRITTEN_MS: u64 = 1_800_000_000_000;

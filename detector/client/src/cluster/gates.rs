@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::story::{count, duration};
-use crate::text::{list, printable};
 use detector_core::gate::{GateState, GateStatus, LapseStatus, Obstacle};
 use detector_core::mesh_status::MeshStatus;
+use detector_support::text::{list, printable};
 
 /// `score` names at most this many gates.
 const MAX_NAMED: usize = 20;

@@ -7,11 +7,11 @@ use serde_json::Value;
 use super::api::ClusterApi;
 use super::paragraph::{hang, wrap};
 use super::story::duration;
-use crate::crash::Crash;
-use crate::text::printable;
+use detector_controller::node_incident::NodeIncident;
 use detector_core::names;
-use detector_core::node_incident::NodeIncident;
-use detector_core::remediation::api::http::node_path;
+use detector_k8s::http::node_path;
+use detector_support::crash::Crash;
+use detector_support::text::printable;
 
 /// Reports of this time before the silence are shown, in ms. An agent repeats an Event after 10 minutes.
 const BEFORE_MS: u64 = 15 * 60_000;

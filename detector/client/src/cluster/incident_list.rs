@@ -10,11 +10,11 @@ use clap::{Arg, ArgMatches};
 use serde_json::Value;
 
 use super::api::{ClusterApi, NamedIncident};
-use crate::encoding::decode_any;
-use crate::text::printable;
+use detector_controller::node_incident::PATH;
 use detector_core::mesh_status::{KEY, MeshStatus};
 use detector_core::names;
-use detector_core::node_incident::PATH;
+use detector_support::encoding::decode_any;
+use detector_support::text::printable;
 
 /// The command that saves what `--from` reads.
 const SAVE: &str = "kubectl get nodeincidents -o json";

@@ -6,15 +6,15 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::api::ClusterApi;
-use crate::kube::view::{ConfigMapView, Meta};
-use crate::options::raw::{RawOptions, Role, variable};
-use crate::options::{TABLE, steward};
+use detector_controller::Settings;
+use detector_controller::node_incident::PATH;
+use detector_controller::stores::verdicts;
 use detector_core::names;
-use detector_core::node_incident::PATH;
-use detector_core::remediation::Settings;
-use detector_core::remediation::api::http::config_map;
-use detector_core::remediation::stores::verdicts;
 use detector_core::roster::shard;
+use detector_k8s::http::config_map;
+use detector_k8s::view::{ConfigMapView, Meta};
+use detector_options::raw::{RawOptions, Role, variable};
+use detector_options::{TABLE, steward};
 
 /// The part of the system that a workload runs. It is the value of the label `app.kubernetes.io/component`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -34,8 +34,8 @@ use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::access;
-use crate::text;
 use api::ClusterApi;
+use detector_support::text;
 pub use story::advice;
 pub use uninstall::hosts::daemon_set as cleanup_daemon_set;
 
@@ -115,7 +115,7 @@ async fn run_subcommand(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The option `--output`. [`crate::options::is_json`] reads it.
+/// The option `--output`. [`detector_options::is_json`] reads it.
 fn output() -> Arg {
     Arg::new("output")
         .long("output")

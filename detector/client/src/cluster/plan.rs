@@ -9,9 +9,9 @@ use super::api::{ClusterApi, has_code};
 use super::installation::{Component, Workload};
 use super::{print, print_error};
 use crate::kube::plan;
-use crate::options::environment;
-use crate::options::plan::{cluster_command, config};
-use crate::options::raw::variable;
+use detector_options::environment;
+use detector_options::plan::{cluster_command, config};
+use detector_options::raw::variable;
 
 /// The options that say which nodes and pods the stewards may touch.
 const SCOPE: [&str; 3] = ["enforce-nodes", "enforce-namespaces", "protect-nodes"];

@@ -15,14 +15,15 @@ use super::incident_list::{IncidentList, from};
 use super::paragraph::hang;
 use super::story::{count, date, duration};
 use super::{output, print};
-use crate::options::is_json;
-use detector_core::incident::{Step, WriteKind};
+use detector_controller::incident::Step;
+use detector_controller::node_incident::PodReport;
 use detector_core::mesh_status::{self, MeshStatus};
+use detector_core::mode::Mode;
 use detector_core::names;
-use detector_core::node_incident::PodReport;
-use detector_core::remediation::Mode;
 use detector_core::steward::silences::WindowAdvice;
 use detector_core::verdict::Verdict;
+use detector_k8s::call::WriteKind;
+use detector_options::is_json;
 
 /// The comparison for all incidents. Times are in ms.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -286,7 +287,7 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let (list, score) = Score::read(api, matches).await?;
     print(&if is_json(matches) {
-        crate::text::json(&serde_json::to_string_pretty(&score)?) + "\n"
+        detector_support::text::json(&serde_json::to_string_pretty(&score)?) + "\n"
     } else {
         render(&score) + &list.remark()
     })?;

@@ -14,15 +14,15 @@ use super::api::ClusterApi;
 use super::installation::{Component, Installation, OwnPod, Workload};
 use super::taints::{self, Situation, StayingTaint};
 use super::{gates, is_closed_pipe, output, pause, print, print_error};
-use crate::kube::view::NodeView;
-use crate::options::is_json;
-use crate::text::{self, explain_hold, list, table};
 use detector_core::long_window::WindowReason;
 use detector_core::mesh_status::{MemberStatus, MeshStatus, write_interval};
+use detector_core::mode::Mode;
 use detector_core::names;
 use detector_core::profile::LOSS_FLOOR;
-use detector_core::remediation::Mode;
 use detector_core::verdict::Verdict;
+use detector_k8s::view::NodeView;
+use detector_options::is_json;
+use detector_support::text::{self, explain_hold, list, table};
 
 /// Interval of `--watch`. Stewards write the state every 10 s, and new problems at once.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);

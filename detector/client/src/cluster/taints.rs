@@ -12,15 +12,16 @@ use super::installation::Installation;
 use super::print_error;
 use super::status::is_stale;
 use super::story::{count, duration};
-use crate::kube::view::NodeView;
-use crate::text::{error_with_causes, printable};
-use detector_core::incident::Step;
+use detector_controller::incident::Step;
+use detector_controller::needed_rounds;
+use detector_controller::node_incident::{NodeIncident, TimelineStep};
 use detector_core::mesh_status::{MemberStatus, MeshStatus};
-use detector_core::node_incident::{NodeIncident, TimelineStep};
+use detector_core::mode::Mode;
 use detector_core::profile::{FLAP_MEMORY, Profile, quorum};
-use detector_core::remediation::api::objects::{Node, OwnTaint};
-use detector_core::remediation::{Mode, needed_rounds};
 use detector_core::verdict::Verdict;
+use detector_k8s::objects::{Node, OwnTaint};
+use detector_k8s::view::NodeView;
+use detector_support::text::{error_with_causes, printable};
 
 /// The Nodes of a larger cluster are not listed, as `status --watch` would do so every 5 s.
 const MAX_LISTED: usize = 100;

@@ -1,13 +1,14 @@
 //! IO: gives all pods back to their ReplicaSets that were handed over. Afterwards, nothing depends on stewards any
 //! more.
 
-use crate::kube::operator::OperatorApi;
-use crate::kube::reply::{self, TryResult};
-use crate::kube::view::{Page, PodView};
 use detector_core::names;
-use detector_core::remediation::api::http::{self, build_request};
-use detector_core::remediation::api::{Call, Outcome, PodChange};
-use detector_core::remediation::scope::Scope;
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::change::PodChange;
+use detector_k8s::http;
+use detector_k8s::reply::{self, Outcome, TryResult};
+use detector_k8s::scope::Scope;
+use detector_k8s::view::{Page, PodView};
+use detector_support::operator::OperatorApi;
 
 /// Gives the pods back. Returns one line for each pod.
 ///
@@ -55,7 +56,7 @@ pub async fn run(api: &impl OperatorApi) -> anyhow::Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kube::operator::Answers;
+    use crate::kube::answers::Answers;
     use serde_json::json;
 
     /// A list with one pod that was handed over, and one that has returned and is kept.

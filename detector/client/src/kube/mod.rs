@@ -1,15 +1,8 @@
-//! Kubernetes objects and answers, as the client and the stewards read them.
-//!
-//! [`view`] has the fields that are read of each object, [`reply`] the meaning of an answer, [`rights`] the permissions that
-//! are used, and [`saved_objects`] objects from files. [`plan`] and [`give_back`] send requests to any [`operator::OperatorApi`].
+//! The commands that send their requests to any [`detector_support::operator::OperatorApi`]. [`plan`] also reads
+//! [`saved_objects`].
 
-pub mod exchange;
+#[cfg(test)]
+pub(crate) mod answers;
 pub mod give_back;
-pub mod kubeconfig;
-pub mod operator;
 pub mod plan;
-pub mod reply;
-pub mod rights;
 pub mod saved_objects;
-pub mod tls;
-pub mod view;

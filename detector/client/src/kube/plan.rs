@@ -12,19 +12,21 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
-use crate::kube::operator::OperatorApi;
-use crate::kube::reply::{self, TryResult};
 use crate::kube::saved_objects::{SavedFiles, SavedObjects};
-use crate::kube::view::{LeaseView, NodeView, Page, ResourceClaimView};
-use crate::options::plan::PlanConfig;
-use detector_core::leases::{LIST_PATH, Lease};
-use detector_core::remediation::Force;
-use detector_core::remediation::api::http::{build_request, get};
-use detector_core::remediation::api::objects::Node;
-use detector_core::remediation::api::{Answer, Call, Outcome};
-use detector_core::remediation::node_plan::{DecidingKind, NodePlan};
-use detector_core::remediation::placement::NodeSelector;
-use detector_core::remediation::scope::Scope;
+use detector_controller::Force;
+use detector_controller::plan::{DecidingKind, NodePlan};
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::http::get;
+use detector_k8s::objects::Node;
+use detector_k8s::objects::lease::{LIST_PATH, Lease};
+use detector_k8s::objects::selector::NodeSelector;
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::{self, Outcome, TryResult};
+use detector_k8s::scope::Scope;
+use detector_k8s::view::{LeaseView, NodeView, Page, ResourceClaimView};
+use detector_options::plan::PlanConfig;
+use detector_support::operator::OperatorApi;
 pub use report::PlanReport;
 
 /// Number of requests at once.
@@ -74,9 +76,9 @@ impl Reads {
 
     /// The `Hostname` address of the Node.
     fn hostname(&self, node: &str) -> Option<String> {
-        match self.get(&Call::ReadNode {
+        match self.get(&Call::Read(Read::Node {
             name: node.to_owned(),
-        })? {
+        }))? {
             Outcome::Done(Answer::Node(node)) => node.hostname,
             _ => None,
         }
@@ -94,10 +96,10 @@ impl Reads {
 /// The resource of a read that was refused, if a proof depends on it.
 fn refused_resource(call: &Call, outcome: &Outcome) -> Option<&'static str> {
     let resource = match call {
-        Call::ReadClaim { .. } => "persistentvolumeclaims",
-        Call::ReadVolume { .. } => "persistentvolumes",
-        Call::ReadDriver { .. } => "csidrivers",
-        Call::ListAttachments { .. } => "volumeattachments",
+        Call::Read(Read::Claim { .. }) => "persistentvolumeclaims",
+        Call::Read(Read::Volume { .. }) => "persistentvolumes",
+        Call::Read(Read::Driver { .. }) => "csidrivers",
+        Call::Read(Read::Attachments { .. }) => "volumeattachments",
         _ => return None,
     };
     matches!(outcome, Outcome::Refused(_)).then_some(resource)
@@ -383,11 +385,14 @@ async fn ask(api: &impl OperatorApi, call: &Call, scope: &Scope) -> anyhow::Resu
     let reply = api.exchange(&request).await;
     let reply = reply.map_err(anyhow::Error::msg)?;
     match (call, reply::read(call, reply.code, &reply.body, scope)) {
-        (Call::ReadNode { name }, TryResult::Final(Outcome::Missing)) => {
+        (Call::Read(Read::Node { name }), TryResult::Final(Outcome::Missing)) => {
             bail!("there is no Node {name:?}; `kubectl get nodes` lists the names")
         }
         // Nothing can be said without these.
-        (Call::ReadNode { .. } | Call::ListPods { .. }, TryResult::Final(Outcome::Refused(reason))) => {
+        (
+            Call::Read(Read::Node { .. }) | Call::Read(Read::PodsOn { .. }),
+            TryResult::Final(Outcome::Refused(reason)),
+        ) => {
             bail!("GET {}: refused: {reason}", request.path)
         }
         (_, TryResult::Final(outcome)) => Ok(outcome),

@@ -10,14 +10,15 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::kube::reply::{self, TryResult};
-use crate::kube::view::{LeaseView, ResourceClaimView};
-use detector_core::leases::Lease;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::objects::Node;
-use detector_core::remediation::api::{Answer, Call, Outcome};
-use detector_core::remediation::placement::NodeSelector;
-use detector_core::remediation::scope::Scope;
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::objects::Node;
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::selector::NodeSelector;
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::{self, Outcome, TryResult};
+use detector_k8s::scope::Scope;
+use detector_k8s::view::{LeaseView, ResourceClaimView};
 pub use files::SavedFiles;
 
 /// How deep lists may be in other lists. `kubectl` prints one, and people join several.
@@ -182,8 +183,8 @@ impl<'a> SavedObjects<'a> {
             self.attachments.insert(name, object);
         } else if let Some(call) = read_call(&own, namespace, name) {
             self.others.insert(build_request(&call, "").path, object);
-            self.has_namespaces |= matches!(call, Call::ReadNamespace { .. });
-            if let Call::ReadNode { name } = call {
+            self.has_namespaces |= matches!(call, Call::Read(Read::Namespace { .. }));
+            if let Call::Read(Read::Node { name }) = call {
                 self.nodes.insert(name);
             }
         }
@@ -239,7 +240,7 @@ impl<'a> SavedObjects<'a> {
     pub fn nodes(&self, scope: &Scope) -> Result<Vec<Node>, String> {
         let mut nodes = Vec::new();
         for name in self.nodes.iter().cloned() {
-            if let Outcome::Done(Answer::Node(node)) = self.answer(&Call::ReadNode { name }, scope)? {
+            if let Outcome::Done(Answer::Node(node)) = self.answer(&Call::Read(Read::Node { name }), scope)? {
                 nodes.push(*node);
             }
         }
@@ -274,7 +275,7 @@ impl<'a> SavedObjects<'a> {
     pub fn answer(&self, call: &Call, scope: &Scope) -> Result<Outcome, String> {
         let as_list = |item| json!({ "items": [item] });
         match call {
-            Call::ListPods { node } => {
+            Call::Read(Read::PodsOn { node }) => {
                 let mut all = Vec::new();
                 for (name, (_, object)) in self.pods.iter().filter(|(_, (on, _))| on == node) {
                     if let Outcome::Done(Answer::Pods(pods)) = read(call, *object, name, scope, as_list)? {
@@ -283,7 +284,7 @@ impl<'a> SavedObjects<'a> {
                 }
                 Ok(Outcome::Done(Answer::Pods(all)))
             }
-            Call::ListAttachments { .. } if !self.attachments.is_empty() => {
+            Call::Read(Read::Attachments { .. }) if !self.attachments.is_empty() => {
                 let mut all = Vec::new();
                 for (name, object) in &self.attachments {
                     if let Outcome::Done(Answer::Attachments(some)) =
@@ -294,7 +295,7 @@ impl<'a> SavedObjects<'a> {
                 }
                 Ok(Outcome::Done(Answer::Attachments(all)))
             }
-            Call::ReadNamespace { name } if self.is_dump() => {
+            Call::Read(Read::Namespace { name }) if self.is_dump() => {
                 let labels = json!({"kubernetes.io/metadata.name": name});
                 read_json(
                     call,
@@ -352,14 +353,14 @@ fn parse_part<'a, T: Default + Deserialize<'a>>(part: Option<&'a RawValue>) -> s
 /// The call that reads this object. None: the object decides nothing.
 fn read_call(object: &ObjectType, namespace: String, name: String) -> Option<Call> {
     Some(match (object.api_version.as_str(), object.kind.as_str()) {
-        ("v1", "Node") => Call::ReadNode { name },
-        ("v1", "Namespace") => Call::ReadNamespace { name },
-        ("v1", "PersistentVolumeClaim") => Call::ReadClaim { namespace, name },
-        ("v1", "PersistentVolume") => Call::ReadVolume { name },
-        ("v1", "ReplicationController") => Call::ReadReplicationController { namespace, name },
-        ("apps/v1", "ReplicaSet") => Call::ReadReplicaSet { namespace, name },
-        ("apps/v1", "Deployment") => Call::ReadDeployment { namespace, name },
-        ("storage.k8s.io/v1", "CSIDriver") => Call::ReadDriver { name },
+        ("v1", "Node") => Call::Read(Read::Node { name }),
+        ("v1", "Namespace") => Call::Read(Read::Namespace { name }),
+        ("v1", "PersistentVolumeClaim") => Call::Read(Read::Claim { namespace, name }),
+        ("v1", "PersistentVolume") => Call::Read(Read::Volume { name }),
+        ("v1", "ReplicationController") => Call::Read(Read::ReplicationController { namespace, name }),
+        ("apps/v1", "ReplicaSet") => Call::Read(Read::ReplicaSet { namespace, name }),
+        ("apps/v1", "Deployment") => Call::Read(Read::Deployment { namespace, name }),
+        ("storage.k8s.io/v1", "CSIDriver") => Call::Read(Read::Driver { name }),
         _ => return None,
     })
 }
@@ -382,12 +383,12 @@ mod tests {
         ])
         .to_string();
         let calls = [
-            Call::ReadDriver {
+            Call::Read(Read::Driver {
                 name: "disks.example".to_owned(),
-            },
-            Call::ListAttachments {
+            }),
+            Call::Read(Read::Attachments {
                 node: "n1".to_owned(),
-            },
+            }),
         ];
         let answers = |saved: &SavedObjects| {
             calls

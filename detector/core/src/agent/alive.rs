@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use crate::limit::{FIRST_PAUSE, Flow, Priority};
-use crate::profile::{ALIVE_BY_API_VALID, WRITE_TIMEOUT};
-use crate::remediation::api::tries::LONGEST_TRY;
+use crate::profile::{ALIVE_BY_API_VALID, LONGEST_TRY, WRITE_TIMEOUT};
 
 /// The tries end if the agent has announced nothing for this time, because probes then arrive again.
 pub const GIVE_UP_AFTER: Duration = ALIVE_BY_API_VALID;

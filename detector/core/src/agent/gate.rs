@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{Agent, AgentEvent};
 use crate::gate::GateInput;
 use crate::message::{Drill, GoodbyeReason, Message};
-use crate::observer::PeerStates;
+use crate::peer_states::PeerStates;
 use crate::time::Instant;
 
 /// A drill waits this long for the gate. Stewards would take a later one for a real death.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::identity::MemberId;
 use crate::limit::Bucket;
-use crate::observer::PeerStates;
+use crate::peer_states::PeerStates;
 use crate::profile::{ALIVE_REPEAT, Profile, quorum};
 use crate::time::{Instant, nanos};
 
@@ -146,7 +146,7 @@ mod tests {
 
     use super::IsolationDetector;
     use crate::identity::MemberId;
-    use crate::observer::PeerStates;
+    use crate::peer_states::PeerStates;
     use crate::profile::Profile;
     use crate::time::{Instant, nanos};
 

@@ -14,9 +14,9 @@ use crate::gate::{
     Obstacle, Record,
 };
 use crate::identity::{BootId, MemberId};
-use crate::observer::PeerStates;
+use crate::mode::Mode;
+use crate::peer_states::PeerStates;
 use crate::profile::{Profile, STAMP_INTERVAL};
-use crate::remediation::Mode;
 use crate::time::Instant;
 
 /// A notice that says `enforce` counts for this time, which outlasts the restart of a steward.

@@ -16,7 +16,7 @@ use detector_common::gate::{Gate, GuardId, LEASE_NS, MAX_GUARDS, OFF, Order, Per
 
 use crate::gate::{NodeState, Record, Terms};
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 use crate::time::{Instant, nanos};
 
 /// The unit of epochs. The keeper waits at least this long after its start and after each round, so no epoch is used

@@ -39,14 +39,13 @@ mod keeper;
 mod node;
 mod status;
 mod votes;
-mod webhooks;
 
 use std::time::Duration;
 
 use detector_common::gate::GuardId;
 
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 pub use guard::{Guard, silence_before_vote};
 pub use host::{GateCommand, GateHost, GateInput, GateNotice, GateObserver, HookOrder};
@@ -54,7 +53,6 @@ pub use keeper::{Candidate, Command, Conditions, Keeper, epoch_at};
 pub use node::{Label, NodeState, Record};
 pub use status::{GateState, GateStatus, LapseStatus, Obstacle};
 pub use votes::{Step, Votes};
-pub use webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
 
 /// Fewest guards of an armed gate. With a single one, its death would shut the gate of a healthy host.
 const MIN_GUARDS: usize = 2;

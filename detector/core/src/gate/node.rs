@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::gate::Terms;
 use crate::identity::{BootId, MemberId, hash64};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 /// Longest pause that a label can declare. Kubernetes itself evicts the pods of a silent host after this time.
 const MAX_PAUSE: Duration = Duration::from_mins(5);
@@ -127,7 +127,7 @@ pub struct NodeState {
     pub label: Label,
     /// The host's record. It may be of an earlier boot.
     pub record: Option<Record>,
-    /// The boot that is [fenced](crate::fence::Fence), by any proof.
+    /// The boot that is fenced, by any proof.
     pub fenced: Option<BootId>,
 }
 

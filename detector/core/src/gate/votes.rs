@@ -2,7 +2,7 @@
 
 use crate::gate::{Ballot, NodeState};
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 /// A steward's next step about the gate of a dead host.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,9 +2,10 @@
 
 use crate::clock_offset::PeerTime;
 use crate::identity::{BootId, MemberId};
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::message::{Goodbye, HeardSubject, Heartbeat, Hint, Message, Report, TcpPingAnswer};
 use crate::time::Instant;
-use crate::verdict::{Evidence, JudgeEvent, JudgeRequest};
+use crate::verdict::Evidence;
 
 use super::dead::Requester;
 use super::peer::Peer;

@@ -36,6 +36,7 @@
 mod dead;
 mod deaf;
 mod health;
+mod link;
 mod messages;
 mod peer;
 mod records;
@@ -55,10 +56,11 @@ use crate::message::{ConfirmRequest, Message};
 use crate::profile::{OBSERVERS, Profile, SWEEP, SWEEP_PARTS};
 use crate::rings::Rings;
 use crate::time::Instant;
-use crate::verdict::{Hold, JudgeEvent};
+use crate::verdict::Hold;
 
 use dead::Requester;
 pub(crate) use health::reported_causes;
+pub use link::{JudgeEvent, JudgeRequest, ObserverReport};
 use peer::Peer;
 use records::ObserverRecord;
 pub(crate) use silences::LongestSilences;
@@ -102,13 +104,13 @@ pub struct Judge {
     roster: u64,
     members: BTreeMap<MemberId, MemberEntry>,
     rings: Rings,
-    /// Members that are no observers, see [`crate::verdict::JudgeRequest::Lost`].
+    /// Members that are no observers, see [`crate::judge::JudgeRequest::Lost`].
     lost: BTreeSet<MemberId>,
     /// Subjects that can change without a new message. They are evaluated at each tick.
     ticking_subjects: BTreeSet<MemberId>,
     /// Members in remediation, according to the ledger.
     in_remediation: BTreeSet<MemberId>,
-    /// Members that cannot be told from others, see [`crate::verdict::JudgeRequest::SharedIdentity`].
+    /// Members that cannot be told from others, see [`crate::judge::JudgeRequest::SharedIdentity`].
     shared: BTreeSet<MemberId>,
     guard: StormGuard,
     tick_at: Instant,

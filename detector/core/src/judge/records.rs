@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::clock_offset::{ClockOffset, PeerTime, offset_between};
 use crate::identity::{BootId, MemberId};
+use crate::judge::ObserverReport;
 use crate::judge::peer::Peer;
 use crate::judge::thresholds::{ObserverSilence, loss_weight};
 use crate::message::{Ability, HeardSubject, MAX_LOSSES, Report};
 use crate::profile::{AGENT_STALE, CONTROL_SILENT, EVIDENCE, quorum};
 use crate::time::Instant;
-use crate::verdict::ObserverReport;
 
 /// Two ages that differ by at most this time belong to the same probe. Ages are rounded in the packet, and
 /// probes are milliseconds apart, but for the one that ends a window.

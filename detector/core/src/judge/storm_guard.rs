@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use crate::judge::JudgeEvent;
 use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
 use crate::time::Instant;
-use crate::verdict::{Hold, JudgeEvent};
+use crate::verdict::Hold;
 
 /// Members fell silent together if their last signs of life lie within this many slots. That is two rounds of probes: a
 /// member may have few observers left, and a probe may be lost.

@@ -1,6 +1,7 @@
 //! The current boot of one subject: its suspicion, its incident, and the verdict that was last sent.
 
 use crate::identity::{BootId, IncidentId, MemberId};
+use crate::judge::JudgeEvent;
 use crate::judge::dead::{ConfirmationRound, DeadState, Requester, Suspicion};
 use crate::judge::deaf::DeafState;
 use crate::judge::health::HostHealth;
@@ -16,7 +17,7 @@ use crate::long_window::LongWindow;
 use crate::message::GoodbyeReason;
 use crate::profile::{MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile};
 use crate::time::{Instant, nanos};
-use crate::verdict::{Cause, Causes, Hold, JudgeEvent, Verdict, VerdictInputs};
+use crate::verdict::{Cause, Causes, Hold, Verdict, VerdictInputs};
 
 /// Number of ended boots that are remembered. Observers still name an ended boot for a while.
 const ENDED_BOOTS: usize = 4;

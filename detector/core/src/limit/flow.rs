@@ -1,7 +1,5 @@
 //! Which requests back off together, and which go first.
 
-use crate::remediation::api::http::Http;
-
 /// Which requests go first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
@@ -31,8 +29,8 @@ impl Flow {
     /// The flow of a request to the server with this address. Like a webhook, it selects by verb, resource and namespace,
     /// and not by the name of the object.
     #[must_use]
-    pub fn of(priority: Priority, server: &str, http: &Http) -> Self {
-        let path = http.path.split('?').next().unwrap_or_default();
+    pub fn of(priority: Priority, server: &str, method: &str, path: &str) -> Self {
+        let path = path.split('?').next().unwrap_or_default();
         let mut segments: Vec<&str> = path.split('/').collect();
         let object = match segments.as_slice() {
             ["", "api", _, "namespaces", _, _, ..] => 6,
@@ -45,7 +43,7 @@ impl Flow {
         }
         Self {
             priority,
-            name: format!("{server} {} {}", http.method, segments.join("/")),
+            name: format!("{server} {method} {}", segments.join("/")),
         }
     }
 

@@ -10,7 +10,6 @@
 
 mod backoff;
 mod bucket;
-pub mod calls;
 mod flow;
 
 use std::collections::BTreeMap;
@@ -65,7 +64,7 @@ impl Limit {
     };
 
     /// The limit of a steward, and of a command of an operator. Its burst covers several nodes with 110 pods each, and
-    /// `in_flight` exceeds what the [lanes](crate::remediation::api::tries::Lane) send to a healthy server.
+    /// `in_flight` exceeds what the lanes of the writer send to a healthy server.
     pub const STEWARD: Self = Self {
         per_second: 500,
         burst: 3_000,

@@ -1,9 +1,6 @@
 //! Tests of the limiter with a clock that the test moves.
 
 use super::*;
-use crate::remediation::api::Call;
-use crate::remediation::api::http::{self, build_request};
-use crate::remediation::api::objects::PodRef;
 
 const START: Instant = Instant(1_000_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);
@@ -259,29 +256,27 @@ fn flow_selects_like_a_webhook() {
             "/apis/g/v1/namespaces/d/leases/*",
         ),
     ] {
-        let flow = Flow::of(Priority::Normal, "s", &http::get(path.to_owned()));
+        let flow = Flow::of(Priority::Normal, "s", "GET", path);
         assert_eq!(flow, normal(&format!("s GET {selected}")));
     }
 }
 
 #[test]
 fn refused_eviction_delays_neither_the_ledger_nor_a_delete() {
-    let flow = |call: &Call| Flow::of(calls::priority(call), "s", &build_request(call, ""));
-    let pod = PodRef {
-        namespace: "d".into(),
-        name: "p".into(),
-        uid: "u".into(),
-    };
     let mut bench = Bench::new(Limit::STEWARD);
-    let eviction = flow(&Call::Evict { pod: pod.clone() });
+    let eviction = Flow::of(
+        Priority::Normal,
+        "s",
+        "POST",
+        "/api/v1/namespaces/d/pods/p/eviction",
+    );
     bench.send(&eviction, End::of_answer(429, Some(SECOND * 10)));
     bench.enqueue(&eviction);
-    let delete = Call::Force {
-        pod,
-        resource_version: "1".into(),
-    };
-    for (call, priority) in [(Call::ReadLedger, Priority::Urgent), (delete, Priority::Normal)] {
-        assert_eq!(calls::priority(&call), priority);
-        assert_eq!(bench.send(&flow(&call), End::Answered), Duration::ZERO);
+    for (priority, method, path) in [
+        (Priority::Urgent, "GET", "/api/v1/namespaces/d/configmaps/ledger"),
+        (Priority::Normal, "DELETE", "/api/v1/namespaces/d/pods/p"),
+    ] {
+        let flow = Flow::of(priority, "s", method, path);
+        assert_eq!(bench.send(&flow, End::Answered), Duration::ZERO);
     }
 }

@@ -9,7 +9,7 @@ use crate::identity::{BootId, MemberId};
 use crate::judge::{JudgeCounters, LostPath, SubjectStatus};
 use crate::long_window::{LongWindow, WindowReason};
 use crate::message::{AgentInfo, Link};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 use crate::roster::{Member, Roster};
 use crate::steward::StewardStatus;
 use crate::verdict::{Causes, Verdict};

@@ -24,14 +24,13 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use detector_common::gate::GateMap;
 use detector_common::packet::Packet;
-use detector_common::state::PeerState;
 
 use crate::canary::ReceivePathState;
 use crate::gate::Guard;
 use crate::identity::{BootId, MemberId};
 use crate::message::{Ability, ConfirmRequest, HeardSubject, Hint, Message, Report};
+use crate::peer_states::PeerStates;
 use crate::profile::Profile;
 use crate::time::Instant;
 
@@ -41,28 +40,6 @@ use subject::{Subject, last_heard_at};
 
 pub use status::{ObserverCounters, SubjectStatus};
 pub use subject::SubjectConfig;
-
-/// The kernel's records about all peers. They are in the kernel's maps, or in the memory of the simulation.
-pub trait PeerStates {
-    /// The current record of this peer. None if it is not a member.
-    fn state(&self, peer: MemberId) -> Option<PeerState>;
-    /// A copy of the newest echo of this peer, if the kernel keeps it. It may mix the words of two echoes.
-    fn last_echo(&self, _peer: MemberId) -> Option<Packet> {
-        None
-    }
-    /// The same for its newest probe.
-    fn last_probe(&self, _peer: MemberId) -> Option<Packet> {
-        None
-    }
-    /// The gate of this host, if the kernel has its map.
-    fn gate_map(&self) -> Option<&GateMap> {
-        None
-    }
-    /// The time of the gate's clock at this monotonic time.
-    fn gate_now(&self, now: Instant) -> Instant {
-        now
-    }
-}
 
 /// An output of the observer, for the agent to execute.
 #[derive(Clone, Debug, PartialEq)]

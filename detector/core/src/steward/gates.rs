@@ -7,9 +7,9 @@ use super::{Steward, StewardCommand};
 use crate::control::Delivery;
 use crate::gate::{GateNotice, GateStatus, NodeState, Obstacle, Step, Votes};
 use crate::identity::{BootId, MemberId};
+use crate::judge::JudgeEvent;
 use crate::message::Message;
 use crate::time::Instant;
-use crate::verdict::JudgeEvent;
 
 /// A gate is in the status for this time after its last notice.
 const NOTICE_MEMORY: Duration = Duration::from_secs(6);

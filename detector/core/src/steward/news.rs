@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::identity::MemberId;
+use crate::judge::JudgeEvent;
 use crate::keys::HostKey;
 use crate::message::SignedNews;
 use crate::message::steward_news::{MAX_VERDICTS, NewsVerdict, StewardNews};
 use crate::roster::{RosterRevision, RosterVersion};
 use crate::time::Instant;
-use crate::verdict::{JudgeEvent, Verdict};
+use crate::verdict::Verdict;
 
 /// Number of agents that get new news from the steward itself.
 pub(super) const RECEIVERS: usize = 8;
@@ -138,11 +139,12 @@ mod tests {
 
     use super::{INTERVAL, NewsWriter, REPEAT};
     use crate::identity::{BootId, MemberId};
+    use crate::judge::JudgeEvent;
     use crate::keys::HostKey;
     use crate::message::steward_news::{MAX_VERDICTS, StewardNews};
     use crate::roster::RosterVersion;
     use crate::time::Instant;
-    use crate::verdict::{Causes, Evidence, JudgeEvent, Verdict};
+    use crate::verdict::{Causes, Evidence, Verdict};
 
     const BEGIN: Instant = Instant(1_000_000_000_000);
 

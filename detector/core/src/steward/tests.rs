@@ -8,12 +8,13 @@ use std::time::Duration;
 use super::{Steward, StewardCommand, StewardRoster};
 use crate::control::{Control, Delivery};
 use crate::identity::{BootId, IncidentId, MemberId};
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::keys::PairSecret;
 use crate::message::{Ability, AgentInfo, Drill, HeardSubject, Heartbeat, Message, Report};
 use crate::profile::Profile;
 use crate::roster::{Member, PublicKey, Roster, StewardEntry};
 use crate::time::Instant;
-use crate::verdict::{JudgeEvent, JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 const MS: u64 = 1_000_000;
 const PORT: u16 = 700;

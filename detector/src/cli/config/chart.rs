@@ -16,7 +16,7 @@ use super::{StewardConfig, TABLE};
 use crate::cli::parse::MAX_LEASES;
 use crate::cli::raw::{Kind, OptionSpec, RawOptions, Role};
 use crate::host::rules::Problem;
-use detector_client::options::parse::MAX_FORCE_NAMES;
+use detector_options::parse::MAX_FORCE_NAMES;
 
 /// Options that have no place among the other options. The pod gives the name of its Node, and a chart installs no lab.
 /// `mode` and `metrics` have values of their own, as the chart must know them.
@@ -232,7 +232,7 @@ fn schema() -> String {
         "enabled": {"description": "Only for another chart that contains this one: its usual condition.", "type": "boolean"},
     }));
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
-    schema["$comment"] = json!("A test writes this file from detector/client/src/options/table.rs.");
+    schema["$comment"] = json!("A test writes this file from detector/options/src/table.rs.");
     serde_json::to_string_pretty(&schema).unwrap() + "\n"
 }
 

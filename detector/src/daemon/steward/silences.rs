@@ -7,15 +7,15 @@ use anyhow::{Context, bail};
 use detector::clock;
 use detector::disk::StateDir;
 use detector::kube::client::{Reply, Servers};
-use detector::kube::view::ConfigMapView;
 use detector::metrics::silences::SilenceMetric;
 use detector::realtime::mailbox::Outbox;
 use detector::realtime::steward::ToSteward;
 use detector_core::names;
 use detector_core::profile::Profile;
-use detector_core::remediation::api::http::{self, Http, config_map};
 use detector_core::steward::silences::{INTERVAL, KEY, SeenSilences, SilenceHistory, SilenceRecorder};
 use detector_core::time::Wall;
+use detector_k8s::http::{self, Http, config_map};
+use detector_k8s::view::ConfigMapView;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 

@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Read as _};
 use serde_json::{Map, Value};
 
 use super::header::{self, Writer};
-use detector_client::saved_file::plain;
+use detector_support::saved_file::plain;
 
 /// Longest line and longest message, in bytes. The rest is left out. A message of the kernel has up to 1 KiB.
 pub(super) const MAX_LINE: usize = 64 << 10;

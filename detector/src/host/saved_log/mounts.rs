@@ -2,7 +2,7 @@
 //! number connects the two, where the table has it. This file does no IO.
 
 use crate::host::storage::Mount;
-use detector_client::saved_file::plain;
+use detector_support::saved_file::plain;
 
 /// The file systems of disks in a table. A device whose name in the kernel is not known keeps its path.
 #[derive(Debug)]

@@ -2,10 +2,10 @@
 
 use serde::Deserialize;
 
-use crate::kube::view::{Meta, Object, milliseconds};
+use detector_controller::node_incident::{PodPhase, WatchedPod, WorkloadRef};
 use detector_core::names;
-use detector_core::node_incident::{PodPhase, WatchedPod, WorkloadRef};
-use detector_core::remediation::api::objects::Handover;
+use detector_k8s::objects::Handover;
+use detector_k8s::view::{Meta, Object, milliseconds};
 
 /// The label by which a Deployment tells the pods of its ReplicaSets apart. Argo Rollouts put a prefix before it.
 const TEMPLATE_HASH: &str = "pod-template-hash";

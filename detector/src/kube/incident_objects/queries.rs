@@ -12,15 +12,16 @@ use super::TIMEOUT;
 use super::pod_view::WatchedPodView;
 use crate::clock;
 use crate::kube::client::Servers;
-use crate::kube::view::{LeaseView, NodeView, Page, milliseconds};
 use crate::kube::watch::{WatchEvent, WatchTarget, follow};
-use detector_core::leases;
-use detector_core::node_incident::{
+use detector_controller::node_incident::{
     Finding, HostState, KubernetesState, LabelSelector, OwnerState, PodChange, Query,
 };
-use detector_core::remediation::api::Call;
-use detector_core::remediation::api::http::{self, Http, build_request};
-use detector_core::remediation::scope::Scope;
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::http::{self, Http};
+use detector_k8s::objects::lease;
+use detector_k8s::read::Read;
+use detector_k8s::scope::Scope;
+use detector_k8s::view::{LeaseView, NodeView, Page, milliseconds};
 
 /// Answers a query. None: it has failed, and the log says why.
 pub(super) async fn read(servers: &Servers, query: Query) -> Option<Finding> {
@@ -51,9 +52,9 @@ fn read_node(node: &str) -> Http {
 
 fn list_pods(node: &str) -> Http {
     build_request(
-        &Call::ListPods {
+        &Call::Read(Read::PodsOn {
             node: node.to_owned(),
-        },
+        }),
         "",
     )
 }
@@ -84,7 +85,7 @@ async fn read_host(servers: &Servers, node: &str, with_leases: bool) -> Option<H
     };
     if with_leases {
         // The API server answers from its cache, also while etcd elects a new leader.
-        let list = http::get(format!("{}&resourceVersion=0", leases::LIST_PATH));
+        let list = http::get(format!("{}&resourceVersion=0", lease::LIST_PATH));
         let node = read_node(node);
         let (node, list) = tokio::join!(
             get::<NodeView>(servers, &node),
@@ -98,10 +99,10 @@ async fn read_host(servers: &Servers, node: &str, with_leases: bool) -> Option<H
 
 async fn read_owner(servers: &Servers, name: &str) -> Option<OwnerState> {
     let (namespace, name) = name.split_once('/')?;
-    let call = Call::ReadReplicaSet {
+    let call = Call::Read(Read::ReplicaSet {
         namespace: namespace.to_owned(),
         name: name.to_owned(),
-    };
+    });
     let set: Value = get(servers, &build_request(&call, "")).await?;
     let replicas = set
         .pointer("/spec/replicas")

@@ -6,9 +6,9 @@ use serde_json::{Map, Value, json};
 
 use super::TIMEOUT;
 use crate::kube::client::{Reply, Servers};
-use crate::kube::view::Page;
-use detector_core::node_incident::{API_VERSION, Draft, NodeIncident, PATH, StoredIncident, WritePlan};
-use detector_core::remediation::api::http::{self, Http, MERGE};
+use detector_controller::node_incident::{API_VERSION, Draft, NodeIncident, PATH, StoredIncident, WritePlan};
+use detector_k8s::http::{self, Http, MERGE};
+use detector_k8s::view::Page;
 
 /// Maximum number of objects. The oldest ones are removed.
 const MAX_OBJECTS: usize = 200;
@@ -177,8 +177,8 @@ async fn remove_old(servers: &Servers, listed: &[ListedObject]) {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
-    use detector_core::incident::IncidentRecord;
-    use detector_core::node_incident::{IncidentReporter, ReportCommand};
+    use detector_controller::incident::IncidentRecord;
+    use detector_controller::node_incident::{IncidentReporter, ReportCommand};
     use detector_core::time::Instant;
 
     use super::*;

@@ -11,15 +11,15 @@ use tokio::task::JoinHandle;
 use crate::kube::client::Servers;
 use crate::kube::incident_objects::IncidentAnswer;
 use crate::kube::steward::progress::RosterPart;
-use crate::kube::view::{
+use crate::kube::watch::{WatchEvent, WatchTarget, follow_with};
+use detector_controller::api::ApiEvent;
+use detector_core::limit::Priority;
+use detector_core::names;
+use detector_k8s::objects::webhook::{Phase, ServiceName};
+use detector_k8s::view::{
     ConfigMapView, MANAGED_BY, NodeView, Object, PodView, SLICE_CONTROLLER, ServiceView, SliceView,
     WebhooksView,
 };
-use crate::kube::watch::{WatchEvent, WatchTarget, follow_with};
-use detector_core::limit::Priority;
-use detector_core::names;
-use detector_core::remediation::api::ApiEvent;
-use detector_core::remediation::api::webhook::{Phase, ServiceName};
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
 pub(in crate::kube) enum WatchUpdate {

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
-use crate::kube::view::ConfigMapView;
+use detector_k8s::view::ConfigMapView;
 use std::sync::Mutex;
 
 fn page(next: &str, names: &[&str]) -> Scenario {

@@ -3,14 +3,18 @@
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
+use detector_controller::api::{Precondition, RequestId, RequiredVerdict};
+use detector_controller::{Config, Remediator, Settings};
 use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::judge::JudgeEvent;
 use detector_core::limit::{Limit, Priority};
+use detector_core::mode::Mode;
 use detector_core::profile::{Profile, WRITE_TIMEOUT};
-use detector_core::remediation::api::objects::{Pod, PodRef};
-use detector_core::remediation::api::{Answer, Precondition, RequestId, RequiredVerdict};
-use detector_core::remediation::{Config, Mode, Remediator, Settings};
 use detector_core::time::Instant;
-use detector_core::verdict::{Causes, Evidence, JudgeEvent, Verdict};
+use detector_core::verdict::{Causes, Evidence, Verdict};
+use detector_k8s::objects::{Pod, PodRef};
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
 
 const SUBJECT: MemberId = MemberId(7);
 const BOOT: BootId = BootId(1);
@@ -196,7 +200,7 @@ async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
     let mut bench = bench(vec![slow]).await;
     let read = Request {
         guard: None,
-        call: Call::ReadLedger,
+        call: Call::Read(Read::Ledger),
         ..mark(Instant::NEVER)
     };
     let (tries, outcome) = bench.outcome(read).await;
@@ -302,7 +306,7 @@ async fn long_try_ends_with_its_verdict() {
         .remediator
         .handle_judge_event(&changed(Verdict::Alive), begin);
     assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
-    assert!(clock::now() - begin < tries::LONGEST_TRY / 2);
+    assert!(clock::now() - begin < detector_core::profile::LONGEST_TRY / 2);
 }
 
 #[tokio::test]
@@ -361,7 +365,7 @@ async fn pause_stops_the_retries_of_a_write_without_a_precondition_but_no_read()
     let paused = ApiEvent::Paused(Some("true".into()));
     bench.remediator.handle_api(paused, clock::now());
     assert_eq!(bench.next_outcome().await, (1, Outcome::Stale));
-    let (_, outcome) = bench.outcome(unguarded(Call::ReadLedger)).await;
+    let (_, outcome) = bench.outcome(unguarded(Call::Read(Read::Ledger))).await;
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
 }
 

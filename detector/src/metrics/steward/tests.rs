@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use detector_controller::incident::{IncidentRecord, SCHEMA, Step};
+use detector_controller::ledger::history::Suspect;
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::incident::{IncidentRecord, SCHEMA, Step, WriteKind};
-use detector_core::remediation::suspects::Suspect;
 use detector_core::roster::{Member, Roster};
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
+use detector_k8s::call::WriteKind;
 use prometheus_client::registry::Registry;
 
 use super::{MAX_OPEN_WRITES, StewardMetrics};

@@ -5,7 +5,7 @@ use detector::cli::config::TABLE;
 use detector::cli::raw::Role;
 use detector::metrics::table::TABLE as METRICS;
 use detector_client::cluster::advice::{Advice, explain_hold, explain_spared};
-use detector_core::remediation::policy::StayReason;
+use detector_controller::decide::action::StayReason;
 use detector_core::verdict::{Cause, Hold};
 use serde::Serialize;
 

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::{IncidentRecord, Step};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_lab::mesh::{Death, Mesh, MeshOptions, STEWARDS};
 use detector_lab::netns::Namespace;
 use detector_lab::power::Cut;

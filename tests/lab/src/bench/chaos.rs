@@ -20,9 +20,9 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use detector_core::fence::Proof;
 use detector_core::gate::GateState;
 use detector_core::names::GATE;
+use detector_k8s::objects::fence::Proof;
 use serde::Serialize;
 use serde_json::json;
 use xtask_options::ChaosOptions;

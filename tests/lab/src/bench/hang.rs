@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::Step;
+use detector_controller::incident::Step;
 
 use super::failover::FailoverLab;
 use crate::failover::callers::{Callers, Calls, REQUEST_LIMIT, Task};

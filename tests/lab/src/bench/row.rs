@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use xtask_options::{Echo, Realtime};

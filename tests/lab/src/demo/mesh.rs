@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::{IncidentRecord, Step};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::{Evidence, Verdict};
 use serde_json::json;
 use xtask_options::DemoOptions;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use detector_core::incident::{IncidentRecord, Step};
+use detector_controller::incident::{IncidentRecord, Step};
 
 use super::watcher::{Change, ObjectState};
 use super::{Timeline, Watcher};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 
 use super::round::{APP, PROXY_IDLE, await_alive, await_recovery, knows_all};
 use super::{Timeline, Watcher};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use detector_core::incident::Step;
+use detector_controller::incident::Step;
 use detector_core::names::LEDGER;
 use detector_core::verdict::Verdict;
 use serde_json::Value;
@@ -62,7 +62,7 @@ pub struct RoundResults {
     /// The times, in milliseconds.
     pub timeline: Timeline,
     /// Records of the stewards since the round began.
-    pub entries: Vec<detector_core::incident::IncidentRecord>,
+    pub entries: Vec<detector_controller::incident::IncidentRecord>,
     /// Failed requests that began later than [`LATE_MS`] after the cut. They need an explanation. So each one
     /// comes with the failed request before it from the same port.
     pub late: Vec<(Request, Option<Request>)>,

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detector_core::incident::{IncidentRecord, Step, WriteKind};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::names::DEAD_TAINT;
 use detector_core::verdict::{Evidence, Verdict};
+use detector_k8s::call::WriteKind;
 use serde::{Deserialize, Serialize};
 
 use super::watcher::{Change, ObjectState};
@@ -205,8 +206,8 @@ fn endpoints_gone(victim: &str, cut: Moment, changes: &[Change]) -> (Option<f64>
 
 #[cfg(test)]
 mod tests {
+    use detector_controller::incident::SCHEMA;
     use detector_core::identity::{BootId, IncidentId};
-    use detector_core::incident::SCHEMA;
     use detector_core::verdict::Causes;
 
     use super::*;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::identity::BootId;
-use detector_core::incident::{IncidentRecord, Step};
 use detector_core::verdict::{Evidence, Verdict};
 
 use crate::incident_file::IncidentFile;
@@ -113,8 +113,8 @@ mod tests {
     use std::io::Write;
 
     use anyhow::Result;
+    use detector_controller::incident::{IncidentRecord, SCHEMA, Step};
     use detector_core::identity::{BootId, IncidentId};
-    use detector_core::incident::{IncidentRecord, SCHEMA, Step};
     use detector_core::verdict::{Causes, Evidence, Verdict};
 
     use super::{Death, IncidentLog};

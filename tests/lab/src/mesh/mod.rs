@@ -32,8 +32,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use detector::thread;
+use detector_controller::incident::IncidentRecord;
 use detector_core::identity::BootId;
-use detector_core::incident::IncidentRecord;
 use rustix::process::{Pid, Signal};
 
 use self::files::Files;

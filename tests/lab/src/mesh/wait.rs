@@ -5,8 +5,8 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use detector_controller::incident::IncidentRecord;
 use detector_core::identity::MemberId;
-use detector_core::incident::IncidentRecord;
 use detector_core::judge::SubjectStatus;
 
 use super::view::ProbedSubject;

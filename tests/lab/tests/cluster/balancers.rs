@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use detector_core::names::{HANDED_OVER, REASON};
-use detector_core::remediation::api::http::STRATEGIC;
+use detector_k8s::http::STRATEGIC;
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
 use detector_lab::failover::round::heal;

@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::{IncidentRecord, Step, WriteKind};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::names::{
     CONTROLLER, DEAD_TAINT, DEGRADED_TAINT, HANDED_OVER, LEDGER, REACHABLE, REASON, ROSTER,
 };
 use detector_core::profile::{DEGRADED_TAINT_AFTER, DEGRADED_UNTAINT_AFTER};
-use detector_core::remediation::api::Outcome;
+use detector_k8s::call::WriteKind;
+use detector_k8s::reply::Outcome;
 use detector_lab::audit::Comparison;
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::round::{RoundResults, heal};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use detector::doctor::Level;
-use detector_core::incident::IncidentRecord;
+use detector_controller::incident::IncidentRecord;
 use detector_core::message::Ability;
 use detector_core::verdict::Verdict;
 use detector_lab::mesh::{Mesh, STEWARDS, dead_evidence};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
-use detector_core::incident::Step;
+use detector_controller::incident::Step;
 use detector_core::verdict::Verdict;
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::{Step, WriteKind};
+use detector_controller::incident::Step;
+use detector_k8s::call::WriteKind;
 use detector_lab::failover::production::{
     ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, SURVIVORS, Scenario, VICTIM,
     VICTIM_PODS,

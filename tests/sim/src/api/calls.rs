@@ -1,10 +1,13 @@
 //! Calls to the API server, and the work that they cause for the controllers.
 
-use detector_core::remediation::api::objects::PodRef;
-use detector_core::remediation::api::{Call, Outcome, PodChange};
+use detector_k8s::call::Call;
+use detector_k8s::change::PodChange;
+use detector_k8s::objects::PodRef;
+use detector_k8s::reply::Outcome;
 
 use super::controllers::{self, Work};
 use super::{Api, Deletion, MS, set_of};
+use detector_k8s::read::Read;
 
 impl Api {
     /// Executes a call at `now`, and returns the answer.
@@ -15,9 +18,11 @@ impl Api {
         self.check_protection(call);
         let mut forced = None;
         match call {
-            Call::ReadReplicaSet { name, .. } | Call::ReadDeployment { name, .. } => self.update_status(name),
-            Call::ReadHeartbeat { node } => self.renew_heartbeat(node, now),
-            Call::ListAttachments { node } => self.attach_disks(node),
+            Call::Read(Read::ReplicaSet { name, .. }) | Call::Read(Read::Deployment { name, .. }) => {
+                self.update_status(name)
+            }
+            Call::Read(Read::KubeletLease { node }) => self.renew_heartbeat(node, now),
+            Call::Read(Read::Attachments { node }) => self.attach_disks(node),
             Call::Force { pod, .. } => forced = self.pod(pod).cloned(),
             _ => {}
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detector_core::remediation::api::objects::{Endpoint, EndpointSlice, PodRef, Taint};
+use detector_k8s::objects::{Endpoint, EndpointSlice, PodRef, Taint};
 
 use super::{Api, MS, set_of, timestamp};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use detector_core::identity::BootId;
-use detector_core::remediation::api::objects::PodRef;
+use detector_k8s::objects::PodRef;
 
 use super::controllers::Work;
 use super::{Api, MS};

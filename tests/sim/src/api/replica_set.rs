@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use detector_core::remediation::api::objects::{Owner, Pod, PodRef};
-use detector_core::remediation::double::{Access, Effect, Resource, Verb, key};
+use detector_controller::double::{Access, Effect, Resource, Verb, key};
 use detector_core::time::nanos;
+use detector_k8s::objects::{Owner, Pod, PodRef};
 
 use super::controllers::{BIND, Work};
 use super::workload::number_of;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use detector_core::identity::MemberId;
-use detector_core::remediation::api::objects::PodRef;
-use detector_core::remediation::api::{Call, PodChange};
-use detector_core::remediation::ledger::Ledger;
+use detector_k8s::call::Call;
+use detector_k8s::change::PodChange;
+use detector_k8s::objects::PodRef;
+use detector_k8s::objects::ledger::Ledger;
 
 use super::Api;
 

@@ -1,10 +1,10 @@
 //! What a forced move needs of Kubernetes: boot ids, the Leases of the kubelets and attachments. It also checks each forced
 //! delete against the truth.
 
-use detector_core::fence::{BootTaint, Proof};
+use detector_controller::double::key;
 use detector_core::identity::BootId;
-use detector_core::remediation::api::objects::{Attachment, Pod, PodRef};
-use detector_core::remediation::double::key;
+use detector_k8s::objects::fence::{BootTaint, Proof};
+use detector_k8s::objects::{Attachment, Pod, PodRef};
 
 use super::{Api, Deletion, EPOCH_MS, MS, Volume, set_of};
 

@@ -2,10 +2,8 @@
 
 use std::net::IpAddr;
 
-use detector_core::remediation::api::objects::{
-    self, Deployment, Owner, Pod, PodRef, ReplicaSet, Toleration, VolumeSource,
-};
-use detector_core::remediation::double::{ApiServer, key};
+use detector_controller::double::{ApiServer, key};
+use detector_k8s::objects::{self, Deployment, Owner, Pod, PodRef, ReplicaSet, Toleration, VolumeSource};
 
 use super::DISKS;
 

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
+use detector_controller::ledger::budget;
 use detector_core::identity::BootId;
 use detector_core::profile::{OBSERVERS, quorum};
-use detector_core::remediation::api::objects::OwnTaint;
-use detector_core::remediation::ledger::Ledger;
-use detector_core::remediation::ledger::budget;
 use detector_core::verdict::Evidence;
+use detector_k8s::objects::OwnTaint;
+use detector_k8s::objects::ledger::Ledger;
 
 use super::{Cluster, MS};
 use crate::members;

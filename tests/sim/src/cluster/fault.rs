@@ -4,8 +4,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use detector_common::packet::health;
+use detector_controller::double::ApiFault;
 use detector_core::message::GoodbyeReason;
-use detector_core::remediation::double::ApiFault;
 
 use super::{Cluster, MS, Program, ScheduledAction};
 use crate::members;

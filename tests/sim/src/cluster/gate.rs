@@ -10,8 +10,8 @@ use detector_common::gate::{OFF, Permit};
 use detector_core::gate::{Candidate, Command, Conditions, Keeper, Label, NodeState, Record, Step};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::GoodbyeReason;
+use detector_core::mode::Mode;
 use detector_core::profile::{Profile, STAMP_INTERVAL};
-use detector_core::remediation::Mode;
 use detector_core::time::{Instant, nanos};
 
 use super::processes::stopped_until;

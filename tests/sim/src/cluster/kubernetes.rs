@@ -1,6 +1,6 @@
 //! Connects hosts and stewards with the API server: kubelets, controllers and watches.
 
-use detector_core::remediation::api::ApiEvent;
+use detector_controller::api::ApiEvent;
 
 use super::processes::stopped_until;
 use super::writer::TRY;

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use detector_common::packet::health;
+use detector_controller::{Config, Remediator, Settings};
 use detector_core::agent::Agent;
-use detector_core::remediation::{Config, Mode, Remediator, Settings};
+use detector_core::mode::Mode;
 use detector_core::steward::{Steward, StewardRoster};
 use detector_core::time::{Instant, Wall};
 

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use detector_core::agent::{Agent, AgentCommand};
 use detector_core::identity::{BootId, MemberId};
+use detector_core::judge::JudgeEvent;
 use detector_core::message::RefusalList;
 use detector_core::steward::{Steward, StewardCommand};
 use detector_core::time::Instant;
-use detector_core::verdict::JudgeEvent;
 
 use crate::kernel::Kernel;
 use crate::process::{Output, Process};

@@ -6,8 +6,8 @@ use detector_core::identity::MemberId;
 use detector_core::message::RefusalList;
 use detector_core::message::refusal_list::REFUSED_FOR;
 use detector_core::refusals::{Refusals, RefusedAddresses};
-use detector_core::remediation::api::objects::Endpoint;
 use detector_core::time::{Instant, nanos};
+use detector_k8s::objects::Endpoint;
 
 use super::Cluster;
 

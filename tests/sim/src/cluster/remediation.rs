@@ -1,9 +1,9 @@
 //! The inputs and commands of the stewards' remediation parts.
 
-use detector_core::remediation::Remediator;
-use detector_core::remediation::api::Command;
+use detector_controller::Remediator;
+use detector_controller::api::Command;
+use detector_core::judge::JudgeEvent;
 use detector_core::time::Instant;
-use detector_core::verdict::JudgeEvent;
 
 use super::processes::stopped_until;
 use super::{Cluster, Program, ScheduledAction};

@@ -1,8 +1,8 @@
 //! Results of a run: each verdict, and whether it was right.
 
+use detector_controller::double::Resource;
+use detector_controller::incident::IncidentRecord;
 use detector_core::identity::BootId;
-use detector_core::incident::IncidentRecord;
-use detector_core::remediation::double::Resource;
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 
 use super::{GateEvent, MS};

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use detector_controller::Force;
 use detector_core::profile::Profile;
-use detector_core::remediation::Force;
 
 use crate::api::{Controller, Workload};
 use crate::network::Delay;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use detector_controller::Remediator;
+use detector_controller::api::ApiEvent;
 use detector_core::identity::MemberId;
-use detector_core::remediation::Remediator;
-use detector_core::remediation::api::ApiEvent;
 
 use super::fault::StewardFault;
 use super::writer::OpenCalls;

@@ -4,14 +4,16 @@
 
 use std::collections::BTreeMap;
 
-use detector_core::limit::{End, Flow, Limit, Limiter, Ticket, calls};
+use detector_controller::api::{ApiEvent, Request, RequestId};
+use detector_controller::double::{Access, Try, TryEnd};
+use detector_controller::permission;
+use detector_controller::stores::verdicts::Verdicts;
+use detector_core::limit::{End, Flow, Limit, Limiter, Ticket};
 use detector_core::profile::WRITE_TIMEOUT;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::tries::{Lane, MAX_TRIES};
-use detector_core::remediation::api::{ApiEvent, Outcome, Request, RequestId};
-use detector_core::remediation::double::{Access, Try, TryEnd};
-use detector_core::remediation::stores::verdicts::Verdicts;
 use detector_core::time::{Instant, nanos};
+use detector_k8s::call::{Lane, build_request};
+use detector_k8s::reply::Outcome;
+use detector_k8s::tries::MAX_TRIES;
 
 use super::processes::stopped_until;
 use super::{Cluster, ScheduledAction};
@@ -86,7 +88,7 @@ pub(super) enum CallStep {
 impl Cluster {
     /// Starts a call, or lets it wait for a place in its lane.
     pub(super) fn start_call(&mut self, steward: usize, request: Request) {
-        let lane = Lane::of(&request.call);
+        let lane = request.call.lane();
         let calls = &mut self.stewards[steward].calls;
         if calls.running.values().filter(|other| **other == lane).count() >= lane.width() {
             calls.waiting.push((lane, request));
@@ -145,7 +147,9 @@ impl Cluster {
             (CallStep::ExecuteLate, _) => drop(self.execute_call(&attempt, now)),
             // The writer has hung up.
             (CallStep::Start | CallStep::Wait(..) | CallStep::Deliver(_), _) if !self.is_open(&attempt) => {}
-            (CallStep::Wait(until, _), None) if now < until && !self.allows(&attempt, calls::may_go_on) => {
+            (CallStep::Wait(until, _), None)
+                if now < until && !self.allows(&attempt, permission::may_go_on) =>
+            {
                 self.deliver(&attempt, Outcome::Stale);
             }
             (CallStep::Wait(until, end), _) => self.wait(attempt, until, end, now),
@@ -183,11 +187,12 @@ impl Cluster {
     /// Lets a try wait for its turn in the request limit.
     fn try_call(&mut self, attempt: Box<Attempt>) {
         let (now, steward, call) = (self.world.now(), attempt.steward, &attempt.request.call);
-        if !self.allows(&attempt, calls::may_start) {
+        if !self.allows(&attempt, permission::may_start) {
             return self.schedule_step(now, attempt, CallStep::Deliver(Outcome::Stale));
         }
         let resource = Access::of(call).resource;
-        let flow = Flow::of(calls::priority(call), "", &build_request(call, ""));
+        let http = build_request(call, "");
+        let flow = Flow::of(call.priority(), "", http.method, &http.path);
         let open = &mut self.stewards[steward].calls;
         let ticket = open.limiter.enqueue(flow, Instant(now));
         let ticket = ticket.expect("the lanes of a few namespaces fit into the queue");
@@ -241,7 +246,7 @@ impl Cluster {
     fn send_try(&mut self, mut attempt: Box<Attempt>) {
         let now = self.world.now();
         attempt.end = End::Unreachable;
-        let (at, step) = if !self.allows(&attempt, calls::may_start) {
+        let (at, step) = if !self.allows(&attempt, permission::may_start) {
             attempt.end = End::Abandoned;
             (now, CallStep::Deliver(Outcome::Stale))
         } else if self.reaches_api(self.stewards[attempt.steward].host) {

@@ -1,8 +1,8 @@
 //! Firewalls drop the packets to the sockets of the mesh, but the kernels still send echoes. Stewards report
 //! this, and do nothing else.
 
-use detector_core::remediation::api::objects::OwnTaint;
 use detector_core::verdict::{Cause, Verdict};
+use detector_k8s::objects::OwnTaint;
 use detector_sim::cluster::{Cluster, Fault, SECOND, Setup};
 use detector_sim::network::ProcessId;
 use detector_sim::scenario::{SETTLED, assert_none_dead_or_deaf, settled};

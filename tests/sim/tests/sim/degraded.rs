@@ -1,9 +1,9 @@
 //! Kubelets that are down on living hosts. A taint keeps new pods away, on few nodes at once. Nothing else
 //! changes.
 
-use detector_core::incident::Step;
-use detector_core::remediation::api::objects::OwnTaint;
+use detector_controller::incident::Step;
 use detector_core::verdict::{Hold, Verdict};
+use detector_k8s::objects::OwnTaint;
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use detector_sim::network::Rule;
 use detector_sim::scenario::{SETTLED, fail_after_each_write, settled};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detector_core::remediation::Force;
+use detector_controller::Force;
 use detector_sim::api::{Controller, DISKS, Volume, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::rng::Rng;

@@ -4,11 +4,11 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use detector_controller::double::{ApiFault, Effect, Resource, Verb};
 use detector_core::profile::Profile;
-use detector_core::remediation::api::objects::PodRef;
-use detector_core::remediation::double::{ApiFault, Effect, Resource, Verb};
 use detector_core::time::nanos;
 use detector_core::verdict::Verdict;
+use detector_k8s::objects::PodRef;
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::members::name;

@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use detector_controller::double::{ApiFault, Effect, Resource};
 use detector_core::limit::Limit;
-use detector_core::remediation::double::{ApiFault, Effect, Resource};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use detector_sim::flood::{Flood, Load};
 use detector_sim::scenario::{SETTLED, settled};

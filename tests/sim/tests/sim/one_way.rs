@@ -1,8 +1,8 @@
 //! Packet loss in one direction. A host that is heard is not dead. A host that hears nobody cannot serve
 //! clients.
 
-use detector_core::remediation::api::objects::OwnTaint;
 use detector_core::verdict::Verdict;
+use detector_k8s::objects::OwnTaint;
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use detector_sim::network::Rule;
 use detector_sim::scenario::{SETTLED, assert_none_dead, assert_none_dead_or_deaf, settled};

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use detector_core::remediation::api::Outcome;
-use detector_core::remediation::double::{ApiFault, Effect, Resource, Verb};
+use detector_controller::double::{ApiFault, Effect, Resource, Verb};
+use detector_k8s::reply::Outcome;
 use detector_sim::api::{Controller, OptOut, Volume, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::rng::Rng;

@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use detector_core::judge::JudgeRequest;
 use detector_core::message::{Drill, GoodbyeReason};
 use detector_core::profile::Profile;
 use detector_core::steward::silences::{
     SeenSilences, SilenceHistory, SilenceRecorder, WindowAdvice, resolution,
 };
 use detector_core::time::{Wall, nanos};
-use detector_core::verdict::{JudgeRequest, Verdict};
+use detector_core::verdict::Verdict;
 use detector_sim::cluster::{Cluster, Fault, MS, Program, SECOND, Setup};
-use detector_sim::members;
 use detector_sim::network::{ProcessId, Rule};
 use detector_sim::rng::Rng;
 use detector_sim::scenario::{SETTLED, settled};
-use detector_sim::seeds;
+use detector_sim::{members, seeds};
 
 const LOSES_ALL: Rule = Rule { loss: 1.0, delay: 0 };
 

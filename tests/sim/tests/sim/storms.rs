@@ -2,8 +2,8 @@
 //! storm was seen costs little.
 
 use detector_core::profile::{MIN_WINDOW, Profile};
-use detector_core::remediation::api::objects::PodRef;
 use detector_core::verdict::{Hold, Verdict};
+use detector_k8s::objects::PodRef;
 use detector_sim::api::{Controller, NodeWrites};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use detector_sim::members::name;

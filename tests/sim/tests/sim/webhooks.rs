@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use detector_core::incident::{Step, WriteKind};
-use detector_core::remediation::api::objects::OwnTaint;
-use detector_core::remediation::double::{ApiFault, Effect, Resource, Verb};
+use detector_controller::double::{ApiFault, Effect, Resource, Verb};
+use detector_controller::incident::Step;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::OwnTaint;
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::rng::Rng;

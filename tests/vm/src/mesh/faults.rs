@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use detector_controller::incident::IncidentRecord;
 use detector_core::identity::MemberId;
-use detector_core::incident::IncidentRecord;
 use detector_core::profile::Profile;
 use detector_core::verdict::Verdict;
 use detector_lab::mesh::dead_evidence;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use detector::clock;
+use detector_controller::incident::IncidentRecord;
 use detector_core::identity::BootId;
-use detector_core::incident::IncidentRecord;
 use detector_core::keys::HostKey;
 use detector_core::keys::record::KeyRecord;
 use detector_lab::mesh::{Role, RosterEntry, roster_text};

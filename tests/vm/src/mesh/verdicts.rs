@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use anyhow::{Result, ensure};
-use detector_core::incident::{IncidentRecord, Step};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::{Cause, Causes, Verdict};
 use detector_lab::mesh::dead_evidence;
 
@@ -89,8 +89,8 @@ fn count_deaths<'a>(entries: impl Iterator<Item = &'a &'a IncidentRecord>) -> us
 
 #[cfg(test)]
 mod tests {
+    use detector_controller::incident::SCHEMA;
     use detector_core::identity::{BootId, IncidentId};
-    use detector_core::incident::SCHEMA;
     use detector_core::verdict::Evidence;
 
     use super::*;

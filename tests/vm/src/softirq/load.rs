@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use detector_core::incident::Step;
+use detector_controller::incident::Step;
 use detector_core::verdict::Verdict;
 use detector_lab::mesh::MemberProber;
 use detector_lab::mesh::load::Flood;

@@ -4,11 +4,11 @@ use super::facts::Facts;
 use super::finding::Finding;
 use crate::cluster::score::windows::{WEEK_MS, option_value};
 use crate::cluster::story::duration;
-use crate::diagnosis::Level;
-use crate::text::list;
-use detector_core::remediation::Mode;
+use detector_core::mode::Mode;
 use detector_core::steward::silences::WindowAdvice;
 use detector_core::verdict::Verdict;
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
 
 const CHECK: &str = "ready to remediate";
 const DOCS: &str = "deploy/enforce.md#checklist-for-mode-enforce";

@@ -9,11 +9,11 @@ use super::force::ForceFacts;
 use super::rehearsal::Rehearsal;
 use super::webhooks::ConfiguredWebhook;
 use crate::cluster::installation::Installation;
-use crate::kube::view::Meta;
-use detector_core::leases::Lease;
 use detector_core::mesh_status::MeshStatus;
-use detector_core::remediation::api::objects::Taint;
 use detector_core::steward::silences::WindowAdvice;
+use detector_k8s::objects::Taint;
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::view::Meta;
 
 /// All that the rules need.
 #[derive(Debug, Default)]

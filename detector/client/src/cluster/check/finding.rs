@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::diagnosis::{Level, format_finding};
+use detector_support::diagnosis::{Level, format_finding};
 
 /// Result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

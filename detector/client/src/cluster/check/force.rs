@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use super::facts::{Facts, NodeFacts};
 use super::finding::Finding;
-use crate::diagnosis::Level;
-use crate::text::list;
-use detector_core::fence::{BootTaint, Fence};
+use detector_controller::Force;
 use detector_core::identity::BootId;
-use detector_core::leases::LeaseName;
 use detector_core::names;
-use detector_core::remediation::Force;
+use detector_k8s::objects::fence::{BootTaint, Fence};
+use detector_k8s::objects::lease::LeaseName;
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
 
 const DOCS: &str = "deploy/cluster.md#fence";
 

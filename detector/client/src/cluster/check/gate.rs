@@ -5,11 +5,12 @@ use std::ptr;
 use super::facts::{Facts, NodeFacts};
 use super::finding::Finding;
 use crate::cluster::gates;
-use crate::diagnosis::Level;
-use crate::kube::view::Meta;
-use crate::text::list;
-use detector_core::gate::{AGENTS_EXEMPTION, Label, blocking_webhooks};
+use detector_core::gate::Label;
 use detector_core::names;
+use detector_k8s::objects::gate_webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
+use detector_k8s::view::Meta;
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
 
 const CHECK: &str = "gate";
 const DOCS: &str = "deploy/gate.md#why-a-gate-is-off";

@@ -7,11 +7,11 @@ use super::finding::Finding;
 use super::nodes::platform_without_agent;
 use crate::cluster::installation::Workload;
 use crate::cluster::status::partial_refusals;
-use crate::diagnosis::Level;
-use crate::text::list;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
 
 /// The admission policies of `deploy/base/admission.yaml`.
 pub(super) const POLICIES: [&str; 8] = [

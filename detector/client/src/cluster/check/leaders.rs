@@ -2,9 +2,9 @@
 
 use super::facts::{Facts, NodeFacts};
 use super::finding::Finding;
-use crate::diagnosis::Level;
-use detector_core::leases::Lease;
-use detector_core::remediation::scope::{is_control_plane, is_reserved};
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::scope::{is_control_plane, is_reserved};
+use detector_support::diagnosis::Level;
 
 const CHECK: &str = "leaders";
 const DOCS: &str = "deploy/remediation.md#leaders";

@@ -22,7 +22,7 @@ use clap::{ArgMatches, Command};
 
 use super::api::ClusterApi;
 use super::{output, print};
-use crate::options::is_json;
+use detector_options::is_json;
 use facts::Facts;
 use finding::{Finding, render, worst};
 
@@ -37,7 +37,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     print(&if is_json(options) {
         format!(
             "{}\n",
-            crate::text::json(&serde_json::to_string_pretty(&findings)?)
+            detector_support::text::json(&serde_json::to_string_pretty(&findings)?)
         )
     } else {
         render(&findings)

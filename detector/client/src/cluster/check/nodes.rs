@@ -6,11 +6,11 @@ use super::facts::{Facts, NodeFacts};
 use super::finding::Finding;
 use crate::cluster::installation::Workload;
 use crate::cluster::status::long_windows;
-use crate::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version, window_level};
-use crate::text::list;
-use detector_core::fence::BootTaint;
 use detector_core::long_window::WindowReason;
 use detector_core::names;
+use detector_k8s::objects::fence::BootTaint;
+use detector_support::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version, window_level};
+use detector_support::text::list;
 
 const REQUIREMENTS: &str = "deploy/README.md#requirements";
 const PLATFORMS: &str = "deploy/platforms.md#others";

@@ -14,15 +14,15 @@ use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
 use crate::cluster::installation::{Installation, Named, older_stewards};
-use crate::kube::rights;
-use crate::kube::view::{ConfigMapView, LeaseView, Meta, WebhooksView};
-use detector_core::leases::{LIST_PATH, LeaseName, NODE_LEASES};
+use detector_controller::Force;
+use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
-use detector_core::rehearsal::report::{self, Problem, Report};
-use detector_core::remediation::Force;
-use detector_core::remediation::api::http::{Http, config_map};
-use detector_core::remediation::api::webhook::{Admission, Phase};
 use detector_core::steward::silences::{self, SilenceHistory, WindowAdvice};
+use detector_k8s::http::{Http, config_map};
+use detector_k8s::objects::lease::{LIST_PATH, LeaseName, NODE_LEASES};
+use detector_k8s::objects::webhook::{Admission, Phase};
+use detector_k8s::rights;
+use detector_k8s::view::{ConfigMapView, LeaseView, Meta, WebhooksView};
 
 /// Group and name of each resource that the installation creates.
 const RESOURCES: [(&str, &str); 15] = [

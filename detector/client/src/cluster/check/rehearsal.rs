@@ -3,11 +3,12 @@
 use super::facts::Facts;
 use super::finding::Finding;
 use super::webhooks::{ConfiguredWebhook, EXEMPTION, Target};
-use crate::diagnosis::Level;
-use crate::text::list;
+use detector_controller::rehearsal::report::{Fault, Problem, Report, Write};
 use detector_core::names;
-use detector_core::rehearsal::report::{Fault, Problem, Refuser, Report, Write};
-use detector_core::remediation::api::webhook::Phase;
+use detector_k8s::objects::webhook::Phase;
+use detector_k8s::reply::Refuser;
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
 
 const CHECK: &str = "rehearsal";
 const DOCS: &str = "deploy/cluster.md#rehearsals";

@@ -17,11 +17,11 @@ use super::{diagnose, installed};
 use crate::cluster::fixture::mesh;
 use crate::cluster::installation::{Installation, Workload};
 use crate::cluster::manual::assert_shown;
-use crate::diagnosis::Level;
+use detector_controller::rehearsal::report::{Fault, Write};
 use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
-use detector_core::rehearsal::report::{Fault, Write};
 use detector_core::verdict::Verdict;
+use detector_support::diagnosis::Level;
 
 fn node(number: u8) -> Value {
     json!({

@@ -2,9 +2,10 @@
 
 use std::fmt;
 
-use crate::kube::view::WebhooksView;
-use detector_core::rehearsal::report::Write;
-use detector_core::remediation::api::webhook::{Admission, Labels, Phase, Webhook};
+use detector_controller::rehearsal::report::Write;
+use detector_k8s::objects::Labels;
+use detector_k8s::objects::webhook::{Admission, Phase, Webhook};
+use detector_k8s::view::WebhooksView;
 
 /// The condition under which a webhook does not get the stewards' requests.
 pub(super) const EXEMPTION: &str =

@@ -5,9 +5,9 @@ use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::incident_list::tests::observed;
 use crate::cluster::installation::Installation;
 use crate::cluster::manual::assert_shown;
+use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::MeshStatus;
-use detector_core::node_incident::NodeIncident;
-use detector_core::remediation::Mode;
+use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};
 
 fn refusal(change: impl FnOnce(&mut MeshStatus)) -> Option<String> {

@@ -3,9 +3,9 @@
 use super::*;
 use crate::cluster::fixture::{WRITTEN_MS, mesh, stewards};
 use crate::cluster::incident_list::tests::incident;
-use crate::kube::operator::Answers;
-use detector_core::remediation::scope::Labels;
+use crate::kube::answers::Answers;
 use detector_core::verdict::Hold;
+use detector_k8s::scope::Labels;
 
 /// A Node that was declared dead at second 10, and its host at second 12. The kubelet was last heard at second 5.
 fn host(change: impl FnOnce(&mut Value)) -> Host {

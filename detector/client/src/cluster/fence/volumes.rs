@@ -2,12 +2,13 @@
 
 use anyhow::bail;
 
-use crate::kube::operator::OperatorApi;
-use crate::kube::reply::{self, TryResult};
-use detector_core::fence::left_claim;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::{Answer, Call, Outcome};
-use detector_core::remediation::scope::Scope;
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::objects::fence::left_claim;
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::{self, Outcome, TryResult};
+use detector_k8s::scope::Scope;
+use detector_support::operator::OperatorApi;
 
 /// `NAMESPACE/NAME` of the claims for whose volumes stewards would fence this node.
 pub(super) async fn waiting(
@@ -18,15 +19,15 @@ pub(super) async fn waiting(
     let read = async |call| read(api, &call, scope).await;
     let mut claims = Vec::new();
     let node = node.to_owned();
-    let attachments = read(Call::ListAttachments { node: node.clone() }).await?;
+    let attachments = read(Call::Read(Read::Attachments { node: node.clone() })).await?;
     let (Answer::Attachments(attachments), Answer::Pods(pods)) =
-        (attachments, read(Call::ListPods { node }).await?)
+        (attachments, read(Call::Read(Read::PodsOn { node })).await?)
     else {
         return Ok(claims);
     };
     for attachment in attachments.iter().filter(|attachment| attachment.can_wait()) {
         let name = attachment.volume.clone();
-        let Answer::Volume(volume) = read(Call::ReadVolume { name }).await? else {
+        let Answer::Volume(volume) = read(Call::Read(Read::Volume { name })).await? else {
             continue;
         };
         if let Some((namespace, claim)) = left_claim(&volume, &pods)
@@ -34,9 +35,9 @@ pub(super) async fn waiting(
                 opted_out: false,
                 is_observed: false,
                 ..
-            } = read(Call::ReadNamespace {
+            } = read(Call::Read(Read::Namespace {
                 name: namespace.clone(),
-            })
+            }))
             .await?
         {
             claims.push(format!("{namespace}/{claim}"));

@@ -1,7 +1,7 @@
 //! One incident in the page: a drawing with the times of stewards and Kubernetes, and the same text as `explain`.
 
-use detector_core::node_incident::NodeIncident;
-use detector_core::remediation::Mode;
+use detector_controller::node_incident::NodeIncident;
+use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 
 use super::html::Html;

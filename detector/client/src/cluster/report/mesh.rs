@@ -1,7 +1,7 @@
 //! The mesh in the page: its heat map, and its hosts and links that need a look.
 
+use detector_controller::decide::policy::describe_hold;
 use detector_core::mesh_status::{LinkStatus, MeshStatus};
-use detector_core::remediation::policy::describe_hold;
 use detector_core::verdict::Verdict;
 
 use super::heat_map::{self, LOSSY, loss, round_trip};

@@ -18,7 +18,7 @@ use super::incident_list::{IncidentList, from};
 use super::print;
 use super::score::{Score, totals};
 use super::story::{date, duration};
-use detector_core::remediation::Mode;
+use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use html::Html;
 

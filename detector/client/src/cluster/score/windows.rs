@@ -9,11 +9,11 @@ use serde_json::Value;
 use crate::cluster::api::ClusterApi;
 use crate::cluster::paragraph::hang;
 use crate::cluster::story::{count, date, duration};
-use crate::encoding::decode_any;
-use crate::text::printable;
 use detector_core::names;
-use detector_core::remediation::api::http::config_map;
 use detector_core::steward::silences::{KEY, MARGIN, OUTAGE_MS, SilenceHistory, WindowAdvice, WindowScore};
+use detector_k8s::http::config_map;
+use detector_support::encoding::decode_any;
+use detector_support::text::printable;
 
 /// Number of nodes that are named for each window.
 const NAMED_NODES: usize = 3;

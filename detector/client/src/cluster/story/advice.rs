@@ -1,9 +1,9 @@
 //! Why stewards did not do more, and what an operator can do about it.
 
-use detector_core::incident::ObserverVote;
+use detector_controller::decide::action::{DeleteWait, StayReason};
+use detector_controller::incident::ObserverVote;
 use detector_core::message::Ability;
 use detector_core::profile::MIN_LOSSES;
-use detector_core::remediation::policy::{DeleteWait, StayReason};
 use detector_core::verdict::Hold;
 
 /// A reason, and its cure. Both are whole sentences.

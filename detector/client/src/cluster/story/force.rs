@@ -1,13 +1,13 @@
 //! The forced move of an incident: its proof or what is missing, and what the host needs afterwards.
 
-use detector_core::fence::Proof;
-use detector_core::incident::{Step, WriteKind};
-use detector_core::node_incident::{ForceReport, NodeIncident, WriteReport};
-use detector_core::remediation::Mode;
+use detector_controller::incident::Step;
+use detector_controller::node_incident::{ForceReport, NodeIncident, WriteReport};
+use detector_core::mode::Mode;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::fence::Proof;
 
-use super::steps::write_words;
 use super::{Advice, Moment, duration};
-use crate::text::list;
+use detector_support::text::list;
 
 /// The fix for a write that the API server has not accepted.
 pub(super) const REFUSED: &str =
@@ -72,7 +72,7 @@ pub(super) fn moments(report: &NodeIncident) -> Vec<Moment> {
         .zip(force.checked_ms)
         .map(|(proof, ms)| (ms, format!("Found {}.", describe(proof))));
     let writes = writes(force).map(|(kind, write)| {
-        let what = write_words(kind, &report.node);
+        let what = kind.describe(&report.node);
         let text = match (write.written_ms, &write.why) {
             (Some(ms), _) => format!("Asked Kubernetes to {what}: done at {}.", duration(ms)),
             (None, Some(why)) => format!("Asked Kubernetes to {what}: failed: {why}."),
@@ -96,7 +96,7 @@ pub(super) fn limits(report: &NodeIncident) -> Vec<Advice> {
     };
     let node = &report.node;
     let failures = writes(force).filter_map(|(kind, write)| {
-        let (what, why) = (write_words(kind, node), write.why.as_ref()?);
+        let (what, why) = (kind.describe(node), write.why.as_ref()?);
         Some(Advice::new(
             format!("The API server did not {what}. Its answer: {why}."),
             REFUSED,

@@ -8,10 +8,10 @@ mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detector_core::incident::{ObserverVote, Step};
-use detector_core::node_incident::{NodeIncident, PodOutcome, PodReport, TimelineStep};
-use detector_core::remediation::Mode;
-use detector_core::remediation::policy::StayReason;
+use detector_controller::decide::action::StayReason;
+use detector_controller::incident::{ObserverVote, Step};
+use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport, TimelineStep};
+use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
 use k8s_openapi::jiff::Timestamp;
 

@@ -1,7 +1,9 @@
 //! What came of an incident: the replacements of each workload, and the Leases of the node.
 
-use detector_core::node_incident::{LeaseReport, NodeIncident, Obstacle, ReplacementState, WorkloadReport};
-use detector_core::remediation::Mode;
+use detector_controller::node_incident::{
+    LeaseReport, NodeIncident, Obstacle, ReplacementState, WorkloadReport,
+};
+use detector_core::mode::Mode;
 
 use super::{Moment, count, duration};
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use detector_core::incident::{Step, WriteKind};
-use detector_core::node_incident::{MAX_STEPS, NodeIncident, PodOutcome};
-use detector_core::remediation::Mode;
+use detector_controller::incident::Step;
+use detector_controller::node_incident::{MAX_STEPS, NodeIncident, PodOutcome};
+use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Evidence, Verdict};
+use detector_k8s::call::WriteKind;
 
 use super::writes::{Write, writes};
 use super::{count, duration, force, results};
@@ -85,7 +86,7 @@ fn write_sentence(write: &Write<'_>) -> String {
     };
     format!(
         "Asked Kubernetes{times} to {}: {result}.",
-        write_words(write.kind, write.object)
+        write.kind.describe(write.object)
     )
 }
 
@@ -105,14 +106,14 @@ fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
         } => verdict_sentence(*verdict, *causes, evidence, heard_by.as_deref()),
         Step::Held { hold } => format!(
             "The stewards waited: {}.",
-            detector_core::remediation::policy::describe_hold(*hold)
+            detector_controller::decide::policy::describe_hold(*hold)
         ),
         Step::Decided {
             write,
             object,
             enforced: false,
         } => {
-            format!("Would {}.", write_words(*write, object))
+            format!("Would {}.", write.describe(object))
         }
         Step::Decided { enforced: true, .. }
         | Step::Written { .. }
@@ -181,35 +182,6 @@ fn verdict_sentence(verdict: Verdict, causes: Causes, evidence: &Evidence, heard
         Verdict::Unknown => {
             "Verdict Unknown: the host has booted, and too few observers have heard it yet.".to_owned()
         }
-    }
-}
-
-/// What a write asks Kubernetes to do.
-pub(super) fn write_words(write: WriteKind, object: &str) -> String {
-    match write {
-        WriteKind::Ledger => "note that one steward works on this node (ledger)".to_owned(),
-        WriteKind::Taint => "keep new pods away from the node (taint)".to_owned(),
-        WriteKind::Slice => format!("send no more clients to its pods (EndpointSlice {object})"),
-        WriteKind::HandOver => format!("replace {object}"),
-        WriteKind::Mark => format!("mark {object} as not ready"),
-        WriteKind::Restore => format!("mark {object} as ready again"),
-        WriteKind::Delete => format!("delete {object}"),
-        WriteKind::GiveBack => format!("give {object} back to its ReplicaSet"),
-        WriteKind::Untaint => "allow new pods on the node again (remove the taint)".to_owned(),
-        WriteKind::Lease => format!("release the Lease {object}"),
-        WriteKind::FenceWanted => format!("show that {object} should be powered off (condition FenceWanted)"),
-        WriteKind::Fence => format!("fence {object} until its next boot (taint out-of-service)"),
-        WriteKind::NodeLost => format!("set {object} to not ready"),
-        WriteKind::Force => format!("force the delete of {object}"),
-        WriteKind::FailPod => format!("set {object} to failed"),
-        WriteKind::Unfence => format!("end the fence of {object}"),
-        WriteKind::Evict => format!("evict {object}, so that it returns to this node"),
-        WriteKind::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
-        WriteKind::DegradedUntaint => {
-            "allow new pods, as the node can start them again (remove the taint)".to_owned()
-        }
-        WriteKind::Condition => "show the verdict in the conditions of the Node".to_owned(),
-        WriteKind::Event => format!("create an Event about {object}"),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Collects the steps of a timeline that belong to one write: its repetitions and their answers.
 
-use detector_core::incident::{Step, WriteKind};
-use detector_core::node_incident::{MAX_STEPS, NodeIncident};
+use detector_controller::incident::Step;
+use detector_controller::node_incident::{MAX_STEPS, NodeIncident};
+use detector_k8s::call::WriteKind;
 
 /// All tries to write one object between two verdicts, by any steward.
 #[derive(Debug)]

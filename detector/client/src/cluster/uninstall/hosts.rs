@@ -12,7 +12,7 @@ use crate::cluster::api::ClusterApi;
 use crate::cluster::installation::{Component, OwnPod, Workload};
 use crate::cluster::{pause, print};
 use detector_core::names;
-use detector_core::remediation::api::http::Http;
+use detector_k8s::http::Http;
 
 /// Interval between two requests while the command waits.
 const POLL: Duration = Duration::from_secs(1);

@@ -18,10 +18,10 @@ use super::fence::untaint_command;
 use super::installation::Component;
 use super::{confirm, print, print_error, yes};
 use crate::kube::give_back;
-use crate::text::list;
+use detector_controller::stores::verdicts::PAUSED;
 use detector_core::names;
-use detector_core::remediation::api::http::{MERGE, config_map, patch};
-use detector_core::remediation::stores::verdicts::PAUSED;
+use detector_k8s::http::{MERGE, config_map, patch};
+use detector_support::text::list;
 use nodes::{is_ready, name, opted_out};
 
 pub(super) fn command() -> Command {

@@ -6,10 +6,10 @@ use serde_json::{Map, Value, json};
 
 use crate::cluster::api::{ClusterApi, has_code};
 use crate::cluster::print;
-use detector_core::fence::{BootTaint, Fence};
 use detector_core::identity::BootId;
 use detector_core::names;
-use detector_core::remediation::api::http::{Http, MERGE, STRATEGIC, node_path, patch};
+use detector_k8s::http::{Http, MERGE, STRATEGIC, node_path, patch};
+use detector_k8s::objects::fence::{BootTaint, Fence};
 
 /// Path of all Nodes.
 pub(super) const PATH: &str = "/api/v1/nodes";

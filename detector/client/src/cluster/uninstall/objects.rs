@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use crate::cluster::api::ClusterApi;
 use crate::cluster::installation::{Component, Named, OwnPod};
 use crate::cluster::{pause, print};
-use crate::kube::view::Meta;
-use crate::text::list;
 use detector_core::names;
-use detector_core::remediation::api::http::Http;
+use detector_k8s::http::Http;
+use detector_k8s::view::Meta;
+use detector_support::text::list;
 
 /// Interval between two requests while the command waits.
 const POLL: Duration = Duration::from_secs(1);

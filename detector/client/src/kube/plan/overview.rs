@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::PlanReport;
-use crate::text::table;
-use detector_core::remediation::node_plan::PlannedAction;
+use detector_controller::plan::PlannedAction;
+use detector_support::text::table;
 
 /// The text for standard output, and that for standard error.
 pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json::Result<(String, String)> {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use serde::Serialize;
 
-use crate::text::{self, printable, table};
-use detector_core::fence::Proof;
-use detector_core::leases::Lease;
-use detector_core::remediation::node_plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, WayOut};
+use detector_controller::plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, WayOut};
+use detector_k8s::objects::fence::Proof;
+use detector_k8s::objects::lease::Lease;
+use detector_support::text::{self, printable, table};
 
 /// The plan for a node, and what a user should know about it.
 #[derive(Debug)]

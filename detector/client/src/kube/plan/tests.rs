@@ -9,9 +9,9 @@ mod placement;
 mod ways_out;
 
 use super::*;
-use crate::kube::operator::Answers;
-use detector_core::fence::Proof;
-use detector_core::remediation::node_plan::{PlannedAction, PlannedPod};
+use crate::kube::answers::Answers;
+use detector_controller::plan::{PlannedAction, PlannedPod};
+use detector_k8s::objects::fence::Proof;
 use serde_json::{Value, json};
 
 fn owner(kind: &str, name: &str) -> Value {

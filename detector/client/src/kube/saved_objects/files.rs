@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use super::{CURE, SavedObjects};
-use crate::saved_file;
+use detector_support::saved_file;
 
 /// Limit of all files together, in bytes. The pods of 5,000 nodes fit.
 const MAX_TEXT: u64 = 2 << 30;

@@ -12,7 +12,7 @@ use crate::control::{Control, Delivery};
 use crate::identity::{BootId, MemberId};
 use crate::keys::PairSecret;
 use crate::message::Message;
-use crate::observer::PeerStates;
+use crate::peer_states::PeerStates;
 use crate::profile::Profile;
 use crate::roster::{Member, PublicKey, Roster, StewardEntry};
 use crate::time::Instant;

@@ -10,9 +10,9 @@ use crate::gate::{
     Obstacle,
 };
 use crate::identity::MemberId;
-use crate::observer::PeerStates;
+use crate::mode::Mode;
+use crate::peer_states::PeerStates;
 use crate::profile::Profile;
-use crate::remediation::Mode;
 use crate::time::Instant;
 
 const KEY: PeerKey = PeerKey { k0: 1, k1: 2, id: 3 };

@@ -18,7 +18,7 @@ use detector_common::gate::{GuardId, OFF, Order, Permit};
 
 use crate::gate::{Candidate, Conditions};
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 use crate::time::Instant;
 
 const HOST: MemberId = MemberId(100);

@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::{BOOT, HOST, guard_id};
 use crate::gate::{Ballot, Label, NodeState, Record, Step, Terms, Votes};
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 const PAUSE: Duration = Duration::from_secs(2);
 

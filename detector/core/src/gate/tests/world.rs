@@ -16,7 +16,7 @@ use detector_common::packet::{Be64, Packet};
 use super::{CONDITIONS, candidate};
 use crate::gate::{Ballot, Command, Conditions, Guard, Keeper, Label, NodeState, Record, Step, Votes};
 use crate::identity::{BootId, MemberId};
-use crate::remediation::Mode;
+use crate::mode::Mode;
 use crate::time::Instant;
 
 /// The host's time at the start of each boot, so epochs and times repeat.

@@ -1,8 +1,9 @@
 //! Confirmation rounds.
 
 use super::{JudgeHarness, boot, member};
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::message::{Ability, Message};
-use crate::verdict::{JudgeEvent, JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 const NONCE: u64 = 4_711;
 

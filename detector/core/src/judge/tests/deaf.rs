@@ -3,8 +3,9 @@
 use detector_common::packet::health;
 
 use super::{JudgeHarness, OTHERS, member, ms};
+use crate::judge::JudgeRequest;
 use crate::message::{Message, Report, TcpPingAnswer};
-use crate::verdict::{JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 /// From now on until `until`, these observers get no echoes. Their last echoes came when the harness started.
 /// All of them hear the host's own messages, except during `pause`.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use detector_common::packet::health;
 
 use super::{JudgeHarness, boot, member};
+use crate::judge::JudgeEvent;
 use crate::message::{Goodbye, GoodbyeReason, Heartbeat, Message};
-use crate::verdict::{Cause, JudgeEvent, Verdict};
+use crate::verdict::{Cause, Verdict};
 
 /// The goodbye of a member.
 fn goodbye(number: usize, reason: GoodbyeReason) -> Message {

@@ -1,9 +1,10 @@
 //! The reasons to hold a verdict.
 
 use super::{JudgeHarness, boot, member};
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::message::Message;
 use crate::profile::quorum;
-use crate::verdict::{Hold, JudgeEvent, JudgeRequest, Verdict};
+use crate::verdict::{Hold, Verdict};
 
 fn holds(harness: &JudgeHarness) -> Vec<(Option<crate::identity::MemberId>, Option<Hold>)> {
     let held = |(_, event): &(u64, JudgeEvent)| match event {

@@ -31,12 +31,13 @@ use std::time::Duration;
 use super::{Command, Judge, SubjectStatus};
 use crate::clock_offset::{ClockOffset, PeerTime};
 use crate::identity::{BootId, IncidentId, MemberId};
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::message::{Ability, HeardSubject, Heartbeat, Message, Report};
 use crate::profile::{CONTROL_SILENT, Profile};
 use crate::rings::Rings;
 use crate::roster::{Member, PublicKey, Roster};
 use crate::time::Instant;
-use crate::verdict::{Cause, Evidence, JudgeEvent, JudgeRequest, Verdict};
+use crate::verdict::{Cause, Evidence, Verdict};
 
 const MS: u64 = 1_000_000;
 /// The steward's clock at time 0 of the harness.

@@ -2,10 +2,11 @@
 
 use super::{EPOCH, Judge, JudgeHarness, MS, OTHERS, boot, member, ms};
 use crate::identity::MemberId;
+use crate::judge::JudgeRequest;
 use crate::message::{HeardSubject, Message};
 use crate::profile::Profile;
 use crate::time::Instant;
-use crate::verdict::{JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 /// The last echo of member 0, and the start of the new steward.
 const LAST_ECHO: u64 = 2_050;

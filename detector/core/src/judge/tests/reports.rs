@@ -2,8 +2,9 @@
 
 use super::{JudgeHarness, OTHERS, boot, member, ms};
 use crate::clock_offset::ClockOffset;
+use crate::judge::JudgeRequest;
 use crate::message::{Ability, Message};
-use crate::verdict::{JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 const FIVE: [usize; 5] = [1, 2, 3, 4, 5];
 const LATE: u64 = 3_000;

@@ -2,7 +2,8 @@
 
 use super::{JudgeHarness, member};
 use crate::identity::BootId;
-use crate::verdict::{Cause, Hold, JudgeEvent, JudgeRequest, Verdict};
+use crate::judge::{JudgeEvent, JudgeRequest};
+use crate::verdict::{Cause, Hold, Verdict};
 
 fn share(harness: &mut JudgeHarness, members: &[usize]) {
     let members = members.iter().copied().map(member).collect();

@@ -4,9 +4,10 @@ use detector_common::packet::health;
 
 use super::{JudgeHarness, OTHERS, boot, member, ms};
 use crate::identity::IncidentId;
+use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::message::{Heartbeat, Message};
 use crate::profile::Profile;
-use crate::verdict::{JudgeEvent, JudgeRequest, Verdict};
+use crate::verdict::Verdict;
 
 #[test]
 fn member_heard_by_a_quorum_is_alive() {

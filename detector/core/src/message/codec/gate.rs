@@ -6,7 +6,7 @@ use super::reader::Reader;
 use super::{DecodeError, GATE_NOTICE, GATE_STATUS, put, put_age};
 use crate::gate::{Ballot, GateNotice, GateState, GateStatus, LapseStatus, Obstacle};
 use crate::identity::BootId;
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 /// The byte of a gate without an obstacle.
 const NO_OBSTACLE: u8 = 0;

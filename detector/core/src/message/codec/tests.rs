@@ -19,7 +19,7 @@ use crate::message::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
     MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, Report, TcpPingAnswer,
 };
-use crate::remediation::Mode;
+use crate::mode::Mode;
 
 fn age() -> impl Strategy<Value = Duration> {
     (0..NEVER).prop_map(Duration::from_nanos)

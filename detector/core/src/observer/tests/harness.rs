@@ -12,7 +12,8 @@ use detector_common::word::Word;
 
 use crate::identity::{BootId, MemberId};
 use crate::message::{Hint, Message, Report};
-use crate::observer::{Command, Observer, PeerStates, SubjectConfig};
+use crate::observer::{Command, Observer, SubjectConfig};
+use crate::peer_states::PeerStates;
 use crate::profile::Profile;
 use crate::time::{Instant, nanos};
 

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use detector_core::incident::{IncidentRecord, Step, WriteKind};
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::Verdict;
+use detector_k8s::call::WriteKind;
 use serde::Serialize;
 use serde_json::json;
 use xtask_options::ApiServerOptions;
@@ -127,8 +128,8 @@ impl Figures {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+    use detector_controller::incident::SCHEMA;
     use detector_core::identity::{BootId, IncidentId};
-    use detector_core::incident::SCHEMA;
     use detector_core::verdict::{Causes, Evidence};
 
     use super::*;

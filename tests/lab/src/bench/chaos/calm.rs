@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use detector_core::fence::Proof;
 use detector_core::gate::{GateState, GateStatus};
 use detector_core::identity::BootId;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names::{LEDGER, REACHABLE};
+use detector_k8s::objects::fence::Proof;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
@@ -138,7 +138,7 @@ fn operate(lab: &Lab, nodes: &[Node]) -> Result<()> {
         let record = fence
             .record
             .as_deref()
-            .and_then(detector_core::fence::Fence::parse);
+            .and_then(detector_k8s::objects::fence::Fence::parse);
         let is_fenced = record
             .is_some_and(|record| record.boot == BootId::of(&host.boot_id) && record.proof != Proof::Gate);
         if host.power == Power::Off || is_fenced && fence.is_wanted {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use detector_core::fence::Proof;
+use detector_k8s::objects::fence::Proof;
 
 use super::faults::Caused;
 use super::schedule::{Kind, Program};

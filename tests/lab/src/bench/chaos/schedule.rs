@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use detector_core::fence::Proof;
+use detector_k8s::objects::fence::Proof;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde::Serialize;

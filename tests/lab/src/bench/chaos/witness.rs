@@ -7,9 +7,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use detector_core::fence::{Fence, Proof};
 use detector_core::identity::BootId;
 use detector_core::names::{FENCED, HANDED_OVER, REASON};
+use detector_k8s::objects::fence::{Fence, Proof};
 use k8s_openapi::api::core::v1::{Node, Pod, PodCondition};
 use k8s_openapi::jiff::Timestamp;
 use kube::api::WatchParams;

@@ -1,7 +1,7 @@
 //! An agent may write only annotations and conditions of its own Node, and Events about it.
 
+use detector_controller::node_incident;
 use detector_core::names::{DEGRADED_TAINT, DRILL, OFF, REMEDIATION, STATUS};
-use detector_core::node_incident;
 use detector_lab::detector::NAMESPACE;
 use serde_json::{Value, json};
 

@@ -2,10 +2,11 @@
 //! is refused.
 
 use anyhow::Result;
-use detector_core::fence::FenceRequest;
 use detector_core::names::{DEAD_TAINT, FENCE_WANTED, FENCED, OUT_OF_SERVICE, REASON};
-use detector_core::remediation::api::objects::PodRef;
-use detector_core::remediation::api::{Call, NodeChange};
+use detector_k8s::call::Call;
+use detector_k8s::change::NodeChange;
+use detector_k8s::objects::PodRef;
+use detector_k8s::objects::fence::FenceRequest;
 use detector_lab::api::Cluster;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, bail};
 use detector_core::identity::{BootId, IncidentId};
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::objects::{Handover, Owner, PodRef};
-use detector_core::remediation::api::{Call, PodChange};
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::change::PodChange;
+use detector_k8s::objects::{Handover, Owner, PodRef};
 use detector_lab::api::Cluster;
 use serde_json::{Value, json};
 

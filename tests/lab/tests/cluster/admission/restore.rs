@@ -3,9 +3,8 @@
 use anyhow::{Context, Result};
 use detector_core::identity::BootId;
 use detector_core::names::REASON;
-use detector_core::remediation::api::Call;
-use detector_core::remediation::api::http::build_request;
-use detector_core::remediation::api::objects::PodRef;
+use detector_k8s::call::{Call, build_request};
+use detector_k8s::objects::PodRef;
 use detector_lab::api::Cluster;
 use serde_json::{Value, json};
 

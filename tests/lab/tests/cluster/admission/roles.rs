@@ -2,8 +2,8 @@
 //! new pods, or to the rights of another account.
 
 use anyhow::Result;
+use detector_controller::node_incident;
 use detector_core::names::{LEDGER, ROSTER, SETTINGS, STATUS};
-use detector_core::node_incident;
 use detector_lab::api::Cluster;
 use detector_lab::detector::NAMESPACE;
 use serde_json::{Value, json};

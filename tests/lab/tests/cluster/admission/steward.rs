@@ -1,12 +1,12 @@
 //! A steward may write only its marks on Nodes, pods and slices, its own ConfigMaps, and Events.
 
 use anyhow::Result;
+use detector_controller::node_incident;
 use detector_core::names::{
     DEAD_TAINT, DEGRADED_TAINT, DRILL, OFF, OLD_DEAD_TAINT, REASON, REMEDIATION, SETTINGS, STATUS,
 };
-use detector_core::node_incident;
-use detector_core::remediation::api::objects::{Handover, Owner};
-use detector_core::remediation::api::{CostChange, PodChange};
+use detector_k8s::change::{CostChange, PodChange};
+use detector_k8s::objects::{Handover, Owner};
 use detector_lab::detector::NAMESPACE;
 use serde_json::{Value, json};
 

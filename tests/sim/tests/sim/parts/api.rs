@@ -1,7 +1,11 @@
 //! The simulated API server behaves as a real control plane did in our measurements.
 
-use detector_core::remediation::api::objects::Taint;
-use detector_core::remediation::api::{Answer, ApiEvent, Call, Outcome};
+use detector_controller::api::ApiEvent;
+use detector_k8s::call::Call;
+use detector_k8s::objects::Taint;
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
 use detector_sim::api::{Api, NodeWrites, Workload};
 use detector_sim::cluster::MS;
 
@@ -160,7 +164,7 @@ fn stale_versions_and_other_uids_are_refused() {
     let stale = Call::Ledger {
         history: None,
         resource_version: "0".to_owned(),
-        ledger: detector_core::remediation::ledger::Ledger::default(),
+        ledger: detector_k8s::objects::ledger::Ledger::default(),
     };
     assert_eq!(api.call(&stale, 0), Outcome::Conflict);
     let object = api.node("n1").expect("a Node").clone();
@@ -188,7 +192,7 @@ fn writes_are_counted_for_each_node() {
             0,
         );
     }
-    api.call(&Call::ReadLedger, 0);
+    api.call(&Call::Read(Read::Ledger), 0);
     let expected = NodeWrites {
         taints: 1,
         marked: 2,

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cluster::score::windows::WEEK_MS;
-use detector_core::remediation::Mode;
+use detector_core::mode::Mode;
 use detector_core::steward::silences::{WindowAdvice, WindowScore};
 
 /// A cluster that is ready.

@@ -1,8 +1,8 @@
 use super::*;
 use crate::cluster::fixture::stewards;
-use detector_core::fence::BootTaint;
 use detector_core::identity::BootId;
-use detector_core::leases::LeaseName;
+use detector_k8s::objects::fence::BootTaint;
+use detector_k8s::objects::lease::LeaseName;
 
 pub(super) fn switch_on(facts: &mut Facts) {
     let options = [

@@ -2,9 +2,10 @@ use serde_json::json;
 
 use super::{Facts, Level, assert_problem, problems};
 use crate::cluster::check::webhooks::ConfiguredWebhook;
-use detector_core::gate::{AGENTS_EXEMPTION, GateStatus};
+use detector_core::gate::GateStatus;
 use detector_core::names;
-use detector_core::remediation::api::webhook::Phase;
+use detector_k8s::objects::gate_webhooks::AGENTS_EXEMPTION;
+use detector_k8s::objects::webhook::Phase;
 
 /// Gives `n0` a gate, and this zone.
 fn opt_in(facts: &mut Facts, zone: Option<&str>) {

@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::{Facts, Finding, Level, assert_problem, diagnose, healthy, render};
-use detector_core::leases::{Lease, LeaseName};
+use detector_k8s::objects::lease::{Lease, LeaseName};
 
 const SCHEDULER: &str = "kube-system/kube-scheduler";
 const MANAGER: &str = "kube-system/kube-controller-manager";

@@ -3,8 +3,8 @@ use serde_json::{Value, json};
 use super::{Facts, Finding, Level, diagnose, healthy};
 use crate::cluster::check::rehearsal::Rehearsal;
 use crate::cluster::check::webhooks::{ConfiguredWebhook, EXEMPTION, Target};
-use detector_core::rehearsal::report::{Fault, Problem, Report, Write};
-use detector_core::remediation::api::webhook::Phase;
+use detector_controller::rehearsal::report::{Fault, Problem, Report, Write};
+use detector_k8s::objects::webhook::Phase;
 
 /// A cluster whose last rehearsal has this problem with `shop/web`. Webhooks whose names start with `mutate` do so.
 pub(super) fn with_problem(write: Write, fault: Fault, webhooks: &Value) -> Facts {

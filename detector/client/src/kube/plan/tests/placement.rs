@@ -1,7 +1,7 @@
 //! Where a pod can run, from the JSON of the objects to the row of the plan.
 
 use super::*;
-use detector_core::remediation::policy::DeleteWait;
+use detector_controller::decide::action::DeleteWait;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";

@@ -10,11 +10,11 @@ use proptest::test_runner::TestCaseError;
 use super::super::{boot, member, rings};
 use crate::clock_offset::PeerTime;
 use crate::identity::{IncidentId, MemberId};
-use crate::judge::{Command, Judge};
+use crate::judge::{Command, Judge, JudgeEvent};
 use crate::message::{Ability, Heartbeat, Message, Report};
 use crate::profile::Profile;
 use crate::time::Instant;
-use crate::verdict::{JudgeEvent, Verdict};
+use crate::verdict::Verdict;
 
 pub(super) const US: u64 = 1_000;
 pub(super) const MS: u64 = 1_000_000;

@@ -1,0 +1,257 @@
+//! What the remediation does with a pod of a dead node, and why.
+
+use serde::Serialize;
+
+use detector_k8s::objects::Owner;
+
+/// The remediation's action on a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PodAction {
+    /// Hand the pod over to this Deployment, and mark it.
+    HandOver(Owner),
+    /// Mark the pod, and delete it after the wait that the reason names.
+    Delete(DeleteReason),
+    /// Leave the pod to Kubernetes. The reason says whether it is marked.
+    Stay(StayReason),
+}
+
+/// Why a pod is deleted, and not handed over.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeleteReason {
+    /// The Deployment or DeploymentConfig with this name has the strategy `Recreate`, or `maxSurge: 0`.
+    NoSurge(String),
+    /// Its controller belongs to no Deployment.
+    NoDeployment,
+    /// Its controller or Deployment was deleted.
+    OwnerGone,
+    /// Its controller or Deployment could not be read.
+    OwnerUnreadable,
+    /// The API server has refused its handover.
+    HandoverRefused,
+    /// It cannot be handed over, and has the annotation `move-early`.
+    MovesEarly,
+    /// A handover could skew its hard spread, and its domain has another Node for it.
+    KeepsSpread,
+    /// It cannot be handed over, and no other Node fits.
+    NoOtherNode,
+    /// It cannot be handed over, and no other Node in the domain of its hard spread fits.
+    NoNodeInDomain,
+    /// It cannot be handed over, and a volume that may restrict its Nodes could not be read.
+    VolumeUnreadable,
+}
+
+/// What a delete waits for. Each wait ends with a confirmation. Users read these words in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DeleteWait {
+    /// Only the first confirmation.
+    Confirmation,
+    /// Ten seconds from the verdict, so that a pause of the host costs no pod.
+    TenSeconds,
+    /// Until Kubernetes has noticed the death too, because an earlier delete may do harm or cannot help.
+    Kubernetes,
+}
+
+impl DeleteWait {
+    /// Why the pod stays for now, in incident records and `NodeIncident` objects. These are stored, so a text must not
+    /// change. None: the wait is too short to report.
+    #[must_use]
+    pub const fn text(self) -> Option<&'static str> {
+        match self {
+            Self::Confirmation => None,
+            Self::TenSeconds => Some("its delete waits for 10 s"),
+            Self::Kubernetes => Some("its delete waits until Kubernetes has noticed the death"),
+        }
+    }
+}
+
+impl DeleteReason {
+    /// What the delete waits for.
+    #[must_use]
+    pub const fn wait(&self) -> DeleteWait {
+        match self {
+            Self::MovesEarly | Self::KeepsSpread => DeleteWait::Confirmation,
+            Self::NoDeployment | Self::OwnerGone | Self::HandoverRefused => DeleteWait::TenSeconds,
+            // An owner that could not be read may forbid a second pod, too.
+            Self::NoSurge(_)
+            | Self::OwnerUnreadable
+            | Self::NoOtherNode
+            | Self::NoNodeInDomain
+            | Self::VolumeUnreadable => DeleteWait::Kubernetes,
+        }
+    }
+}
+
+/// Why a pod gets no replacement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StayReason {
+    /// The pod has opted out.
+    OptedOut,
+    /// Its namespace has opted out.
+    NamespaceOptedOut,
+    /// An option limits the remediation to other namespaces.
+    NamespaceObserved,
+    /// Its namespace could not be read, and may have opted out.
+    NamespaceUnreadable,
+    /// Its phase is `Succeeded` or `Failed`.
+    Finished,
+    /// It is ready after our mark, and only a living kubelet does that.
+    ReadyAgain,
+    /// Somebody has deleted it.
+    Terminating,
+    /// The kubelet starts it from a file.
+    Mirror,
+    /// It has no controller.
+    NoController,
+    /// It belongs to a StatefulSet.
+    StatefulSet,
+    /// It belongs to a Job.
+    Job,
+    /// It belongs to a DaemonSet.
+    DaemonSet,
+    /// Its controller is the Node.
+    OwnedByNode,
+    /// It has a controller of another kind.
+    OtherController,
+    /// It has a network volume that nothing locks.
+    SharedVolume,
+    /// It has a claim for one node, or one that could not be read.
+    ExclusiveClaim,
+    /// It tolerates our taint.
+    ToleratesTaint,
+    /// The annotation `move-with-volumes` is not `true`.
+    MoveForbidden,
+    /// It writes to a volume, and the number of its twins is not known.
+    PerhapsOnlyWriter,
+    /// It writes to a volume, and has no twin.
+    OnlyWriter,
+    /// It keeps data in a `hostPath` volume, and has no twin.
+    DataOnHost,
+    /// It tolerates a lost Node without a time limit.
+    ToleratesUnreachable,
+    /// Its template, selector or affinity names this host.
+    BoundToHost,
+    /// The node affinity of one of its volumes names this host.
+    VolumeOnHost,
+    /// It is young, and hosts have died soon after they got replacements of its workload.
+    Suspect,
+}
+
+impl StayReason {
+    /// All reasons.
+    pub const ALL: [Self; 25] = [
+        Self::OptedOut,
+        Self::NamespaceOptedOut,
+        Self::NamespaceObserved,
+        Self::NamespaceUnreadable,
+        Self::Finished,
+        Self::ReadyAgain,
+        Self::Terminating,
+        Self::Mirror,
+        Self::NoController,
+        Self::StatefulSet,
+        Self::Job,
+        Self::DaemonSet,
+        Self::OwnedByNode,
+        Self::OtherController,
+        Self::SharedVolume,
+        Self::ExclusiveClaim,
+        Self::ToleratesTaint,
+        Self::MoveForbidden,
+        Self::PerhapsOnlyWriter,
+        Self::OnlyWriter,
+        Self::DataOnHost,
+        Self::ToleratesUnreachable,
+        Self::BoundToHost,
+        Self::VolumeOnHost,
+        Self::Suspect,
+    ];
+
+    /// Whether the pod is marked all the same. Otherwise nothing is written to it.
+    #[must_use]
+    pub const fn is_marked(self) -> bool {
+        match self {
+            Self::OptedOut
+            | Self::NamespaceOptedOut
+            | Self::NamespaceObserved
+            | Self::NamespaceUnreadable
+            | Self::Finished
+            | Self::ReadyAgain => false,
+            Self::Terminating
+            | Self::Mirror
+            | Self::NoController
+            | Self::StatefulSet
+            | Self::Job
+            | Self::DaemonSet
+            | Self::OwnedByNode
+            | Self::OtherController
+            | Self::SharedVolume
+            | Self::ExclusiveClaim
+            | Self::ToleratesTaint
+            | Self::MoveForbidden
+            | Self::PerhapsOnlyWriter
+            | Self::OnlyWriter
+            | Self::DataOnHost
+            | Self::ToleratesUnreachable
+            | Self::BoundToHost
+            | Self::VolumeOnHost
+            | Self::Suspect => true,
+        }
+    }
+
+    /// Whether nobody waits for a replacement: the pod belongs to its node, has ended, or still runs.
+    #[must_use]
+    pub const fn needs_no_replacement(self) -> bool {
+        matches!(
+            self,
+            Self::DaemonSet
+                | Self::Mirror
+                | Self::OwnedByNode
+                | Self::Finished
+                | Self::Terminating
+                | Self::ReadyAgain
+        )
+    }
+
+    /// The reason in incident records, `NodeIncident` objects and plans. These are stored, so a text must not change.
+    #[must_use]
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::OptedOut => "opted out by its annotation",
+            Self::NamespaceOptedOut => "opted out by its namespace",
+            Self::NamespaceObserved => "its namespace is not in --enforce-namespaces",
+            Self::NamespaceUnreadable => "its namespace could not be read",
+            Self::Finished => "has finished",
+            Self::ReadyAgain => "is ready again after our mark, so its kubelet is alive",
+            Self::Terminating => "is terminating already",
+            Self::Mirror => "static or mirror: it belongs to the node",
+            Self::NoController => "no controller: nobody would replace it",
+            Self::StatefulSet => "StatefulSet: it may still run under its name",
+            Self::Job => "Job: it may fail if its pod is deleted",
+            Self::DaemonSet => "DaemonSet: it belongs to the node",
+            Self::OwnedByNode => "static: it belongs to the node",
+            Self::OtherController => {
+                "other controller: only pods of a ReplicaSet or ReplicationController are deleted"
+            }
+            Self::SharedVolume => "has a volume, other than a claim, that a second node can write to",
+            Self::ExclusiveClaim => "has a claim that only one node can use, or that could not be read",
+            Self::ToleratesTaint => "tolerates our taint: its replacement would return to this node",
+            Self::MoveForbidden => "its annotation forbids the move, because of a volume",
+            Self::PerhapsOnlyWriter => {
+                "can write to a persistent volume, and may be the only pod of its owner"
+            }
+            Self::OnlyWriter => "can write to a persistent volume, and its owner wants only one pod",
+            Self::DataOnHost => "keeps data in a hostPath volume, and may be the only pod of its owner",
+            Self::ToleratesUnreachable => "tolerates an unreachable node without a time limit",
+            Self::BoundToHost => "bound to this host: it can run on no other node",
+            Self::VolumeOnHost => "has a volume that is bound to this host",
+            Self::Suspect => "its workload may kill its hosts",
+        }
+    }
+
+    /// The reason that was stored as this text. None: a later version has written it.
+    #[must_use]
+    pub fn from_text(text: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|reason| reason.text() == text)
+    }
+}

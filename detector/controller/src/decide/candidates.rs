@@ -1,0 +1,94 @@
+//! Whether the replacement of a pod can run on another Node of today.
+
+use crate::context::Context;
+use detector_core::identity::MemberId;
+use detector_k8s::objects::placement::{HOSTNAME, Placement, admits, domain_keys};
+use detector_k8s::objects::selector::NodeSelector;
+use detector_k8s::objects::{Node, Pod};
+
+/// Where the replacement of a pod can run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fit {
+    /// On another Node, which is in the same domain of each hard spread.
+    OtherNode,
+    /// Only in another domain. Once the old pod is terminating, the spread may forbid that.
+    OtherDomain,
+    /// On no other Node.
+    Nowhere,
+    /// A volume could not be read.
+    Unknown,
+}
+
+/// A dead host, and the other Nodes as this steward knows them.
+#[derive(Clone, Copy)]
+pub(crate) struct Candidates<'a> {
+    subject: MemberId,
+    host: &'a Node,
+    context: &'a Context,
+}
+
+impl<'a> Candidates<'a> {
+    /// None: the Node of the dead host is not known.
+    pub(crate) fn new(subject: MemberId, context: &'a Context) -> Option<Self> {
+        let host = context.nodes.get(subject)?;
+        Some(Self {
+            subject,
+            host,
+            context,
+        })
+    }
+
+    fn others(self) -> impl Iterator<Item = (MemberId, &'a Node)> {
+        self.context
+            .nodes
+            .iter()
+            .filter(move |(id, _)| *id != self.subject)
+    }
+
+    /// Whether a pod or template allows only the dead host.
+    pub(crate) fn is_bound(self, placement: &Placement) -> bool {
+        placement.node_name == self.host.name
+            || (placement.selectors().iter()).any(|selector| self.selects_only_host(selector))
+    }
+
+    /// Whether a selector asks for the dead host by name, so that no new machine would match it either.
+    pub(crate) fn selects_only_host(self, selector: &NodeSelector) -> bool {
+        let names: Vec<&str> = self
+            .host
+            .host_names()
+            .chain(self.host.labels.get(HOSTNAME))
+            .collect();
+        // A pool may have the name of one of its hosts.
+        selector.asks_for(&names) && !self.others().any(|(_, node)| selector.selects(node))
+    }
+
+    /// Where the replacement of this pod can run. `volumes`: the node affinity of each of its volumes.
+    pub(crate) fn fit(self, pod: &Pod, volumes: &[&NodeSelector]) -> Fit {
+        let selectors = pod.placement.selectors();
+        let mut fit = Fit::Nowhere;
+        for (id, node) in self.others() {
+            let label = |key: &str| node.labels.get(key);
+            let fits = (selectors.iter().chain(volumes.iter().copied()))
+                .all(|selector| selector.selects(node))
+                && admits(node, pod)
+                && self.starts_pods(id, node);
+            if fits && domain_keys(pod).all(|key| label(key) == self.host.labels.get(key)) {
+                return Fit::OtherNode;
+            } else if fits {
+                fit = Fit::OtherDomain;
+            }
+        }
+        fit
+    }
+
+    /// Verdicts count too, because a node that waits for the budget has no taint yet.
+    fn starts_pods(self, id: MemberId, node: &Node) -> bool {
+        let verdicts = &self.context.verdicts;
+        !node.is_lost
+            && !node.is_not_ready
+            && verdicts
+                .get(id)
+                .is_none_or(|(_, verdict)| !verdict.needs_remediation())
+            && verdicts.starts_no_pod(id) != Some(true)
+    }
+}

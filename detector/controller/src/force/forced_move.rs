@@ -1,0 +1,745 @@
+//! The writes of a forced move. They come in rounds: each begins with a new survey, and does what is still missing. A call
+//! that fails ends its round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use thiserror::Error;
+
+use crate::api::RequiredVerdict;
+use crate::confirmation::Confirmation;
+use crate::context::{Context, Incident};
+use crate::decide::action::StayReason;
+use crate::decide::candidates::Candidates;
+use crate::force::coverage::{AssessedPod, Cover, Coverage, Gap, Role};
+use crate::force::ending;
+use crate::force::gate_proof::{GateProof, Poll};
+use crate::force::heartbeat::Heartbeat;
+use crate::force::off::{self, OffTaint};
+use crate::force::survey::Survey;
+use crate::force::volumes::LeftVolumes;
+use crate::incident::Step;
+use crate::node::failed_node::{DRILL_OVER, FailedNode};
+use crate::pods::writes::{self, MarkForm};
+use crate::purpose::{ForceCall, ForceWrite, NodeCall};
+use crate::schedule::{self, SLOW_TURN};
+use crate::suspects;
+use detector_core::names;
+use detector_core::time::Instant;
+use detector_k8s::call::Call;
+use detector_k8s::change::NodeChange;
+use detector_k8s::objects::fence::{BootTaint, Fence, FenceRequest, Proof};
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::{Node, Pod, PodRef};
+use detector_k8s::read::Answer;
+use detector_k8s::reply::Outcome;
+
+/// The first survey starts this long before the first write may follow.
+const SURVEY_LEAD: Duration = Duration::from_millis(400);
+
+/// No write follows from an older survey.
+const SURVEY_VALID: Duration = Duration::from_secs(10);
+
+/// Pause before the round that looks what has come of the last one.
+const NEXT_LOOK: Duration = Duration::from_millis(100);
+
+/// While pods wait, the first steward looks at this interval whether their owners have changed something.
+const WAITING_LOOK: Duration = Duration::from_secs(30);
+
+/// Maximum number of pods, and of reasons, in a record.
+const MAX_RECORDED: usize = 32;
+
+/// Why no pod of a node is forced, whatever the pods are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+enum Obstacle {
+    #[error(
+        "a steward of an older version runs, which would give a fenced host new pods: finish the upgrade"
+    )]
+    OlderSteward,
+    #[error("the Node shows another boot than the one that is dead")]
+    OtherBoot,
+    #[error("its kubelet has renewed its Lease since the verdict")]
+    KubeletRuns,
+    #[error("its observers are fewer than usual, so Kubernetes must notice the death first")]
+    ReducedQuorum,
+    #[error(
+        "the taint that says that it is off may be older than its last sign of life: remove it, and set it anew"
+    )]
+    OldTaint,
+    #[error("not all guards of its gate have voted: one may be down, or still hear the host")]
+    NoVotes,
+}
+
+/// What a round is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Goal {
+    /// The request for a fence.
+    Ask,
+    /// The commit with this proof, and the deletes.
+    Force(Proof),
+}
+
+/// A round whose survey is over.
+#[derive(Clone, Debug)]
+struct Round {
+    goal: Goal,
+    pods: Coverage,
+    volumes: LeftVolumes,
+    /// The Leases that the host or its pods hold, in the namespaces of the option.
+    leases: Vec<Lease>,
+    valid_until: Instant,
+    confirmation: Confirmation,
+}
+
+#[derive(Clone, Debug)]
+enum Stage {
+    /// The next round starts at this time.
+    Resting(Instant),
+    /// The survey was started at this time.
+    Surveying(Survey, Instant),
+    /// The round waits for its marks, its confirmation and its commit.
+    Writing(Round),
+    /// The round waits for its last answers.
+    Ending,
+}
+
+impl Default for Stage {
+    fn default() -> Self {
+        Self::Resting(Instant(0))
+    }
+}
+
+/// The facts whose change calls for a new round at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Standing {
+    off_since: Option<Instant>,
+    has_off_taint: bool,
+    obstacle: Option<Obstacle>,
+    is_first: bool,
+}
+
+/// The forced move of one dead boot.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ForcedMove {
+    stage: Stage,
+    standing: Standing,
+    heartbeat: Heartbeat,
+    pub(super) gate: GateProof,
+    /// When this steward may write first.
+    due: Instant,
+    /// Number of writes in flight.
+    open: usize,
+    /// Number of rounds since the last one that found nothing to do.
+    rounds: u32,
+    /// The writes to the Node that the API server has accepted. In a dry run, the Node does not show them.
+    written: BTreeSet<ForceWrite>,
+    /// UID of each forced pod by its name. A successor with this name on this node is not forced again.
+    forced: BTreeMap<String, String>,
+    /// The pods that the API server does not let fail before their delete, as an older admission policy does.
+    must_not_fail: BTreeSet<PodRef>,
+    /// Whether a survey has shown a pod that has failed and is not deleted, and the leftovers do not know it yet.
+    pub(super) has_seen_leftover: bool,
+    recorded: Option<Step>,
+}
+
+impl ForcedMove {
+    /// Does all that is due.
+    pub(super) fn step(&mut self, off: &mut OffTaint, node: &FailedNode, context: &mut Context) {
+        let incident = &node.incident;
+        self.heartbeat.start(incident, context);
+        if let Some(at) = self.heartbeat.renewed_after() {
+            off.handle_life_after(at);
+        }
+        self.gate.note(node, context);
+        let standing = self.standing_now(*off, incident, context);
+        if std::mem::replace(&mut self.standing, standing) != standing {
+            self.rounds = 0;
+            self.end_round(incident, context);
+        }
+        self.due = due(standing.off_since, node, context);
+        if self.open > 0 {
+            return;
+        }
+        if matches!(self.stage, Stage::Ending) {
+            self.rest(context.now);
+        }
+        match &self.stage {
+            Stage::Resting(at) if context.now >= self.due.before(SURVEY_LEAD).max(*at) => {
+                self.start_round(incident, context);
+            }
+            Stage::Surveying(survey, _) if survey.is_over() && context.now >= self.due => {
+                self.decide(node, context);
+            }
+            Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
+        }
+        if self.open == 0 {
+            self.write(node, context);
+        }
+        if standing.obstacle == Some(Obstacle::KubeletRuns) {
+            self.heartbeat.check(incident, context);
+        }
+    }
+
+    fn standing_now(&self, off: OffTaint, incident: &Incident, context: &Context) -> Standing {
+        let boot = context.nodes.get(incident.subject).and_then(|node| node.boot);
+        let off_since = off.proves_since();
+        let obstacles = [
+            (!context.do_all_stewards_keep_fences(), Obstacle::OlderSteward),
+            (boot != Some(incident.boot), Obstacle::OtherBoot),
+            (self.heartbeat.renewed_after().is_some(), Obstacle::KubeletRuns),
+            (
+                off_since.is_none() && context.is_quorum_reduced(incident.subject),
+                Obstacle::ReducedQuorum,
+            ),
+        ];
+        Standing {
+            off_since,
+            has_off_taint: off::taints(incident, context).next().is_some(),
+            obstacle: obstacles
+                .into_iter()
+                .find_map(|(holds, obstacle)| holds.then_some(obstacle)),
+            is_first: context.rank == 0,
+        }
+    }
+
+    fn start_round(&mut self, incident: &Incident, context: &mut Context) {
+        let force = context.config.settings.force.as_ref();
+        let has_namespaces = force.is_some_and(|force| !force.lease_namespaces.is_empty());
+        let has_gate = self.gate.available_at() != Instant::NEVER;
+        let survey = Survey::start(
+            has_namespaces && (self.standing.off_since.is_some() || has_gate),
+            incident,
+            context,
+        );
+        (self.stage, self.rounds) = (
+            Stage::Surveying(survey, context.now),
+            self.rounds.saturating_add(1),
+        );
+    }
+
+    /// Pauses until the next round. The first one after a change of the standing follows at once.
+    fn rest(&mut self, now: Instant) {
+        let pause = match self.rounds {
+            0 => Duration::ZERO,
+            rounds => schedule::retry_pause(rounds).max(NEXT_LOOK),
+        };
+        self.stage = Stage::Resting(now + pause);
+    }
+
+    /// Cancels the reads of this round. Its writes go on, and their answers count.
+    fn end_round(&mut self, incident: &Incident, context: &mut Context) {
+        self.stage = Stage::Ending;
+        self.gate.stop();
+        context.cancel(incident.subject, |call| {
+            matches!(call, NodeCall::Force(ForceCall::Read(_) | ForceCall::CheckNode))
+        });
+    }
+
+    /// The proof with which this boot is fenced.
+    fn fenced_by(&self, incident: &Incident, context: &Context) -> Option<Proof> {
+        if context.is_dry_run_on(incident.subject) {
+            let mut proofs = Proof::KNOWN.into_iter();
+            return proofs.find(|&proof| self.written.contains(&ForceWrite::Commit(proof)));
+        }
+        let fence = context.nodes.get(incident.subject)?.fence?;
+        (fence.boot == incident.boot).then_some(fence.proof)
+    }
+
+    /// The proof that holds now. A record of Off is not enough, as the host may have been heard since. Gate comes before
+    /// Storage, because it also stops the answers of the old pods.
+    fn proof(
+        &self,
+        pods: &Coverage,
+        volumes: &LeftVolumes,
+        fenced_by: Option<Proof>,
+        now: Instant,
+    ) -> Option<Proof> {
+        if fenced_by == Some(Proof::Unknown) {
+            None
+        } else if self.standing.off_since.is_some() {
+            (fenced_by.is_some() || pods.waiting().next().is_some() || volumes.wait()).then_some(Proof::Off)
+        } else if fenced_by == Some(Proof::Gate)
+            || (fenced_by.is_none() && now >= self.gate.available_at() && volumes.allow_gate(pods))
+        {
+            Some(Proof::Gate)
+        } else {
+            (fenced_by == Some(Proof::Storage) || volumes.prove_storage(pods)).then_some(Proof::Storage)
+        }
+    }
+
+    /// Chooses the goal of a round whose survey is over, and sends its marks.
+    fn decide(&mut self, node: &FailedNode, context: &mut Context) {
+        let incident = &node.incident;
+        let Stage::Surveying(mut survey, started_at) = std::mem::replace(&mut self.stage, Stage::Ending)
+        else {
+            return;
+        };
+        let valid_until = started_at + SURVEY_VALID;
+        let candidates = Candidates::new(incident.subject, context);
+        let (Some(candidates), Some(force)) = (candidates, &context.config.settings.force) else {
+            return;
+        };
+        if survey.has_failed() || context.now > valid_until {
+            self.rest(context.now);
+            return;
+        }
+        self.has_seen_leftover |= survey.finished_pods().any(ending::has_begun);
+        let mut pods = Coverage::of(&survey, candidates, force);
+        pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
+        let volumes = LeftVolumes::of(&survey, force);
+        hold_suspects(&mut pods, node, context);
+        let fenced_by = self.fenced_by(incident, context);
+        // The list of all attachments is expensive, so it is read only if it can cause a commit or prevent one.
+        let volumes_decide =
+            fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
+        if volumes_decide && survey.read_left_volumes(incident, context) {
+            self.stage = Stage::Surveying(survey, started_at);
+            return;
+        }
+        let proof = self.proof(&pods, &volumes, fenced_by, context.now);
+        let leases = held_leases(&survey, proof, incident, context);
+        // The proof Gate is recorded when its votes are there.
+        if fenced_by.is_none() && (proof != Some(Proof::Gate) || self.standing.obstacle.is_some()) {
+            self.record(proof, &pods, &volumes, incident, context);
+        }
+        let Some(goal) = self.goal(proof, fenced_by, &pods, &volumes, incident, context) else {
+            let looks_again = self.standing.is_first && fenced_by.is_none() && is_concerned(&pods, &volumes);
+            let at = if looks_again {
+                (context.now + WAITING_LOOK).min(context.timer(self.gate.available_at()))
+            } else {
+                Instant::NEVER
+            };
+            (self.stage, self.rounds) = (Stage::Resting(at), 0);
+            return;
+        };
+        if let Goal::Force(proof) = goal {
+            for assessed in pods.0.iter().filter(|assessed| needs_mark(assessed, proof)) {
+                self.open += 1;
+                let purpose = NodeCall::Force(ForceCall::Mark(assessed.pod.id.uid.clone())).into();
+                writes::mark(
+                    &assessed.pod,
+                    MarkForm::Complete,
+                    RequiredVerdict::Dead,
+                    purpose,
+                    incident,
+                    context,
+                );
+            }
+        }
+        self.stage = Stage::Writing(Round {
+            goal,
+            pods,
+            volumes,
+            leases,
+            valid_until,
+            confirmation: Confirmation::at(context.now),
+        });
+    }
+
+    /// Whether this pod is the successor of a forced one, or one that only a dry run has forced.
+    fn is_done_with(&self, pod: &Pod) -> bool {
+        let forced = self.forced.get(&pod.id.to_string());
+        forced.is_some_and(|uid| *uid != pod.id.uid || !pod.is_forced)
+    }
+
+    /// None: there is nothing to write.
+    fn goal(
+        &self,
+        proof: Option<Proof>,
+        fenced_by: Option<Proof>,
+        pods: &Coverage,
+        volumes: &LeftVolumes,
+        incident: &Incident,
+        context: &Context,
+    ) -> Option<Goal> {
+        let node = context.nodes.get(incident.subject)?;
+        if self.standing.obstacle.is_some() {
+            return None;
+        }
+        if let Some(proof) = proof {
+            let has_work = fenced_by.is_none()
+                || pods.0.iter().any(|assessed| assessed.is_forced_by(proof))
+                || self.may_lose(node, pods, incident, context);
+            return has_work.then_some(Goal::Force(proof));
+        }
+        let is_asked = node.fence_wanted == request(incident, context)
+            || self.is_in_dry_run(&ForceWrite::Ask, incident, context);
+        // The request is the record that the Node had no such taint.
+        let may_ask = fenced_by.is_none() && !self.standing.has_off_taint && !is_asked;
+        (may_ask && (pods.waiting().next().is_some() || volumes.wait())).then_some(Goal::Ask)
+    }
+
+    fn is_in_dry_run(&self, write: &ForceWrite, incident: &Incident, context: &Context) -> bool {
+        context.is_dry_run_on(incident.subject) && self.written.contains(write)
+    }
+
+    /// Whether `Ready` is to become `Unknown`, for which storage drivers wait. Kubernetes then never marks the pods, so
+    /// this is left to it if one of them is still ready.
+    fn may_lose(&self, node: &Node, pods: &Coverage, incident: &Incident, context: &Context) -> bool {
+        !node.is_lost
+            && !self.is_in_dry_run(&ForceWrite::Lose, incident, context)
+            && !pods.0.iter().any(|assessed| assessed.pod.ready)
+    }
+
+    /// Records who waits and what is missing, if that has changed.
+    fn record(
+        &mut self,
+        proof: Option<Proof>,
+        pods: &Coverage,
+        volumes: &LeftVolumes,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
+        let has_old_taint = self.standing.has_off_taint && proof.is_none();
+        let obstacles = self
+            .standing
+            .obstacle
+            .into_iter()
+            .chain(has_old_taint.then_some(Obstacle::OldTaint))
+            .chain((self.gate.has_failed() && proof.is_none()).then_some(Obstacle::NoVotes));
+        let has_gate = self.gate.available_at() != Instant::NEVER;
+        let gaps = pods
+            .0
+            .iter()
+            .filter_map(|assessed| match (&assessed.role, &assessed.cover) {
+                (Role::Held(gap), _) => Some(format!("{}: {gap}", assessed.pod.id)),
+                (_, Cover::Missing(gap)) if proof.is_none() => Some(format!("{}: {gap}", assessed.pod.id)),
+                _ => None,
+            });
+        let at_gate = pods
+            .0
+            .iter()
+            .filter(|assessed| has_gate && proof.is_none() && assessed.is_open);
+        let at_gate =
+            at_gate.filter_map(|assessed| Some(format!("{}: {}", assessed.pod.id, assessed.gate_gap()?)));
+        let waiting = pods.waiting().map(|assessed| assessed.pod.id.to_string());
+        let missing = obstacles
+            .map(|obstacle| obstacle.to_string())
+            .chain(at_gate)
+            .chain(gaps)
+            .chain(volumes.describe().filter(|_| proof.is_none()));
+        let step = Step::Proof {
+            proof: proof.filter(|_| self.standing.obstacle.is_none()),
+            waiting: waiting.take(MAX_RECORDED).collect(),
+            missing: missing.take(MAX_RECORDED).collect(),
+        };
+        if is_concerned(pods, volumes) && self.recorded.as_ref() != Some(&step) {
+            self.recorded = Some(step.clone());
+            context.record(incident, step, context.now);
+        }
+    }
+
+    /// Runs the confirmation of a round, and then sends its next writes.
+    fn write(&mut self, failed: &FailedNode, context: &mut Context) {
+        let incident = &failed.incident;
+        let Stage::Writing(round) = &mut self.stage else {
+            return;
+        };
+        if context.now >= round.valid_until {
+            self.end_round(incident, context);
+            self.rest(context.now);
+            return;
+        }
+        let is_kubelet_silent = self.heartbeat.check(incident, context);
+        let purpose = NodeCall::Force(ForceCall::CheckNode).into();
+        let confirmed = round.confirmation.step(true, incident, purpose, context);
+        let node = context.nodes.get(incident.subject).cloned();
+        let (Some(not_after), Some(node)) = (confirmed.filter(|_| is_kubelet_silent), node) else {
+            return;
+        };
+        let round = round.clone();
+        let at_ms = context.wall_ms(context.now);
+        let mut writes = Vec::new();
+        match (round.goal, self.fenced_by(incident, context)) {
+            (Goal::Ask, _) => {
+                let request = request(incident, context);
+                writes.push((
+                    ForceWrite::Ask,
+                    node.change(NodeChange::Request { request, at_ms }),
+                ));
+                self.stage = Stage::Ending;
+            }
+            (Goal::Force(proof), None)
+                if round.volumes.wait()
+                    || round.pods.waiting().any(|waiting| is_forcible(waiting, proof)) =>
+            {
+                if proof == Proof::Gate {
+                    match self.gate.poll(&node, incident, context) {
+                        Poll::Proven => {
+                            self.record(Some(proof), &round.pods, &round.volumes, incident, context);
+                        }
+                        Poll::Pending => return,
+                        Poll::Failed => return self.rest(context.now),
+                    }
+                }
+                writes.push((ForceWrite::Commit(proof), commit(&node, incident, proof)));
+            }
+            // The API server has refused the marks, and so would refuse the deletes.
+            (Goal::Force(_), None) => self.stage = Stage::Ending,
+            (Goal::Force(proof), Some(_)) => {
+                if self.may_lose(&node, &round.pods, incident, context) {
+                    writes.push((ForceWrite::Lose, node.change(NodeChange::Lose { at_ms })));
+                }
+                let pods = round
+                    .pods
+                    .0
+                    .iter()
+                    .filter(|assessed| is_forcible(assessed, proof));
+                for assessed in pods.clone().filter(|assessed| assessed.role == Role::Waits) {
+                    suspects::note_move(&assessed.pod, failed, context);
+                }
+                writes.extend(pods.filter_map(|assessed| {
+                    let fails_first = self.fails_first(assessed, incident, context);
+                    ending::next_write(&assessed.pod, fails_first, &node)
+                }));
+                writes.extend(round.leases.into_iter().map(|lease| {
+                    let call = Call::ReleaseLease {
+                        lease: lease.id.clone(),
+                        resource_version: lease.resource_version,
+                    };
+                    (ForceWrite::ReleaseLease(lease.id), call)
+                }));
+                self.stage = Stage::Ending;
+            }
+        }
+        self.open += writes.len();
+        for (write, call) in writes {
+            let guard = incident.guard(RequiredVerdict::Dead, not_after);
+            context.send(
+                incident,
+                Some(guard),
+                call,
+                NodeCall::Force(ForceCall::Write(write)),
+            );
+        }
+        if self.open == 0 {
+            self.rest(context.now);
+        }
+    }
+
+    /// Whether this pod is set to `Failed` before its delete. One with a replacement has no volume to itself, and a dry run
+    /// would have no answer for the delete to follow.
+    fn fails_first(&self, assessed: &AssessedPod, incident: &Incident, context: &Context) -> bool {
+        assessed.role == Role::Waits
+            && context.do_all_stewards_finish_failed_pods()
+            && !context.is_dry_run_on(incident.subject)
+            && !self.must_not_fail.contains(&assessed.pod.id)
+    }
+
+    /// Handles the result of a confirmation that ended at `at`.
+    pub(super) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
+        if let Stage::Writing(round) = &mut self.stage {
+            round.confirmation.handle_result(nonce, is_dead, at, now);
+        }
+    }
+
+    /// Handles the answer to a call that was not cancelled.
+    pub(super) fn handle_answer(
+        &mut self,
+        call: ForceCall,
+        outcome: Outcome,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
+        match (call, &mut self.stage) {
+            (ForceCall::Heartbeat, _) => self.heartbeat.handle_answer(&outcome, incident, context),
+            (ForceCall::Read(read), Stage::Surveying(survey, _)) => {
+                survey.handle_answer(read, outcome, incident, context);
+            }
+            (ForceCall::CheckNode, Stage::Writing(round)) => {
+                round
+                    .confirmation
+                    .handle_node_check(incident.subject, &outcome, context.now);
+            }
+            // Their round has ended.
+            (ForceCall::Read(_) | ForceCall::CheckNode, _) => {}
+            (ForceCall::Mark(uid), _) => {
+                self.open = self.open.saturating_sub(1);
+                self.handle_mark(&uid, outcome, incident, context);
+            }
+            (ForceCall::Write(write), _) => {
+                self.open = self.open.saturating_sub(1);
+                if let ForceWrite::Fail(pod) = &write {
+                    self.handle_failure(pod, &outcome, incident, context);
+                }
+                if matches!(outcome, Outcome::Done(_)) {
+                    self.handle_written(write, incident, context);
+                } else {
+                    self.end_round(incident, context);
+                }
+            }
+        }
+    }
+
+    fn handle_mark(&mut self, uid: &str, outcome: Outcome, incident: &Incident, context: &mut Context) {
+        let Stage::Writing(round) = &mut self.stage else {
+            return;
+        };
+        let Some(assessed) = round
+            .pods
+            .0
+            .iter_mut()
+            .find(|assessed| assessed.pod.id.uid == uid)
+        else {
+            return;
+        };
+        match outcome {
+            Outcome::Done(Answer::Pod(pod)) => assessed.pod = *pod,
+            // A dry run has no new state.
+            Outcome::Done(_) => (assessed.pod.marked, assessed.pod.ready) = (true, false),
+            // One such pod must not keep the others from moving.
+            Outcome::Refused(_) => {}
+            Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {
+                self.end_round(incident, context);
+            }
+        }
+    }
+
+    /// Handles the answer to a write of the phase. The delete needs no new confirmation, as the pod has ended for good.
+    fn handle_failure(&mut self, id: &PodRef, outcome: &Outcome, incident: &Incident, context: &mut Context) {
+        match outcome {
+            Outcome::Done(Answer::Pod(pod)) if pod.finished => {
+                self.forced.insert(id.to_string(), id.uid.clone());
+                let node = context.nodes.get(incident.subject);
+                if let Some((write, call)) = node.and_then(|node| ending::next_write(pod, false, node)) {
+                    self.open += 1;
+                    let guard = incident.guard(RequiredVerdict::Dead, Instant::NEVER);
+                    let purpose = NodeCall::Force(ForceCall::Write(write));
+                    context.send(incident, Some(guard), call, purpose);
+                }
+            }
+            // A mutating webhook can undo the write.
+            Outcome::Done(_) | Outcome::Refused(_) => drop(self.must_not_fail.insert(id.clone())),
+            Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {}
+        }
+    }
+
+    fn handle_written(&mut self, write: ForceWrite, incident: &Incident, context: &mut Context) {
+        let mut tell = |reason, note| context.create_event(incident, true, reason, note);
+        match &write {
+            ForceWrite::Ask => tell(
+                "FenceWanted",
+                String::from("pods wait for a proof that this host is off"),
+            ),
+            ForceWrite::Commit(proof) => tell(
+                "NodeFenced",
+                format!(
+                    "its pods are forced on the proof {proof:?}, and it gets new ones only after a reset without a clean shutdown"
+                ),
+            ),
+            ForceWrite::ReleaseLease(name) => {
+                tell(
+                    "LeaseReleased",
+                    format!("the Lease {name} was held on this node, and is released"),
+                );
+            }
+            ForceWrite::Delete(pod) => drop(self.forced.insert(pod.to_string(), pod.uid.clone())),
+            ForceWrite::Lose | ForceWrite::Fail(_) => {}
+        }
+        let is_new = self.written.insert(write);
+        if !is_new {
+            // A mutating webhook has undone the write.
+            self.end_round(incident, context);
+        }
+    }
+
+    /// When the next step is due. Other steps follow an answer.
+    pub(super) fn deadline(&self, context: &Context) -> Instant {
+        let of_stage = match &self.stage {
+            Stage::Resting(at) => self.due.before(SURVEY_LEAD).max(*at),
+            Stage::Surveying(..) => self.due,
+            Stage::Writing(round) => context.first_timer([
+                round.confirmation.deadline(),
+                round.valid_until,
+                self.gate.deadline(),
+            ]),
+            Stage::Ending => Instant::NEVER,
+        };
+        context.first_timer([of_stage, self.heartbeat.next_read()])
+    }
+}
+
+/// Keeps the young pods of suspect workloads from being forced. A forced delete that has begun is finished.
+fn hold_suspects(pods: &mut Coverage, node: &FailedNode, context: &mut Context) {
+    suspects::note_death(pods.waiting().map(|assessed| &assessed.pod), node, context);
+    for assessed in &mut pods.0 {
+        let may_hold = assessed.role == Role::Waits && !assessed.pod.is_forced;
+        if may_hold && suspects::held(&assessed.pod, node, context).is_some() {
+            assessed.role = Role::Held(Gap::Stays(StayReason::Suspect));
+        }
+    }
+}
+
+/// When it is this steward's turn to write. The waits that give a host time to return do not apply to one that is off.
+fn due(off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Instant {
+    let config = &context.config;
+    let after = config.settings.force.as_ref().map(|force| force.after);
+    // At the verdict, the host has been silent for a window.
+    let silent = node.failed_at + after.unwrap_or_default().saturating_sub(config.profile.window);
+    let waited = off_since.unwrap_or_else(|| node.confirmation_due(&config.profile));
+    let in_drill = node.is_drill(context);
+    let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
+    silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
+}
+
+/// Whether anything on the node could move only with a proof.
+fn is_concerned(pods: &Coverage, volumes: &LeftVolumes) -> bool {
+    pods.0.iter().any(AssessedPod::is_concerned) || volumes.wait()
+}
+
+/// The request for a fence in this death.
+fn request(incident: &Incident, context: &Context) -> Option<FenceRequest> {
+    let entry = context.ledger.get(incident.subject)?;
+    Some(FenceRequest::PodsWait(entry.incident))
+}
+
+/// The API server forces only a pod with our mark, and Kubernetes takes a part of it away after two minutes.
+const fn needs_mark(assessed: &AssessedPod, proof: Proof) -> bool {
+    assessed.is_open && (assessed.pod.ready || (!assessed.pod.marked && assessed.is_forced_by(proof)))
+}
+
+const fn is_forcible(assessed: &AssessedPod, proof: Proof) -> bool {
+    assessed.is_forced_by(proof) && !needs_mark(assessed, proof)
+}
+
+/// The commit. It fails if anything has changed on the Node, such as its boot or the host's word that it lives.
+fn commit(node: &Node, incident: &Incident, proof: Proof) -> Call {
+    let boot = incident.boot;
+    let mut taints = node.taints.clone();
+    taints.retain(|taint| BootTaint::of(taint).is_none_or(|own| own.boot() == boot));
+    if !taints
+        .iter()
+        .any(|taint| taint.key == names::OUT_OF_SERVICE && taint.effect == names::NO_SCHEDULE)
+    {
+        taints.push(BootTaint::Steward(boot).taint());
+    }
+    let fence = Some(Fence { boot, proof });
+    node.change(NodeChange::Fence { taints, fence })
+}
+
+/// The Leases to release. The name of a pod is unique only in its namespace. Behind a gate, processes in the host's network
+/// can still reach the API server, so they keep theirs.
+fn held_leases(survey: &Survey, proof: Option<Proof>, incident: &Incident, context: &Context) -> Vec<Lease> {
+    let (Some(node), Some(force)) = (
+        context.nodes.get(incident.subject),
+        &context.config.settings.force,
+    ) else {
+        return Vec::new();
+    };
+    let is_off = proof == Some(Proof::Off);
+    let is_silenced = |pod: &&Pod| is_off || (proof == Some(Proof::Gate) && !pod.host_network);
+    let held = survey.leases().iter().filter(|lease| {
+        let pods = survey
+            .pods()
+            .filter(is_silenced)
+            .filter(|pod| pod.id.namespace == lease.id.namespace);
+        let names = node
+            .host_names()
+            .filter(|_| is_off)
+            .chain(pods.map(|pod| pod.id.name.as_str()));
+        force.lease_namespaces.contains(&lease.id.namespace)
+            && !lease.is_coordinated
+            && lease.is_held_by(names)
+    });
+    held.cloned().collect()
+}

@@ -1,0 +1,134 @@
+//! The Lease of a dead node's kubelet. A new boot has no echo until its agent runs, so it looks silent while its kubelet
+//! already starts pods. A renewal shows that.
+
+use std::time::Duration;
+
+use crate::context::{Context, Incident};
+use crate::purpose::{ForceCall, NodeCall};
+use crate::schedule::RETRY;
+use detector_core::time::Instant;
+use detector_k8s::call::Call;
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
+
+/// Shortest time between the first read and the one that allows a write.
+const FIRST_WAIT: Duration = Duration::from_millis(1_500);
+
+/// The same after a renewal. Kubelets renew every 10 s.
+const RENEWED_WAIT: Duration = Duration::from_secs(12);
+
+/// A read allows writes for this time after its start.
+const READ_VALID: Duration = Duration::from_secs(1);
+
+/// The first read shows a renewal if the Lease is so much newer than the verdict, in ms. That tells a steward which starts
+/// late what the others have seen. A kubelet's clock that is further ahead costs [`RENEWED_WAIT`].
+const CLOCK_TOLERANCE_MS: u64 = 1_000;
+
+/// One read of the Lease.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    started_at: Instant,
+    /// The time in the Lease. 0: there is no Lease.
+    renewed_ms: u64,
+    kubelet: Kubelet,
+}
+
+/// What a read says about the kubelet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kubelet {
+    /// Nothing, as this is the first read.
+    Unknown,
+    /// It has not renewed since the read before.
+    Silent,
+    /// It has renewed after this time.
+    RenewedAfter(Instant),
+}
+
+/// What the reads of the Lease have shown.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Heartbeat {
+    last: Option<Reading>,
+    /// Start of the read in flight.
+    reading: Option<Instant>,
+    /// An earlier read is of no use.
+    next_read: Instant,
+}
+
+impl Heartbeat {
+    /// Reads the Lease for the first time.
+    pub(super) fn start(&mut self, incident: &Incident, context: &mut Context) {
+        if self.last.is_none() {
+            self.read(incident, context);
+        }
+    }
+
+    /// Whether a recent read has shown a silent kubelet. Otherwise, it starts the next one.
+    pub(super) fn check(&mut self, incident: &Incident, context: &mut Context) -> bool {
+        let is_silent = self.last.is_some_and(|last| {
+            last.kubelet == Kubelet::Silent && context.now.since(last.started_at) <= READ_VALID
+        });
+        if !is_silent {
+            self.read(incident, context);
+        }
+        is_silent
+    }
+
+    /// From when on a read is of use.
+    pub(super) const fn next_read(&self) -> Instant {
+        self.next_read
+    }
+
+    /// The time after which the kubelet has renewed, if the last read has shown that.
+    pub(super) fn renewed_after(&self) -> Option<Instant> {
+        match self.last?.kubelet {
+            Kubelet::RenewedAfter(at) => Some(at),
+            Kubelet::Unknown | Kubelet::Silent => None,
+        }
+    }
+
+    fn read(&mut self, incident: &Incident, context: &mut Context) {
+        if self.reading.is_none() && context.now >= self.next_read {
+            self.reading = Some(context.now);
+            let node = incident.node.clone();
+            context.send(
+                incident,
+                None,
+                Call::Read(Read::KubeletLease { node }),
+                NodeCall::Force(ForceCall::Heartbeat),
+            );
+        }
+    }
+
+    /// Handles the answer to a read.
+    pub(super) fn handle_answer(&mut self, outcome: &Outcome, incident: &Incident, context: &Context) {
+        let started_at = self.reading.take().unwrap_or_default();
+        let renewed_ms = match outcome {
+            Outcome::Done(Answer::Renewal(renewed_ms)) => *renewed_ms,
+            Outcome::Missing => 0,
+            Outcome::Done(_)
+            | Outcome::Conflict
+            | Outcome::Refused(_)
+            | Outcome::GaveUp(_)
+            | Outcome::Stale => {
+                self.next_read = context.now + RETRY;
+                return;
+            }
+        };
+        let entry = context.ledger.get(incident.subject);
+        let is_after_verdict =
+            entry.is_some_and(|entry| renewed_ms.saturating_sub(entry.verdict_ms) > CLOCK_TOLERANCE_MS);
+        let (kubelet, wait) = match self.last {
+            Some(last) if last.renewed_ms == renewed_ms => (Kubelet::Silent, Duration::ZERO),
+            Some(last) => (Kubelet::RenewedAfter(last.started_at), RENEWED_WAIT),
+            None if is_after_verdict => (Kubelet::RenewedAfter(Instant(0)), RENEWED_WAIT),
+            None => (Kubelet::Unknown, FIRST_WAIT),
+        };
+        self.last = Some(Reading {
+            started_at,
+            renewed_ms,
+            kubelet,
+        });
+        self.next_read = context.now + wait;
+    }
+}

@@ -1,0 +1,82 @@
+//! Remediation: from a verdict to the writes that move work away from a failed node.
+//!
+//! ```text
+//!  judge ──JudgeEvent──▶ Remediator ──Call, Precondition──▶ writer ──▶ Kubernetes
+//!    ▲                    ▲  │  ▲                             │
+//!    └──JudgeRequest──────│──┘  └───────────answer────────────┘
+//!                         └──watches: Nodes, Services, EndpointSlices, ledger, pause switch
+//! ```
+//!
+//! Reversible writes come first, deletes last:
+//!
+//! 1. Enter the Node in the [`ledger`]. The API server refuses the write if the ledger has changed.
+//! 2. Set the taint and the endpoints to not ready, and let agents refuse connections, all at the same time ([`node`]).
+//! 3. Hand the [`pods`] over to their Deployments, so that their ReplicaSets create replacements.
+//! 4. Mark the pods that get a replacement.
+//! 5. After the confirmation, mark the others, and delete the pods that cannot be handed over.
+//! 6. List the pods again, as Kubernetes assigns some of them late.
+//!
+//! Until the confirmation, the silence may be a short gap, which must cost nothing. So the last ready endpoints of a
+//! Service are neither patched, marked nor refused before it.
+//!
+//! Steps 3 to 5 are done for each pod on its own. A write that fails is repeated with growing pauses, until each pod has
+//! its result or a named reason. Meanwhile the steward renews its ledger entry, and reports [`stalls`].
+//!
+//! Pods that must run only once stay, unless there is a proof that their host writes no more ([`force`]).
+//!
+//! When the node is heard again, its pods lose our marks at once ([`pods::restore`]). Its [`node::recovery`] removes the
+//! taint and the ledger entry. Then its pods return to their ReplicaSets ([`pods::handovers`]).
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`node`] | The work on one node, and the writes about Nodes and endpoints |
+//! | [`pods`] | The writes about pods |
+//! | [`force`] | The forced move of pods that must run only once |
+//! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
+//! | [`ledger`] | Which steward works on which node, and the budget |
+//! | [`stores`] | What the watches, the reads and the judge have shown |
+//!
+//! Each part owns its state, and gets the [`context`] that all parts share.
+//!
+//! A steward may be killed after any write. The result is never worse than Kubernetes without the detector:
+//!
+//! - All writes are idempotent and bound to UIDs.
+//! - The next steward continues where the ledger stands still.
+//! - A steward that starts later finds our taint on the Node, even if the ledger has no entry.
+//!
+//! Four tasks need no ledger entry: the Node's condition ([`node::conditions`]), the taint of a degraded node that can start
+//! no pod ([`node::degraded`]), the return of pods ([`pods::handovers`], [`pods::rebalance`]), and the search for pods that do not end
+//! ([`pods::stuck`]).
+//!
+//! In mode `observe`, each write comes out as [`Command::DryRun`]. It then counts as done at once.
+
+mod confirmation;
+mod context;
+mod force;
+mod node;
+mod pods;
+mod purpose;
+mod remediator;
+mod settings;
+mod stalls;
+
+pub mod api;
+pub mod decide;
+pub mod incident;
+pub mod ledger;
+pub mod node_incident;
+pub mod permission;
+pub mod plan;
+pub mod rehearsal;
+pub mod schedule;
+pub mod stores;
+mod suspects;
+
+#[cfg(any(test, feature = "double"))]
+pub mod double;
+#[cfg(test)]
+mod tests;
+
+pub use node::recovery::needed_rounds;
+pub use remediator::Remediator;
+pub use settings::{Config, Force, Settings};

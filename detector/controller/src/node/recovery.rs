@@ -1,0 +1,163 @@
+//! Recovery: our taint is removed from a node that is heard again. The wait before this grows with each
+//! death.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::force;
+use crate::incident::Step;
+use crate::ledger::store::LedgerChange;
+use crate::node::failed_node::FailedNode;
+use crate::pods::facts::PodFacts;
+use crate::schedule;
+use detector_core::identity::MemberId;
+use detector_core::profile::{FLAP_MEMORY, RETURN_HOLD_MAX_FACTOR, RETURN_ROUNDS};
+use detector_core::time::Instant;
+use detector_k8s::objects::OwnTaint;
+
+/// The endpoints are checked this long after the taint was removed. By then, a living kubelet has set its
+/// pods to ready, and the EndpointSlice controller has done the same with their endpoints.
+const CHECK_ENDPOINTS_AFTER: Duration = Duration::from_secs(12);
+
+/// The deaths of each member within [`FLAP_MEMORY`].
+#[derive(Debug, Default)]
+pub(crate) struct Deaths(BTreeMap<MemberId, Vec<Instant>>);
+
+impl Deaths {
+    /// Notes one more death.
+    pub(crate) fn note(&mut self, subject: MemberId, at: Instant) {
+        let deaths = self.0.entry(subject).or_default();
+        deaths.retain(|&death| at.since(death) < FLAP_MEMORY);
+        // The factor has reached its maximum long before.
+        if deaths.len() < 32 {
+            deaths.push(at);
+        }
+    }
+
+    /// Number of healthy rounds that a recovery needs now.
+    pub(crate) fn needed_rounds(&self, subject: MemberId, now: Instant) -> u32 {
+        let deaths = self.0.get(&subject).into_iter().flatten();
+        needed_rounds(deaths.filter(|&&death| now.since(death) < FLAP_MEMORY).count())
+    }
+
+    /// Removes the members that do not exist any more.
+    pub(crate) fn keep(&mut self, is_known: impl Fn(MemberId) -> bool) {
+        self.0.retain(|&subject, _| is_known(subject));
+    }
+}
+
+/// Number of healthy rounds that a recovery needs after this many deaths within [`FLAP_MEMORY`].
+#[must_use]
+pub fn needed_rounds(deaths: usize) -> u32 {
+    let doublings = u32::try_from(deaths.saturating_sub(1)).unwrap_or(u32::MAX);
+    let factor = 1_u32.checked_shl(doublings).unwrap_or(u32::MAX);
+    RETURN_ROUNDS * factor.clamp(1, RETURN_HOLD_MAX_FACTOR)
+}
+
+/// The recovery of one node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recovery {
+    /// When the last healthy round came that the recovery needs.
+    recovered_at: Option<Instant>,
+    /// When the endpoints are checked. Set when the taint has been removed.
+    check_endpoints_at: Option<Instant>,
+}
+
+impl Recovery {
+    /// Handles a sign of life, or a verdict without remediation. The healthy rounds are counted from the
+    /// beginning.
+    pub(crate) const fn start(&mut self) {
+        self.recovered_at = None;
+    }
+
+    /// Handles enough healthy rounds.
+    pub(crate) fn handle_healthy_rounds(&mut self, at: Instant) {
+        self.recovered_at.get_or_insert(at);
+    }
+
+    /// Whether nothing is left to check.
+    pub(crate) const fn is_over(&self) -> bool {
+        self.check_endpoints_at.is_none()
+    }
+
+    /// Does the next step: it removes the taint, then the ledger entry, and later checks the endpoints.
+    pub(crate) fn step(&mut self, node: &mut FailedNode, pods: &mut PodFacts, context: &mut Context) {
+        let subject = node.incident.subject;
+        let is_gone = context.is_gone(subject);
+        let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at)) else {
+            return;
+        };
+        if context.now < schedule::turn_at(recovered_at, context.rank) {
+            return;
+        }
+        if context.nodes.has_taint(subject, OwnTaint::Dead) && !is_gone {
+            if !node.is_busy && !force::keeps_taint(subject, context) {
+                node.is_busy = context.remove_taint(&node.incident, OwnTaint::Dead);
+            }
+        } else if context.ledger.get(subject).is_some() && !context.ledger.is_busy(subject) {
+            context.ledger.queue(subject, LedgerChange::Remove);
+        } else if self.check_endpoints_at.is_some_and(|at| context.now >= at) {
+            if is_gone {
+                // Its pods cannot become ready again.
+                self.check_endpoints_at = None;
+            } else {
+                self.check_endpoints(node, pods, context);
+            }
+        }
+    }
+
+    /// Handles the removal of the taint.
+    pub(crate) fn handle_removed_taint(&mut self, node: &FailedNode, context: &mut Context) {
+        self.check_endpoints_at = Some(context.now + CHECK_ENDPOINTS_AFTER);
+        context.record(&node.incident, Step::Returned, context.now);
+        let note = String::from("its observers hear it again: the taint is removed");
+        context.create_event(&node.incident, false, "NodeReturned", note);
+    }
+
+    /// Raises an alarm if pods are ready and their endpoints are not. Stewards cannot repair this: only the
+    /// EndpointSlice controller may set an endpoint to ready.
+    fn check_endpoints(&mut self, node: &FailedNode, pods: &mut PodFacts, context: &mut Context) {
+        let unready = context.slices.unready_pods(&node.incident.node);
+        let Some(listed) = pods.take_list() else {
+            if unready.is_empty() {
+                self.check_endpoints_at = None;
+            } else {
+                pods.list(&node.incident, context);
+            }
+            return;
+        };
+        self.check_endpoints_at = None;
+        let missing: Vec<String> = listed
+            .iter()
+            .filter(|pod| pod.ready && !pod.terminating && unready.contains(&pod.id.uid))
+            .map(|pod| pod.id.to_string())
+            .collect();
+        if !missing.is_empty() {
+            let note = format!(
+                "the node is back, but endpoints of these pods are not ready: {}",
+                missing.join(", ")
+            );
+            context.alarm(format!("{}: {note}", node.incident.node));
+            context.create_event(&node.incident, true, "EndpointsMissing", note);
+        }
+    }
+
+    /// When the recovery continues.
+    pub(crate) fn deadline(&self, context: &Context) -> Instant {
+        let turn = self.recovered_at.map(|at| schedule::turn_at(at, context.rank));
+        context.first_timer([turn, self.check_endpoints_at].into_iter().flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_time_doubles_with_each_death_up_to_64_times() {
+        assert_eq!([0, 1, 2, 3].map(needed_rounds), [50, 50, 100, 200]);
+        assert_eq!(needed_rounds(7), 50 * 64);
+        assert_eq!(needed_rounds(1_000), 50 * 64);
+    }
+}

@@ -1,0 +1,317 @@
+//! All remediations of this steward: it starts one for each node that is suspected, dead or found in the work
+//! of an earlier steward, and ends it when nothing is left to do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::context::{Context, Incident};
+use crate::incident::{ObserverVote, Step};
+use crate::ledger::budget;
+use crate::node::NodeRemediation;
+use crate::node::recovery::Deaths;
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::judge::{JudgeEvent, ObserverReport};
+use detector_core::time::{Instant, nanos};
+use detector_core::verdict::Verdict;
+use detector_k8s::objects::{EndpointSlice, Pod};
+
+/// The remediations of all nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Remediations {
+    by_member: BTreeMap<MemberId, NodeRemediation>,
+    /// The members to check again.
+    dirty: BTreeSet<MemberId>,
+    deaths: Deaths,
+}
+
+impl Remediations {
+    /// The incident of a member. Without a remediation, it has no number.
+    pub(crate) fn incident_of(&self, subject: MemberId, context: &Context) -> Incident {
+        let remediation = self.by_member.get(&subject);
+        remediation.map_or_else(
+            || context.incident(IncidentId(0), subject, BootId(0)),
+            |remediation| remediation.node.incident.clone(),
+        )
+    }
+
+    /// The members that have a remediation.
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.by_member.keys().copied()
+    }
+
+    /// The members that are suspected or worse, each with the time of its suspicion or verdict.
+    pub(crate) fn suspected(&self) -> impl Iterator<Item = (MemberId, Instant)> {
+        let suspected = self.by_member.iter().filter(|(_, remediation)| {
+            let verdict = remediation.node.verdict();
+            verdict.is_none_or(|verdict| verdict >= Verdict::Partial)
+        });
+        suspected.map(|(&subject, remediation)| (subject, remediation.node.failed_at))
+    }
+
+    /// Whether there is a remediation of this member.
+    #[cfg(test)]
+    pub(crate) fn contains(&self, subject: MemberId) -> bool {
+        self.by_member.contains_key(&subject)
+    }
+
+    /// When the next remediation must be checked.
+    pub(crate) fn deadline(&self) -> Instant {
+        let deadlines = self.by_member.values();
+        let deadlines = deadlines.map(|remediation| remediation.deadline);
+        deadlines.min().unwrap_or(Instant::NEVER)
+    }
+
+    /// Schedules the remediation of a member to be checked, and returns it for a change.
+    pub(crate) fn touch(&mut self, subject: MemberId) -> Option<&mut NodeRemediation> {
+        self.dirty.insert(subject);
+        self.by_member.get_mut(&subject)
+    }
+
+    /// Schedules the remediations that are due.
+    pub(crate) fn touch_due(&mut self, now: Instant) {
+        let due = self.by_member.iter();
+        let due = due.filter(|(_, remediation)| remediation.deadline <= now);
+        self.dirty.extend(due.map(|(&subject, _)| subject));
+    }
+
+    /// Schedules all remediations.
+    pub(crate) fn touch_all(&mut self) {
+        self.dirty.extend(self.by_member.keys());
+    }
+
+    /// Whether no remediation is scheduled.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.dirty.is_empty()
+    }
+
+    /// Continues the scheduled remediations as far as possible.
+    pub(crate) fn advance(&mut self, context: &mut Context) {
+        for subject in std::mem::take(&mut self.dirty) {
+            let Some(remediation) = self.by_member.get_mut(&subject) else {
+                continue;
+            };
+            remediation.step(context);
+            if remediation.is_over(context) {
+                context.cancel(subject, |_| true);
+                self.by_member.remove(&subject);
+            } else {
+                remediation.update_deadline(context);
+            }
+        }
+    }
+
+    /// Stores the new state of an EndpointSlice. Another pod may use the address of a dead one now, a webhook may
+    /// work again, a replacement may be ready, or Kubernetes may have undone a patch.
+    pub(crate) fn handle_slice(&mut self, slice: EndpointSlice, context: &mut Context) {
+        let serves_webhook = !self.by_member.is_empty() && context.webhooks.are_served_by(&slice);
+        let is_dead = |name: &str| {
+            let mut nodes = self.by_member.values().map(|remediation| &remediation.node);
+            nodes.any(|node| node.incident.node == name && node.needs_remediation())
+        };
+        let is_webhook_back = serves_webhook && context.slices.gains_ready_pod(&slice, is_dead);
+        for (&subject, remediation) in &mut self.by_member {
+            let node = &remediation.node;
+            let is_concerned =
+                node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
+            if remediation.refusals.handle_slice(&slice) || serves_webhook || is_concerned {
+                self.dirty.insert(subject);
+            }
+            if is_webhook_back {
+                remediation.try_again(context);
+            }
+        }
+        context.slices.insert(slice);
+    }
+
+    /// Handles that a pod was handed over, perhaps by another steward.
+    pub(crate) fn note_handover(&mut self, pod: &Pod) {
+        let mut remediations = self.by_member.iter_mut();
+        let of_node = remediations.find(|(_, remediation)| remediation.node.incident.node == pod.node);
+        if let Some((subject, remediation)) = of_node {
+            remediation.refusals.note_handover(&pod.id.uid);
+            self.dirty.insert(*subject);
+        }
+    }
+
+    /// Removes the deaths of members that do not exist any more.
+    pub(crate) fn keep_deaths(&mut self, is_known: impl Fn(MemberId) -> bool) {
+        self.deaths.keep(is_known);
+    }
+
+    /// Starts the remediation of a member again from the beginning.
+    pub(crate) fn restart(&mut self, subject: MemberId, context: &mut Context) {
+        if let Some(remediation) = self.touch(subject) {
+            remediation.restart(context.now, context);
+        }
+    }
+
+    /// Starts all remediations again from the beginning.
+    pub(crate) fn restart_all(&mut self, context: &mut Context) {
+        for remediation in self.by_member.values_mut() {
+            remediation.restart(context.now, context);
+        }
+    }
+
+    /// Starts the remediation of a new boot.
+    fn start(&mut self, id: IncidentId, subject: MemberId, boot: BootId, at: Instant, context: &mut Context) {
+        let incident = context.incident(id, subject, boot);
+        let mut remediation = NodeRemediation::new(incident, at, context);
+        if let Some(old) = self.by_member.remove(&subject) {
+            remediation.continue_from(old, context);
+        }
+        self.by_member.insert(subject, remediation);
+    }
+
+    /// Adopts a remediation that an earlier steward has left, and that no verdict of this steward has
+    /// started. An earlier verdict counts only for the recovery.
+    pub(crate) fn adopt(&mut self, id: IncidentId, subject: MemberId, boot: BootId, context: &mut Context) {
+        if !self.by_member.contains_key(&subject) {
+            self.start(id, subject, boot, context.now, context);
+            if let Some(remediation) = self.by_member.get_mut(&subject) {
+                remediation.node.follow_healthy_verdict();
+            }
+            self.dirty.insert(subject);
+        }
+    }
+
+    /// Number of requests for lists of pods that are in flight.
+    pub(crate) fn count_open_lists(&self) -> usize {
+        let remediations = self.by_member.values();
+        remediations
+            .filter(|remediation| remediation.is_listing_pods())
+            .count()
+    }
+
+    /// Handles a suspicion: half of the evidence for `Dead` is there. The steward now reads what a
+    /// remediation needs.
+    pub(crate) fn handle_suspected(
+        &mut self,
+        id: IncidentId,
+        subject: MemberId,
+        boot: BootId,
+        at: Instant,
+        context: &mut Context,
+    ) {
+        self.dirty.insert(subject);
+        if !context.members.contains_key(&subject) {
+            return;
+        }
+        let old = self.by_member.get(&subject);
+        if old.is_none_or(|old| old.node.incident.boot != boot) {
+            self.start(id, subject, boot, at, context);
+        }
+        // The API server is busy in a storm. So at most as many lists are in flight as nodes may be in
+        // remediation at once.
+        let may_read = self.count_open_lists() < budget::limit(context.size.members);
+        if let Some(remediation) = self.by_member.get_mut(&subject) {
+            context.record(&remediation.node.incident, Step::Suspected, at);
+            if may_read {
+                remediation.prefetch(context);
+            }
+        }
+    }
+
+    /// The verdict that counts for the remediation of a member.
+    pub(crate) fn verdict_of(&self, subject: MemberId) -> Option<Verdict> {
+        self.by_member.get(&subject)?.node.verdict()
+    }
+
+    /// Handles a new verdict about a node. Until now, [`Self::verdict_of`] gave `before`.
+    pub(crate) fn handle_verdict(
+        &mut self,
+        event: &JudgeEvent,
+        mut before: Option<Verdict>,
+        context: &mut Context,
+    ) {
+        let JudgeEvent::Changed {
+            subject,
+            boot,
+            incident,
+            verdict,
+            causes,
+            evidence,
+            heard_by,
+            reports,
+            at,
+            ..
+        } = event
+        else {
+            return;
+        };
+        self.dirty.insert(*subject);
+        if !context.members.contains_key(subject) {
+            return;
+        }
+        let needs_remediation = verdict.needs_remediation();
+        let old = self.by_member.get(subject).map(|old| &old.node);
+        let old_boot = old
+            .filter(|_| before.is_some_and(Verdict::needs_remediation))
+            .map(|old| old.incident.boot);
+        if needs_remediation && old.is_none_or(|old| old.incident.boot != *boot) {
+            self.start(incident.unwrap_or_default(), *subject, *boot, *at, context);
+            before = None;
+        }
+        let observer = heard_by.and_then(|observer| context.members.get(&observer));
+        let step = Step::Verdict {
+            verdict: *verdict,
+            causes: *causes,
+            evidence: evidence.clone(),
+            heard_by: observer.map(|observer| observer.name.clone()),
+            reports: if *verdict >= Verdict::Partial {
+                votes(reports, context)
+            } else {
+                Vec::new()
+            },
+        };
+        let Some(remediation) = self.by_member.get_mut(subject) else {
+            // Nothing is suspected. The reason may be one observer alone, so the log names it.
+            if heard_by.is_some() {
+                let incident = context.incident(incident.unwrap_or_default(), *subject, *boot);
+                context.record(&incident, step, *at);
+            }
+            return;
+        };
+        if old_boot.is_some_and(|old_boot| !needs_remediation || old_boot != *boot) {
+            context.record(&remediation.node.incident, Step::Revoked, *at);
+        }
+        if *verdict == Verdict::Dead && before != Some(Verdict::Dead) {
+            self.deaths.note(*subject, *at);
+        }
+        remediation.handle_verdict(event, before, context);
+        // The verdict on a host that has started again is about its new boot.
+        let incident = Incident {
+            boot: *boot,
+            ..remediation.node.incident.clone()
+        };
+        context.record(&incident, step, *at);
+    }
+
+    /// Handles that the budget has no place for this member. The next change of the ledger may free one.
+    pub(crate) fn handle_full_budget(&mut self, subject: MemberId, context: &mut Context) {
+        if let Some(remediation) = self.by_member.get_mut(&subject) {
+            remediation.handle_full_budget(context);
+        }
+    }
+
+    /// Handles so many healthy rounds in a row.
+    pub(crate) fn handle_healthy_rounds(&mut self, subject: MemberId, rounds: u32, at: Instant) {
+        let needed_rounds = self.deaths.needed_rounds(subject, at);
+        if let Some(remediation) = self.touch(subject)
+            && rounds >= needed_rounds
+        {
+            remediation.handle_healthy_rounds(at);
+        }
+    }
+}
+
+/// The reports of all observers, with their names.
+fn votes(reports: &[ObserverReport], context: &Context) -> Vec<ObserverVote> {
+    let votes = reports.iter().filter_map(|report| {
+        Some(ObserverVote {
+            observer: context.members.get(&report.observer)?.name.clone(),
+            ability: report.ability,
+            losses: report.losses,
+            heard_ms: report.heard.map(|age| nanos(age) / 1_000_000),
+        })
+    });
+    votes.collect()
+}

@@ -1,0 +1,364 @@
+//! Finds the changes that let a pod move, or that stop it from blocking a proof.
+//!
+//! One reason can hide the next, so no advice is given on trust. A *trial* plans the pod again as if the changes so far
+//! were made, until the pod moves or meets a reason that no change removes.
+
+use std::collections::BTreeMap;
+
+use thiserror::Error;
+
+use super::NodePlan;
+use crate::decide::action::{PodAction, StayReason};
+use crate::decide::policy;
+use crate::force::coverage::{AssessedPod, Cover, Gap, Role};
+use detector_core::names;
+use detector_k8s::call::Call;
+use detector_k8s::objects::placement::Placement;
+use detector_k8s::objects::{ForceConsent, Pod};
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
+
+/// The way out for one pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WayOut {
+    /// The advice as text for people: the changes to make, or the reason why none helps.
+    pub text: String,
+    /// Whether the forced move is off, and nothing else is known to hold the pod.
+    pub needs_only_force: bool,
+}
+
+/// One thing that a user can change. The texts follow the words "if you".
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+enum Change {
+    #[error("remove its annotation {}", names::REMEDIATION)]
+    OptIn,
+    #[error("remove the annotation {} from its namespace", names::REMEDIATION)]
+    OptNamespaceIn,
+    #[error("give its namespace the labels that --enforce-namespaces selects")]
+    EnforceNamespace,
+    #[error("narrow the toleration that matches our taint")]
+    RespectTaint,
+    #[error("give its toleration of an unreachable node a tolerationSeconds")]
+    LimitToleration,
+    #[error("let its template allow other nodes")]
+    Unbind,
+    #[error("turn its hostNetwork off")]
+    LeaveHostNetwork,
+    #[error(
+        "add {0} to --force-drivers, but only if it meets the rule in deploy/reference/forced-move.md#proof-storage"
+    )]
+    ListDriver(String),
+    #[error("set its annotation {}: {}", names::FORCE, describe(*.0))]
+    Consent(ForceConsent),
+}
+
+/// A value of the annotation, and what its writer vouches for.
+const fn describe(consent: ForceConsent) -> &'static str {
+    match consent {
+        ForceConsent::Unset | ForceConsent::Gate => "gate, provided that its shared disk is on the network",
+        ForceConsent::True => "\"true\", which accepts an empty hostPath",
+        ForceConsent::Always => "always, which accepts a second writer",
+    }
+}
+
+impl Change {
+    fn apply_to_pod(&self, pod: &mut Pod) {
+        match self {
+            Self::OptIn => pod.opted_out = false,
+            Self::RespectTaint => pod.tolerations.retain(|one| !policy::tolerates_our_taint(one)),
+            Self::LimitToleration => {
+                for toleration in &mut pod.tolerations {
+                    toleration.toleration_seconds.get_or_insert(300);
+                }
+            }
+            Self::Unbind => pod.placement = Placement::default(),
+            Self::LeaveHostNetwork => pod.host_network = false,
+            Self::Consent(consent) => pod.force_consent = *consent,
+            Self::OptNamespaceIn | Self::EnforceNamespace | Self::ListDriver(_) => {}
+        }
+    }
+
+    /// Changes an answer about the objects around the pod.
+    fn apply_to_answer(&self, answer: &mut Answer) {
+        match (self, answer) {
+            (Self::OptNamespaceIn, Answer::Namespace { opted_out, .. }) => *opted_out = false,
+            (Self::EnforceNamespace, Answer::Namespace { is_observed, .. }) => *is_observed = false,
+            (Self::Unbind, Answer::ReplicaSet(set)) => *set.template = Placement::default(),
+            _ => {}
+        }
+    }
+
+    /// Whether this change makes an earlier one needless.
+    const fn replaces(&self, earlier: &Self) -> bool {
+        matches!(
+            (self, earlier),
+            (Self::Consent(_), Self::Consent(_)) | (Self::Consent(ForceConsent::Always), Self::ListDriver(_))
+        )
+    }
+}
+
+/// Where a search ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum End {
+    /// The goal is reached.
+    Reached,
+    /// The pod moves on a proof.
+    Proof,
+    /// No change helps, for this reason.
+    Never(String),
+    /// An object that decides could not be read.
+    Unknown(String),
+    /// The pod is not meant to move.
+    Needless,
+}
+
+/// What a trial has shown.
+enum Next {
+    Try(Change),
+    End(End),
+}
+
+/// Enough for all changes, one after the other.
+const MAX_TRIALS: usize = 12;
+
+/// The answers so far. None: this read is still to be made.
+type Known<'a> = &'a dyn Fn(&Call) -> Option<Outcome>;
+
+impl NodePlan {
+    /// The way out for each pod that needs one, by namespace and name. The plan must be complete.
+    ///
+    /// # Errors
+    /// These reads are missing. Make them, and call this again.
+    pub fn ways_out(&mut self, known: Known<'_>) -> Result<BTreeMap<String, WayOut>, Vec<Call>> {
+        let (mut ways, mut missing) = (BTreeMap::new(), Vec::new());
+        if self.left_alone.is_some() {
+            return Ok(ways);
+        }
+        let coverage = self.coverage();
+        let needs_proof = coverage.0.iter().any(AssessedPod::is_concerned);
+        let has_gate = self.has_gate(&coverage);
+        for pod in self.facts.listed().to_vec() {
+            let assessed = coverage.0.iter().find(|assessed| assessed.pod.id == pod.id);
+            let blocks =
+                needs_proof && !has_gate && assessed.is_some_and(|one| self.blocking_gap(one).is_some());
+            match self.way_out(&pod, blocks, known) {
+                Ok(way) => ways.extend(way.map(|way| (pod.id.to_string(), way))),
+                Err(calls) => missing.extend(calls),
+            }
+        }
+        if missing.is_empty() {
+            Ok(ways)
+        } else {
+            Err(missing)
+        }
+    }
+
+    fn way_out(&mut self, pod: &Pod, blocks: bool, known: Known<'_>) -> Result<Option<WayOut>, Vec<Call>> {
+        let has_force = self.context.config.settings.force.is_some();
+        let (changes, end) = match self.action(pod) {
+            Some(PodAction::Stay(reason)) if !is_needless(reason) => {
+                self.search(pod, Self::towards_move, known)?
+            }
+            _ => (Vec::new(), End::Needless),
+        };
+        let needs_only_force =
+            !has_force && changes.is_empty() && matches!(end, End::Proof | End::Unknown(_));
+        let mut parts = Vec::from_iter(match end {
+            End::Reached => Some(format!("it moves{}", if_you(&changes))),
+            End::Proof if !has_force => Some(format!(
+                "it moves on a proof{}: see deploy/databases.md",
+                if_you(&changes)
+            )),
+            End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
+            End::Never(reason) => Some(format!("none: {reason}")),
+            End::Unknown(reason) => Some(format!("not known: {reason}")),
+            End::Needless => (self.binding_resource_claim(pod)).map(|claim| {
+                format!("its replacement starts if you use a ResourceClaimTemplate in the place of the claim {claim}")
+            }),
+        });
+        if blocks {
+            parts.extend(match self.search(pod, Self::towards_no_block, known)? {
+                (same, End::Reached) if same == changes && !parts.is_empty() => {
+                    Some("it then stops blocking the node's proof".to_owned())
+                }
+                (changes, End::Reached) => {
+                    Some(format!("it stops blocking the node's proof{}", if_you(&changes)))
+                }
+                (_, End::Unknown(_)) => None,
+                _ => Some("it blocks the node's proof as long as it runs there".to_owned()),
+            });
+        }
+        let text = parts.join("; ");
+        Ok((!text.is_empty()).then_some(WayOut {
+            text,
+            needs_only_force,
+        }))
+    }
+
+    /// Adds changes for as long as `next` names one.
+    fn search(
+        &mut self,
+        pod: &Pod,
+        next: fn(&Self, &Pod) -> Next,
+        known: Known<'_>,
+    ) -> Result<(Vec<Change>, End), Vec<Call>> {
+        let mut changes: Vec<Change> = Vec::new();
+        for _ in 0..MAX_TRIALS {
+            let mut trial = self.trial(pod, &changes, known)?;
+            // A large cluster has too many Nodes to copy them for each trial.
+            std::mem::swap(&mut trial.context.nodes, &mut self.context.nodes);
+            let changed = trial.facts.listed().iter().find(|listed| listed.id == pod.id);
+            let shown = changed.map_or(Next::End(End::Needless), |changed| next(&trial, changed));
+            std::mem::swap(&mut trial.context.nodes, &mut self.context.nodes);
+            match shown {
+                Next::Try(change) => {
+                    changes.retain(|earlier| !change.replaces(earlier));
+                    changes.push(change);
+                }
+                Next::End(end) => return Ok((changes, end)),
+            }
+        }
+        Ok((
+            changes,
+            End::Unknown("no change that was tried has helped".to_owned()),
+        ))
+    }
+
+    /// The plan for this pod and its helpers alone, with these changes, and with the forced move.
+    fn trial(&self, pod: &Pod, changes: &[Change], known: Known<'_>) -> Result<Self, Vec<Call>> {
+        let mut force = self.context.config.settings.force.clone().unwrap_or_default();
+        force
+            .drivers
+            .extend(changes.iter().filter_map(|change| match change {
+                Change::ListDriver(driver) => Some(driver.clone()),
+                _ => None,
+            }));
+        let owns = |owner: &Pod, owned: &Pod| owned.owner.as_ref().is_some_and(|one| one.uid == owner.id.uid);
+        let mut changed = pod.clone();
+        changes
+            .iter()
+            .for_each(|change| change.apply_to_pod(&mut changed));
+        let related = self
+            .facts
+            .listed()
+            .iter()
+            .filter(|other| other.id != pod.id && (owns(other, pod) || owns(pod, other)));
+        let pods: Vec<Pod> = related.cloned().chain([changed]).collect();
+
+        let (mut trial, mut missing) = (Self::new(&self.incident.node).with_force(force), Vec::new());
+        loop {
+            let requests = trial.take_requests();
+            if requests.is_empty() {
+                return if missing.is_empty() {
+                    Ok(trial)
+                } else {
+                    Err(missing)
+                };
+            }
+            for request in requests {
+                let outcome = match request.call {
+                    Call::Read(Read::PodsOn { .. }) => Some(Outcome::Done(Answer::Pods(pods.clone()))),
+                    _ => known(&request.call),
+                };
+                match outcome {
+                    Some(Outcome::Done(mut answer)) => {
+                        changes
+                            .iter()
+                            .for_each(|change| change.apply_to_answer(&mut answer));
+                        trial.handle_answer(request.id, Outcome::Done(answer));
+                    }
+                    Some(failed) => trial.handle_answer(request.id, failed),
+                    None => missing.push(request.call),
+                }
+            }
+        }
+    }
+
+    fn assessed(&self, pod: &Pod) -> Option<AssessedPod> {
+        self.coverage()
+            .0
+            .into_iter()
+            .find(|assessed| assessed.pod.id == pod.id)
+    }
+
+    fn towards_move(&self, pod: &Pod) -> Next {
+        let reason = match self.action(pod) {
+            Some(PodAction::Stay(reason)) => reason,
+            Some(PodAction::HandOver(_) | PodAction::Delete(_)) => return Next::End(End::Reached),
+            None => return Next::End(End::Needless),
+        };
+        match self.assessed(pod).map(|assessed| assessed.role) {
+            Some(Role::Waits) => Next::End(End::Proof),
+            Some(Role::Held(gap)) => against_gap(&gap, pod),
+            _ => against_reason(reason, pod),
+        }
+    }
+
+    fn towards_no_block(&self, pod: &Pod) -> Next {
+        let gap = self
+            .assessed(pod)
+            .and_then(|assessed| self.blocking_gap(&assessed));
+        gap.map_or(Next::End(End::Reached), |gap| against_gap(&gap, pod))
+    }
+
+    /// Why a pod blocks the proof that its node is set up for: Gate where a gate is wanted, and otherwise Storage.
+    fn blocking_gap(&self, assessed: &AssessedPod) -> Option<Gap> {
+        match &assessed.cover {
+            _ if self.wants_gate() => assessed.gate_gap(),
+            Cover::Missing(gap) => Some(gap.clone()),
+            Cover::Revoked | Cover::Allowed | Cover::Harmless => None,
+        }
+    }
+}
+
+/// Whether nobody wants such a pod to move, or the plan already names the right that it lacks.
+const fn is_needless(reason: StayReason) -> bool {
+    reason.needs_no_replacement() || matches!(reason, StayReason::NamespaceUnreadable)
+}
+
+fn against_reason(reason: StayReason, pod: &Pod) -> Next {
+    let never = |why: &str| Next::End(End::Never(why.to_owned()));
+    let has_template = (pod.owner.as_ref()).is_some_and(|owner| !owner.is_custom() && !owner.is_pod());
+    match reason {
+        _ if is_needless(reason) => Next::End(End::Needless),
+        StayReason::OptedOut => Next::Try(Change::OptIn),
+        StayReason::NamespaceOptedOut => Next::Try(Change::OptNamespaceIn),
+        StayReason::NamespaceObserved => Next::Try(Change::EnforceNamespace),
+        StayReason::ToleratesTaint => Next::Try(Change::RespectTaint),
+        StayReason::ToleratesUnreachable => Next::Try(Change::LimitToleration),
+        StayReason::DataOnHost => Next::Try(Change::Consent(ForceConsent::True)),
+        StayReason::BoundToHost if has_template => Next::Try(Change::Unbind),
+        StayReason::BoundToHost => never("its controller has bound it to this host"),
+        StayReason::VolumeOnHost => never("its data is on this host"),
+        StayReason::NoController => never("only a controller, such as a Deployment, would create it again"),
+        StayReason::Job => never("stewards leave the pods of a Job to Kubernetes"),
+        _ => never("no proof moves it"),
+    }
+}
+
+fn against_gap(gap: &Gap, pod: &Pod) -> Next {
+    match gap {
+        Gap::Stays(reason) => against_reason(*reason, pod),
+        Gap::HostPath(_) | Gap::StartsEmpty => Next::Try(Change::Consent(ForceConsent::True)),
+        Gap::HostNetwork => Next::Try(Change::LeaveHostNetwork),
+        Gap::SharedDisk(_) => Next::Try(Change::Consent(ForceConsent::Gate)),
+        Gap::Unlisted { driver, .. } => Next::Try(Change::ListDriver(driver.clone())),
+        // A missing right or file is no reason to accept a second writer.
+        Gap::Unreadable(_) | Gap::NotInstalled(_) | Gap::NotAttached(_) => {
+            Next::End(End::Unknown(gap.to_string()))
+        }
+        Gap::NoVolume | Gap::NoClaim | Gap::NoDriver(_) | Gap::ManyNodes(_) | Gap::NotWaived(_) => {
+            Next::Try(Change::Consent(ForceConsent::Always))
+        }
+    }
+}
+
+/// The changes as the end of a sentence.
+fn if_you(changes: &[Change]) -> String {
+    let changes: Vec<String> = changes.iter().map(Change::to_string).collect();
+    if changes.is_empty() {
+        return String::new();
+    }
+    format!(" if you {}", changes.join(", and "))
+}

@@ -1,0 +1,656 @@
+//! The pods of a dead node. Each one is handed over to its Deployment, deleted after a confirmation, or stays for a named
+//! reason. All that may be changed are marked: those that get a replacement at once, the others after the confirmation.
+//!
+//! A list shows the pods, and each step sends the writes that they still need. After a failed write, the next list
+//! shows what has come of it. The pauses between these lists grow. When each pod has its result, two more lists find
+//! the pods that Kubernetes has assigned late.
+
+pub(super) mod facts;
+mod handover_steps;
+pub(super) mod handovers;
+pub(super) mod rebalance;
+pub(super) mod restore;
+mod siblings;
+pub(super) mod stuck;
+mod summary;
+mod work;
+pub(super) mod writes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::api::{RequestId, RequiredVerdict};
+use crate::context::Context;
+use crate::decide::action::{DeleteWait, PodAction, StayReason};
+use crate::decide::policy;
+use crate::incident::Step;
+use crate::node::failed_node::FailedNode;
+use crate::pods::facts::{LIST_VALID, PodFacts};
+use crate::pods::summary::Summary;
+use crate::pods::work::{PodWork, Write};
+use crate::purpose::{FactCall, PodWrite};
+use crate::schedule::{self, BUDGET_KEPT};
+use crate::stores::webhooks::NeededWebhook;
+use crate::suspects;
+use detector_core::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS};
+use detector_core::time::Instant;
+use detector_core::verdict::Verdict;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::Node;
+use detector_k8s::objects::ledger::Progress;
+use detector_k8s::objects::webhook::Admission;
+use detector_k8s::read::Answer;
+use detector_k8s::reply::Outcome;
+
+/// No pod is handed over or deleted on the basis of an older list. A normal wait for a confirmation is shorter.
+const DECISION_VALID: Duration = Duration::from_secs(15);
+
+/// Longest time after the verdict for which replacements wait for a webhook that has died with the node.
+const WEBHOOK_WAIT: Duration = Duration::from_secs(30);
+
+/// A webhook that still has other backends is safe to call after this time. By then, the agents have ended the API
+/// server's connections to the dead one. It only delays pods that would silently miss a mutation.
+const CONNECTIONS_END: Duration = Duration::from_millis(200);
+
+/// The pods of one node, and this steward's work on them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodePods {
+    pub(crate) facts: PodFacts,
+    /// UIDs of the pods that are known to have opted out, now or in an earlier list. Their endpoints are left alone.
+    opted_out: BTreeSet<String>,
+    /// Backends of webhooks come first. The rest is sorted by owner, so that Kubernetes changes an EndpointSlice once,
+    /// and not once per pod.
+    pods: Vec<PodWork>,
+    /// The last list that `pods` has taken in.
+    list: Option<RequestId>,
+    /// When the pods are listed again, as something has failed.
+    retry_at: Option<Instant>,
+    /// Number of such lists since nothing was left to do.
+    retries: u32,
+    /// When the work on the pods of the dead node began.
+    started_at: Option<Instant>,
+    /// When the API server last accepted a handover.
+    handed_over_at: Instant,
+    /// When each pod first had its result or only waited, and the number of [`LATE_PODS`] that were listed since.
+    settled: Option<(Instant, usize)>,
+    is_finished: bool,
+    summary: Summary,
+}
+
+impl NodePods {
+    /// UIDs of the pods whose endpoints are left alone.
+    pub(crate) const fn opted_out(&self) -> &BTreeSet<String> {
+        &self.opted_out
+    }
+
+    /// Whether this steward has got a replacement for the pod with this UID.
+    pub(crate) fn is_replaced(&self, uid: &str) -> bool {
+        self.pods
+            .iter()
+            .any(|work| work.is_replaced && work.pod.id.uid == uid)
+    }
+
+    /// Whether the pods were listed, and no mark is missing.
+    pub(crate) fn are_marked(&self) -> bool {
+        self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark == Write::Over))
+    }
+
+    /// Whether a mark waits for the confirmation, or for the time that an operator gets.
+    pub(crate) fn has_deferred_marks(&self, node: &FailedNode, now: Instant) -> bool {
+        self.pods.iter().any(|work| work.is_mark_deferred(node, now))
+    }
+
+    /// Handles that the node has become dead, or is heard again. Its pods are read again.
+    pub(crate) fn reconsider(&mut self, now: Instant) {
+        if self.list.is_some() {
+            self.facts.take_list();
+            (self.retry_at, self.started_at) = (Some(now), None);
+        }
+    }
+
+    /// Repeats the writes that have failed or hang, without a pause.
+    pub(crate) fn try_again(&mut self, node: &FailedNode, context: &mut Context) {
+        for work in &mut self.pods {
+            if context.cancel_hanging(node.incident.subject, &work.call(PodWrite::HandOver)) {
+                (work.replace, work.known_since) = (Write::Failed, context.last_call());
+            }
+        }
+        if self.retry_at.is_some() || self.pods.iter().any(PodWork::has_failed) {
+            (self.retry_at, self.retries) = (Some(context.now), 0);
+        }
+    }
+
+    /// Sends all that is due, except deletes. The node has the taint. `last_endpoints` are the UIDs of the pods whose
+    /// Services have no other.
+    pub(crate) fn step(
+        &mut self,
+        last_endpoints: &BTreeSet<String>,
+        node: &mut FailedNode,
+        context: &mut Context,
+    ) {
+        let has_budget = context.ledger.has_death_budget(node.incident.subject);
+        if node.is_dead() && has_budget && self.started_at.is_none() {
+            self.started_at = Some(context.now);
+            node.progress = node.progress.max(Progress::Tainted);
+        }
+        let is_dead = node.is_dead() && self.started_at.is_some();
+        if self.is_finished || !(is_dead || node.verdict() == Some(Verdict::Deaf)) {
+            return;
+        }
+        self.take_in_list(node, context);
+        self.decide(is_dead, node, context);
+        let is_replacing = is_dead && has_budget && self.has_replacements_due(node, context);
+        if is_replacing && !self.is_list_valid(context.now) {
+            self.retry_at.get_or_insert(context.now);
+        } else if is_replacing {
+            self.hand_over(node, context);
+        }
+        self.mark(is_dead, last_endpoints, node, context);
+        self.list_if_due(node, context);
+        if is_dead {
+            self.note_progress(node, context);
+        }
+    }
+
+    fn is_list_valid(&self, now: Instant) -> bool {
+        self.facts
+            .listed_as()
+            .is_some_and(|(_, at)| now.since(at) < DECISION_VALID)
+    }
+
+    /// Brings `pods` up to date with a new list.
+    fn take_in_list(&mut self, node: &FailedNode, context: &Context) {
+        let is_new = |&(list, at): &(RequestId, Instant)| {
+            self.list != Some(list) && context.now.since(at) < LIST_VALID
+        };
+        let Some((list, _)) = self.facts.listed_as().filter(is_new) else {
+            return;
+        };
+        self.list = Some(list);
+        let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
+        let known = std::mem::take(&mut self.pods).into_iter();
+        let mut known: BTreeMap<_, _> = known.map(|work| (work.pod.id.uid.clone(), work)).collect();
+        for pod in self.facts.listed() {
+            self.pods.push(match known.remove(&pod.id.uid) {
+                Some(mut work) => {
+                    work.handle_listed(pod, list, context.now);
+                    work
+                }
+                None => PodWork::new(pod.clone(), backends.contains(&pod.id.uid), context.now),
+            });
+        }
+        self.pods.sort_by_cached_key(|work| {
+            let id = work.pod.id.clone();
+            (
+                !work.serves_webhook,
+                id.namespace,
+                work.pod.owner.clone(),
+                id.name,
+            )
+        });
+    }
+
+    /// Decides about each pod whose facts are there, and notes the results that need no write.
+    fn decide(&mut self, is_dead: bool, node: &FailedNode, context: &mut Context) {
+        if is_dead {
+            let open = self.pods.iter().filter(|work| work.replace == Write::Due);
+            suspects::note_death(open.map(|work| &work.pod), node, context);
+        }
+        for work in &mut self.pods {
+            if work.is_undecided()
+                && let Some(action) = self.facts.decide(
+                    &work.pod,
+                    !work.is_handover_refused,
+                    node.incident.subject,
+                    context,
+                )
+            {
+                work.decide(action);
+            }
+            if !is_dead || work.replace != Write::Due {
+                continue;
+            }
+            if policy::has_replacement(&work.pod) {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                if work.was_offered {
+                    // The handover has arrived, and only its answer was lost.
+                    let deployment = work.pod.owner.clone().unwrap_or_default();
+                    self.summary.note_handover(work.pod.id.clone(), deployment);
+                }
+                // The steward that handed it over may have died before it could report that.
+                let of_this_death = context
+                    .ledger
+                    .get(node.incident.subject)
+                    .map(|entry| entry.incident);
+                let handover = work.pod.handover.as_ref();
+                if work.was_offered || handover.map(|handover| handover.incident) == of_this_death {
+                    context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
+                    suspects::note_move(&work.pod, node, context);
+                }
+            } else if let Some(suspect) = work
+                .is_open()
+                .then(|| suspects::held(&work.pod, node, context))
+                .flatten()
+            {
+                (work.replace, work.action) = (Write::Over, Some(PodAction::Stay(StayReason::Suspect)));
+                let reason = format!("{}: {suspect}", StayReason::Suspect.text());
+                record_stay(work, &reason, node, context);
+                self.summary.note_suspect(work.pod.id.clone(), suspect);
+            } else if work.cannot_be_deleted() {
+                work.replace = Write::Over;
+            } else if let Some(PodAction::Stay(reason)) = work.action {
+                work.replace = Write::Over;
+                self.summary.note_spared(reason);
+                record_stay(work, reason.text(), node, context);
+            } else if let Some(PodAction::Delete(reason)) = &work.action
+                // The row of a refused handover has the more useful reason.
+                && !work.is_handover_refused
+                && let Some(text) = reason.wait().text()
+                && !std::mem::replace(&mut work.is_wait_reported, true)
+            {
+                record_stay(work, text, node, context);
+            }
+        }
+    }
+
+    /// The webhooks for which replacements wait now.
+    fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
+        // In a dry run, the backend gets no replacement either.
+        if context.now >= node.failed_at + WEBHOOK_WAIT || context.is_dry_run_on(node.incident.subject) {
+            return Vec::new();
+        }
+        let are_connections_over = self
+            .started_at
+            .is_some_and(|at| context.now >= at + CONNECTIONS_END);
+        let mut needed = context
+            .webhooks
+            .needed_on(&node.incident.node, &self.opted_out, &context.slices);
+        needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
+        needed
+    }
+
+    /// Whether the replacement of this pod must pass one of these webhooks. Their own backends wait for none.
+    fn waits_for(&self, webhooks: &[NeededWebhook<'_>], work: &PodWork) -> bool {
+        let namespace = self.facts.labels_of(&work.pod.id.namespace);
+        let matches = |needed: &NeededWebhook<'_>| {
+            needed
+                .webhook
+                .matches(Admission::NEW_POD, Some(&work.pod.labels), namespace)
+        };
+        !work.serves_webhook && webhooks.iter().any(matches)
+    }
+
+    /// Positions of the pods whose handover is due.
+    fn due_handovers(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
+        self.due(PodWork::needs_handover, node, context)
+    }
+
+    /// Positions of the pods that are deleted if a confirmation finds the node dead now.
+    fn due_deletes(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
+        if context.is_quorum_reduced(node.incident.subject) {
+            return Vec::new();
+        }
+        self.due(
+            |work| work.needs_delete() && context.now >= delete_due(work, node, context),
+            node,
+            context,
+        )
+    }
+
+    fn due(&self, is_due: impl Fn(&PodWork) -> bool, node: &FailedNode, context: &Context) -> Vec<usize> {
+        let mut due: Vec<_> = self
+            .pods
+            .iter()
+            .enumerate()
+            .filter(|(_, work)| is_due(work))
+            .collect();
+        if !due.is_empty() {
+            let webhooks = self.awaited_webhooks(node, context);
+            due.retain(|(_, work)| !self.waits_for(&webhooks, work));
+        }
+        due.into_iter().map(|(position, _)| position).collect()
+    }
+
+    fn has_replacements_due(&self, node: &FailedNode, context: &Context) -> bool {
+        !self.due_handovers(node, context).is_empty() || !self.due_deletes(node, context).is_empty()
+    }
+
+    fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
+        for position in self.due_handovers(node, context) {
+            if let Some(work) = self.pods.get_mut(position)
+                && let Some(PodAction::HandOver(deployment)) = &work.action
+            {
+                suspects::note_move(&work.pod, node, context);
+                writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
+                (work.replace, work.was_offered) = (Write::Sent(context.now), true);
+            }
+        }
+    }
+
+    /// Sends the marks that are due. Without them, Kubernetes would set the endpoints to ready again after a second.
+    fn mark(
+        &mut self,
+        is_dead: bool,
+        last_endpoints: &BTreeSet<String>,
+        node: &FailedNode,
+        context: &mut Context,
+    ) {
+        let required = if is_dead {
+            RequiredVerdict::Dead
+        } else {
+            RequiredVerdict::NeedsRemediation
+        };
+        let is_fenced = context
+            .nodes
+            .get(node.incident.subject)
+            .is_some_and(Node::is_fenced);
+        for work in &mut self.pods {
+            if is_fenced && work.is_mark_deferred(node, context.now) {
+                // The forced move has marked the pod. By the end of the wait, its name may be that of its successor.
+                work.waive_mark();
+            }
+            work.is_last_endpoint = last_endpoints.contains(&work.pod.id.uid);
+            if node.is_confirmed() {
+                work.complete_mark();
+            }
+            if context.now >= work.mark_due(self.handed_over_at, node) {
+                let form = work.start_mark(node.is_confirmed(), context.now);
+                let purpose = work.call(PodWrite::Mark);
+                writes::mark(&work.pod, form, required, purpose.into(), &node.incident, context);
+            }
+        }
+    }
+
+    /// Whether pods wait only for a confirmation.
+    pub(crate) fn may_delete(&self, node: &FailedNode, context: &Context) -> bool {
+        !self.is_finished
+            && self.is_list_valid(context.now)
+            && context.ledger.has_death_budget(node.incident.subject)
+            && !self.due_deletes(node, context).is_empty()
+    }
+
+    /// Sends the deletes that are due. A confirmation allows them until `not_after`.
+    pub(crate) fn delete(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
+        let may_be_late = context.has_kubernetes_noticed(node.incident.subject, node.failed_at);
+        for position in self.due_deletes(node, context) {
+            if let Some(work) = self.pods.get_mut(position) {
+                work.replace = Write::Sent(context.now);
+                suspects::note_move(&work.pod, node, context);
+                let purpose = work.call(PodWrite::Delete);
+                writes::delete(
+                    &work.pod,
+                    may_be_late,
+                    not_after,
+                    purpose.into(),
+                    &node.incident,
+                    context,
+                );
+            }
+        }
+    }
+
+    /// When a list asks again for the facts that are still missing.
+    fn undecided_until(&self) -> Option<Instant> {
+        let (_, listed_at) = self.facts.listed_as()?;
+        let pause = schedule::retry_pause(self.retries).max(LIST_VALID);
+        self.pods
+            .iter()
+            .any(PodWork::is_undecided)
+            .then(|| listed_at + pause)
+    }
+
+    /// When the next of the lists for late pods is due.
+    fn late_list_at(&self) -> Option<Instant> {
+        let (since, lists) = self.settled?;
+        LATE_PODS.get(lists).map(|&wait| since + wait)
+    }
+
+    fn list_if_due(&mut self, node: &FailedNode, context: &mut Context) {
+        if self.facts.is_listing() {
+            return;
+        }
+        if self.pods.iter().any(PodWork::has_failed) {
+            self.retry_later(context.now);
+        }
+        if self.undecided_until().is_some_and(|at| context.now >= at) {
+            self.retry_at.get_or_insert(context.now);
+        }
+        let is_first = self.list.is_none() && self.retry_at.is_none();
+        let is_retry = self.retry_at.take_if(|at| context.now >= *at).is_some();
+        let is_late = self.late_list_at().is_some_and(|at| context.now >= at);
+        self.retries = self.retries.saturating_add(is_retry.into());
+        if let Some((_, lists)) = self.settled.as_mut().filter(|_| is_late) {
+            *lists += 1;
+        }
+        if is_first || is_retry || is_late {
+            self.facts.list(&node.incident, context);
+        }
+    }
+
+    /// Schedules the list after which failed calls are repeated.
+    fn retry_later(&mut self, now: Instant) {
+        self.retry_at
+            .get_or_insert(now + schedule::retry_pause(self.retries.saturating_add(1)));
+    }
+
+    fn note_progress(&mut self, node: &mut FailedNode, context: &mut Context) {
+        if self.list.is_none() || self.facts.is_listing() {
+            return;
+        }
+        if !self.pods.iter().any(PodWork::is_busy) {
+            self.summary.report_handovers(&node.incident, context);
+        }
+        if node.is_confirmed() {
+            self.summary.report_suspects(&node.incident, context);
+        }
+        let now = context.now;
+        // Until then, only this steward's patches keep the endpoints out. So the next steward must take over quickly.
+        let are_marked = self
+            .pods
+            .iter()
+            .all(|work| matches!(work.mark, Write::Over | Write::Failed));
+        if are_marked {
+            node.progress = node.progress.max(Progress::Marked);
+        }
+        if self.retry_at.is_some() || !self.pods.iter().all(|work| is_settled(work, node, context)) {
+            return;
+        }
+        self.retries = 0;
+        self.settled.get_or_insert((now, 0));
+        if self.pods.iter().all(|work| work.replace == Write::Over) {
+            self.summary.report_once(&node.incident, context);
+        }
+        if !are_marked || !node.is_confirmed() {
+            return;
+        }
+        node.progress = node.progress.max(Progress::Deleted);
+        if self.late_list_at().is_none() && self.pods.iter().all(PodWork::is_finished) {
+            self.is_finished = true;
+            node.progress = node.progress.max(Progress::Done);
+            context.record(&node.incident, Step::Closed, now);
+        }
+    }
+
+    /// Gives up the deletes, as no confirmation succeeds. The pods keep their marks, and other dead nodes can use the
+    /// budget.
+    pub(crate) fn leave_to_kubernetes(&mut self, node: &FailedNode, context: &mut Context) {
+        if self.pods.iter().any(PodWork::needs_delete) {
+            let note =
+                "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
+            context.alarm(format!("{}: {note}", node.incident.node));
+            context.create_event(&node.incident, true, "PodsLeft", note.to_owned());
+            for work in self.pods.iter_mut().filter(|work| work.needs_delete()) {
+                work.replace = Write::Over;
+            }
+        }
+    }
+
+    /// Until when the node keeps its place in the budget, even if no write is due.
+    fn budget_kept_until(&self) -> Option<Instant> {
+        let settled_at = self.settled.map(|(since, _)| since);
+        self.started_at
+            .map(|started_at| started_at.max(settled_at.unwrap_or_default()) + BUDGET_KEPT)
+    }
+
+    /// Whether no handover or delete is due or under way, so that another node can have the place in the budget.
+    pub(crate) fn is_waiting(&self, node: &FailedNode, context: &Context) -> bool {
+        let waits_for_reboot = node.is_in_reboot_grace(context.now) && node.progress >= Progress::Marked;
+        self.budget_kept_until()
+            .is_some_and(|until| context.now >= until || waits_for_reboot)
+            && !self
+                .pods
+                .iter()
+                .any(|work| work.needs_budget_until().is_some_and(|until| context.now < until))
+            && !self.has_replacements_due(node, context)
+    }
+
+    /// Handles the answer to a read.
+    pub(crate) fn handle_fact(
+        &mut self,
+        call: FactCall,
+        outcome: Outcome,
+        node: &FailedNode,
+        context: &mut Context,
+    ) {
+        if !self.facts.handle_answer(call, outcome, &node.incident, context) {
+            self.retry_later(context.now);
+        }
+        self.opted_out.extend(self.facts.opted_out());
+    }
+
+    /// Handles the answer to a write to the pod with this UID.
+    pub(crate) fn handle_write(
+        &mut self,
+        write: PodWrite,
+        uid: &str,
+        outcome: Outcome,
+        node: &FailedNode,
+        context: &mut Context,
+    ) {
+        // A later list may have shown that the pod is gone.
+        let Some(work) = self.pods.iter_mut().find(|work| work.pod.id.uid == uid) else {
+            return;
+        };
+        work.known_since = context.last_call();
+        match (write, outcome) {
+            (_, Outcome::Missing) => {
+                work.replace = Write::Over;
+                work.waive_mark();
+            }
+            (PodWrite::Mark, Outcome::Done(answer)) => {
+                work.handle_written_mark(context.now);
+                // A dry run has no new state.
+                if let Answer::Pod(pod) = answer {
+                    work.has_own_mark |= node.is_dead();
+                    if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
+                        // The mark has overtaken the handover, which can only end in a conflict now.
+                        let handover = work.call(PodWrite::HandOver);
+                        context.cancel(node.incident.subject, |call| *call == handover);
+                        work.replace = Write::Due;
+                    }
+                    work.set_state(*pod);
+                }
+            }
+            (PodWrite::Mark, Outcome::Refused(_)) => work.handle_refused_mark(),
+            (PodWrite::Mark, Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale) => {
+                work.mark = Write::Failed;
+            }
+            (PodWrite::HandOver, Outcome::Done(answer)) => {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                self.handed_over_at = context.now;
+                let deployment = match (answer, &work.action) {
+                    (_, Some(PodAction::HandOver(deployment))) => Some(deployment.clone()),
+                    (Answer::Pod(pod), _) => pod.owner,
+                    _ => None,
+                };
+                self.summary
+                    .note_handover(work.pod.id.clone(), deployment.unwrap_or_default());
+            }
+            (PodWrite::HandOver, Outcome::Refused(_)) => {
+                (work.replace, work.action, work.is_handover_refused) = (Write::Due, None, true);
+            }
+            (PodWrite::Delete, Outcome::Done(_)) => {
+                (work.replace, work.is_replaced) = (Write::Over, true);
+                work.waive_mark();
+                self.summary.note_delete();
+            }
+            (PodWrite::Delete, Outcome::Refused(_)) => work.replace = Write::Over,
+            // The pod has changed, or its state is not known. A handover that got no answer never turns into a delete.
+            (
+                PodWrite::HandOver | PodWrite::Delete,
+                Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale,
+            ) => {
+                work.replace = Write::Failed;
+            }
+        }
+    }
+
+    /// When the next step is due. Other steps follow an answer.
+    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
+        if self.is_finished {
+            return Instant::NEVER;
+        }
+        let of_node = [
+            self.retry_at,
+            self.late_list_at(),
+            self.budget_kept_until(),
+            self.undecided_until(),
+            self.started_at.map(|at| at + CONNECTIONS_END),
+            Some(node.failed_at + WEBHOOK_WAIT),
+        ];
+        let marks = self
+            .pods
+            .iter()
+            .map(|work| work.mark_due(self.handed_over_at, node));
+        let deletes = self.pods.iter().filter(|work| work.needs_delete());
+        let deletes = deletes.map(|work| delete_due(work, node, context));
+        let budget = self.pods.iter().filter_map(PodWork::needs_budget_until);
+        context.first_timer(
+            of_node
+                .into_iter()
+                .flatten()
+                .chain(marks)
+                .chain(budget)
+                .chain(deletes),
+        )
+    }
+}
+
+/// Records why a pod gets no replacement, or none yet.
+fn record_stay(work: &PodWork, reason: &str, node: &FailedNode, context: &mut Context) {
+    let step = Step::Spared {
+        pod: work.pod.id.to_string(),
+        reason: reason.to_owned(),
+    };
+    context.record(&node.incident, step, context.now);
+}
+
+/// Whether a pod has its result, or only waits: for the time of its mark, or for a delete that comes later than the first
+/// confirmation.
+fn is_settled(work: &PodWork, node: &FailedNode, context: &Context) -> bool {
+    let is_deleted_late = || {
+        let first = node.confirmation_due(&context.config.profile);
+        work.replace == Write::Due
+            && matches!(work.action, Some(PodAction::Delete(_)))
+            && delete_due(work, node, context) > first.max(context.now)
+    };
+    (work.mark == Write::Over || work.is_mark_deferred(node, context.now))
+        && (work.replace == Write::Over || is_deleted_late())
+}
+
+/// When the confirmation for the delete of this pod may start.
+fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
+    let due = node.confirmation_due(&context.config.profile);
+    let Some(PodAction::Delete(reason)) = &work.action else {
+        return Instant::NEVER;
+    };
+    match reason.wait() {
+        DeleteWait::Confirmation => due,
+        DeleteWait::TenSeconds => due.max(node.failed_at + CONFIRMATION_WAIT_MAX),
+        DeleteWait::Kubernetes if context.has_kubernetes_noticed(node.incident.subject, node.failed_at) => {
+            due
+        }
+        // After this time, the next state of the Node ends the wait.
+        DeleteWait::Kubernetes => context.timer(node.failed_at + schedule::KUBERNETES_NOTICES_AFTER),
+    }
+}

@@ -1,0 +1,254 @@
+//! Moves pods back to a node that has lost them in a long outage. Kubernetes leaves them where they were moved.
+//!
+//! The first steward evicts one pod after another from the nodes that took the load, by the Eviction API, so
+//! PodDisruptionBudgets hold. The scheduler usually puts the replacement on the emptiest node, which is the returned
+//! one. If it does not, the rest stays. This is off by default. A steward that restarts forgets which pods a node has
+//! lost.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::api::RequiredVerdict;
+use crate::context::{Context, Incident};
+use crate::purpose::Purpose;
+use detector_core::identity::{BootId, IncidentId};
+use detector_core::time::Instant;
+use detector_core::verdict::Verdict;
+use detector_k8s::call::Call;
+use detector_k8s::objects::ledger::Progress;
+use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
+
+/// Pause between two looks at the pods, for example until a replacement is ready.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// Pause after an eviction that was refused.
+const REFUSED_PAUSE: Duration = Duration::from_mins(1);
+
+/// After this time, pods stay where they are.
+const MEMORY: Duration = Duration::from_hours(24);
+
+/// A set of pods is left alone if it is not ready for this time.
+const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
+
+/// Pods of one ReplicaSet.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct PodSet {
+    namespace: String,
+    owner: Owner,
+}
+
+/// The set of pods that is balanced now.
+#[derive(Clone, Debug)]
+struct Balancing {
+    node: String,
+    set: PodSet,
+    /// Number of these pods on the returned node before the last eviction.
+    had: Option<usize>,
+    /// When all pods were ready last.
+    ready_at: Instant,
+    is_busy: bool,
+}
+
+/// The pods that nodes have lost, and the work on them.
+#[derive(Debug, Default)]
+pub(crate) struct Rebalancer {
+    /// By node and UID, and when the last one was lost.
+    lost: BTreeMap<String, (Instant, BTreeMap<String, PodSet>)>,
+    current: Option<Balancing>,
+    next_at: Instant,
+}
+
+impl Rebalancer {
+    /// Notes a pod that was handed over and is now deleted.
+    pub(crate) fn note(&mut self, pod: &Pod, context: &Context) {
+        let is_lost = pod.terminating && context.config.settings.rebalances;
+        if let Some(handover) = pod.handover.as_ref().filter(|_| is_lost) {
+            let set = PodSet {
+                namespace: pod.id.namespace.clone(),
+                owner: handover.owner.clone(),
+            };
+            let (lost_at, lost) = self.lost.entry(pod.node.clone()).or_default();
+            *lost_at = context.now;
+            lost.insert(pod.id.uid.clone(), set);
+        }
+    }
+
+    /// When the next step is due.
+    pub(crate) fn deadline(&self) -> Instant {
+        if self.lost.is_empty() {
+            Instant::NEVER
+        } else {
+            self.next_at
+        }
+    }
+
+    /// Lists the pods of the current set, if that is due.
+    pub(crate) fn advance(&mut self, context: &mut Context) {
+        if context.now < self.deadline() {
+            return;
+        }
+        self.next_at = context.now + PAUSE;
+        self.lost
+            .retain(|_, (lost_at, _)| context.now.since(*lost_at) < MEMORY);
+        // An eviction must not add to the load of a death.
+        let is_busy = context
+            .ledger
+            .entries()
+            .iter()
+            .any(|entry| entry.progress != Progress::Done);
+        if context.is_dry_run() || context.rank != 0 || is_busy {
+            return;
+        }
+        if self.current.is_none() {
+            self.current = self.choose(context);
+        }
+        let Some(current) = self.current.as_mut().filter(|current| !current.is_busy) else {
+            return;
+        };
+        current.is_busy = true;
+        let namespace = current.set.namespace.clone();
+        let incident = incident(&current.node, context);
+        context.send(
+            &incident,
+            None,
+            Call::Read(Read::PodsIn { namespace }),
+            Purpose::Rebalance,
+        );
+    }
+
+    /// Chooses a set of pods whose node is healthy again.
+    fn choose(&self, context: &Context) -> Option<Balancing> {
+        let is_back = |node: &String| {
+            let subject = context.nodes.find(node);
+            subject.is_some_and(|subject| {
+                let verdict = context.verdicts.get(subject);
+                verdict.is_some_and(|(_, verdict)| verdict == Verdict::Alive)
+            })
+        };
+        let (node, (_, lost)) = self.lost.iter().find(|(node, _)| is_back(node))?;
+        Some(Balancing {
+            node: node.clone(),
+            set: lost.values().next()?.clone(),
+            had: None,
+            ready_at: context.now,
+            is_busy: false,
+        })
+    }
+
+    /// Handles the answer to a list or an eviction.
+    pub(crate) fn handle_answer(&mut self, outcome: &Outcome, context: &mut Context) {
+        let Some(current) = &mut self.current else {
+            return;
+        };
+        current.is_busy = false;
+        let Outcome::Done(Answer::Pods(pods)) = outcome else {
+            if !matches!(outcome, Outcome::Done(_)) {
+                // The PodDisruptionBudget may allow the eviction later.
+                current.had = None;
+                self.next_at = context.now + REFUSED_PAUSE;
+            }
+            return;
+        };
+        let of_set = |pod: &&Pod| {
+            !pod.terminating
+                && pod
+                    .owner
+                    .as_ref()
+                    .is_some_and(|owner| owner.uid == current.set.owner.uid)
+        };
+        let pods: Vec<&Pod> = pods.iter().filter(of_set).collect();
+        if pods.iter().any(|pod| !pod.ready) {
+            if context.now.since(current.ready_at) >= GIVE_UP_AFTER {
+                self.finish();
+            }
+            return;
+        }
+        current.ready_at = context.now;
+        let lost = self.lost.get(&current.node);
+        let wanted = lost.map_or(0, |(_, lost)| {
+            lost.values().filter(|set| **set == current.set).count()
+        });
+        match evicted_pod(&pods, &current.node, wanted, current.had) {
+            Some((pod, had)) => {
+                (current.had, current.is_busy) = (Some(had), true);
+                let incident = incident(&current.node, context);
+                let guard = incident.guard(RequiredVerdict::Exactly(Verdict::Alive), Instant::NEVER);
+                let call = Call::Evict { pod: pod.id.clone() };
+                context.send(&incident, Some(guard), call, Purpose::Evict);
+            }
+            None => self.finish(),
+        }
+    }
+
+    /// Forgets the current set.
+    fn finish(&mut self) {
+        if let Some(current) = self.current.take()
+            && let Some((_, lost)) = self.lost.get_mut(&current.node)
+        {
+            lost.retain(|_, set| *set != current.set);
+            if lost.is_empty() {
+                self.lost.remove(&current.node);
+            }
+        }
+    }
+}
+
+fn incident(node: &str, context: &Context) -> Incident {
+    let subject = context.nodes.find(node).unwrap_or_default();
+    context.incident(IncidentId(0), subject, BootId(0))
+}
+
+/// The pod to evict next, and the number of pods on the returned node. None: nothing is left to do. `had` is this
+/// number before the last eviction. `wanted` is the number of pods that the node has lost.
+fn evicted_pod<'a>(
+    pods: &[&'a Pod],
+    node: &str,
+    wanted: usize,
+    had: Option<usize>,
+) -> Option<(&'a Pod, usize)> {
+    let mut by_node: BTreeMap<&str, Vec<&'a Pod>> = BTreeMap::new();
+    for pod in pods {
+        by_node.entry(&pod.node).or_default().push(pod);
+    }
+    let here = by_node.get(node).map_or(0, Vec::len);
+    let is_fruitless = had.is_some_and(|had| here <= had);
+    let fullest = by_node.values().max_by_key(|pods| pods.len())?;
+    let is_balanced = here >= wanted || fullest.len() <= here + 1;
+    if is_fruitless || is_balanced {
+        return None;
+    }
+    Some((*fullest.first()?, here))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pods(nodes: &[&str]) -> Vec<Pod> {
+        let pod = |node: &&str| Pod {
+            node: (*node).to_owned(),
+            ..Pod::default()
+        };
+        nodes.iter().map(pod).collect()
+    }
+
+    #[test]
+    fn evictions_restore_the_former_spread() {
+        for (nodes, had, evicted) in [
+            (["b", "b", "b", "b", "c", "c"], None, Some(("b", 0))),
+            (["a", "b", "b", "c", "c", "c"], Some(0), Some(("c", 1))),
+            (["a", "a", "b", "b", "c", "c"], Some(1), None),
+            (["a", "b", "b", "c", "c", "c"], Some(1), None),
+            (["b", "b", "b", "c", "c", "c"], Some(0), None),
+        ] {
+            let pods = pods(&nodes);
+            let all: Vec<&Pod> = pods.iter().collect();
+            let found = evicted_pod(&all, "a", 2, had);
+            let found = found.map(|(pod, here)| (pod.node.as_str(), here));
+            assert_eq!(found, evicted, "{nodes:?} {had:?}");
+        }
+    }
+}

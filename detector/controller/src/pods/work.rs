@@ -1,0 +1,292 @@
+//! The work on one pod of a dead node. It depends on no other pod.
+
+use std::time::Duration;
+
+use crate::api::RequestId;
+use crate::decide::action::{DeleteWait, PodAction, StayReason};
+use crate::decide::policy;
+use crate::node::failed_node::FailedNode;
+use crate::pods::writes::MarkForm;
+use crate::purpose::{NodeCall, PodWrite};
+use crate::schedule::{BUDGET_KEPT, MARK_VALID, OPERATOR_WAIT};
+use detector_core::time::Instant;
+use detector_k8s::objects::{Owner, Pod};
+
+/// The part of a mark that sets `ContainersReady=False`. The AWS Load Balancer Controller keeps a pod without it, and
+/// takes long to register one again. So it follows the confirmation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ContainersMark {
+    /// The pod lacks it.
+    Missing,
+    /// The mark in flight includes it.
+    Sent,
+    /// The pod has it.
+    Written,
+    /// The API server has refused a mark, or the pod gets no mark.
+    Waived,
+}
+
+/// State of one write to a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Write {
+    /// It is sent as soon as it is allowed.
+    Due,
+    /// It was sent at this time, and has no answer yet.
+    Sent(Instant),
+    /// It has failed, and is due again when the pod's state has been read.
+    Failed,
+    /// It has succeeded, is not needed, or was refused.
+    Over,
+}
+
+/// One pod, and the writes that it still needs.
+#[derive(Clone, Debug)]
+pub(super) struct PodWork {
+    /// The newest known state.
+    pub(super) pod: Pod,
+    /// Lists that were sent up to this call may be older than that state.
+    pub(super) known_since: RequestId,
+    /// The action for this state. None: it is not decided yet, or the pod has a replacement.
+    pub(super) action: Option<PodAction>,
+    /// The handover or the delete. For a pod that stays: the record of its reason.
+    pub(super) replace: Write,
+    pub(super) mark: Write,
+    pub(super) containers: ContainersMark,
+    /// When this steward learned of the mark.
+    pub(super) marked_at: Option<Instant>,
+    /// Whether a mark of this steward has arrived while the node was dead.
+    pub(super) has_own_mark: bool,
+    /// Whether this steward has sent a handover.
+    pub(super) was_offered: bool,
+    /// Whether the API server has refused the handover.
+    pub(super) is_handover_refused: bool,
+    /// Whether the incident says that its delete waits.
+    pub(super) is_wait_reported: bool,
+    /// Whether the pod has a replacement, or gets one.
+    pub(super) is_replaced: bool,
+    pub(super) serves_webhook: bool,
+    /// Whether one of its Services has no ready endpoint on another node.
+    pub(super) is_last_endpoint: bool,
+}
+
+impl PodWork {
+    /// Starts the work on a pod that a list shows.
+    pub(super) fn new(pod: Pod, serves_webhook: bool, now: Instant) -> Self {
+        let is_marked = pod.marked && !pod.ready;
+        Self {
+            containers: if is_marked && pod.containers_marked {
+                ContainersMark::Written
+            } else {
+                ContainersMark::Missing
+            },
+            pod,
+            known_since: RequestId(0),
+            action: None,
+            replace: Write::Due,
+            mark: if is_marked { Write::Over } else { Write::Due },
+            marked_at: is_marked.then_some(now),
+            has_own_mark: false,
+            was_offered: false,
+            is_handover_refused: false,
+            is_wait_reported: false,
+            is_replaced: false,
+            serves_webhook,
+            is_last_endpoint: false,
+        }
+    }
+
+    /// Whether nothing is left to do.
+    pub(super) fn is_finished(&self) -> bool {
+        (self.replace, self.mark) == (Write::Over, Write::Over) && self.containers != ContainersMark::Missing
+    }
+
+    /// Whether the first confirmation allows its delete.
+    fn is_deleted_first(&self) -> bool {
+        matches!(&self.action, Some(PodAction::Delete(reason)) if reason.wait() == DeleteWait::Confirmation)
+    }
+
+    /// Gives up the mark.
+    pub(super) const fn waive_mark(&mut self) {
+        (self.mark, self.containers) = (Write::Over, ContainersMark::Waived);
+    }
+
+    /// Makes the rest of its mark due. The node is confirmed. A mark changes the pod's version, so it waits for a handover
+    /// or delete in flight. A pod that is about to be deleted keeps the version of its first mark, so that the delete
+    /// fails if a living kubelet has written since.
+    pub(super) fn complete_mark(&mut self) {
+        let needs_version = match self.replace {
+            Write::Sent(_) => true,
+            Write::Due | Write::Failed => self.is_undecided() || self.is_deleted_first(),
+            Write::Over => false,
+        };
+        if self.mark == Write::Over && self.containers == ContainersMark::Missing && !needs_version {
+            self.mark = Write::Due;
+        }
+    }
+
+    /// Notes that its mark is sent, and returns its form.
+    pub(super) fn start_mark(&mut self, is_confirmed: bool, now: Instant) -> MarkForm {
+        self.mark = Write::Sent(now);
+        if self.containers == ContainersMark::Waived {
+            MarkForm::Plain
+        } else if is_confirmed {
+            self.containers = ContainersMark::Sent;
+            MarkForm::Complete
+        } else {
+            MarkForm::Undoable
+        }
+    }
+
+    /// Handles that the API server has accepted its mark.
+    pub(super) fn handle_written_mark(&mut self, now: Instant) {
+        (self.mark, self.marked_at) = (Write::Over, Some(now));
+        if self.containers == ContainersMark::Sent {
+            self.containers = ContainersMark::Written;
+        }
+    }
+
+    /// Handles that the API server has refused its mark. A pod without any mark then gets the plain one.
+    pub(super) fn handle_refused_mark(&mut self) {
+        let needs_plain_mark = self.containers != ContainersMark::Waived && self.marked_at.is_none();
+        self.waive_mark();
+        if needs_plain_mark {
+            self.mark = Write::Due;
+        }
+    }
+
+    /// Whether a write is in flight.
+    pub(super) const fn is_busy(&self) -> bool {
+        matches!(self.replace, Write::Sent(_)) || matches!(self.mark, Write::Sent(_))
+    }
+
+    /// Whether a write has failed, and only a list can make it due again.
+    pub(super) fn has_failed(&self) -> bool {
+        self.mark == Write::Failed || (self.replace == Write::Failed && !self.is_busy())
+    }
+
+    /// Until when its handover or delete in flight keeps the node's place in the budget. One that hangs for longer must
+    /// not block other dead nodes.
+    pub(super) fn needs_budget_until(&self) -> Option<Instant> {
+        match self.replace {
+            Write::Sent(at) => Some(at + BUDGET_KEPT),
+            Write::Due | Write::Failed | Write::Over => None,
+        }
+    }
+
+    /// The purpose of a write to this pod.
+    pub(super) fn call(&self, write: PodWrite) -> NodeCall {
+        NodeCall::Pod(write, self.pod.id.uid.clone())
+    }
+
+    /// Whether the action must be decided before the next write.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.action.is_none() && !self.is_finished() && !policy::has_replacement(&self.pod)
+    }
+
+    /// Handles the state of the pod in a list that was sent as this call.
+    pub(super) fn handle_listed(&mut self, pod: &Pod, list: RequestId, now: Instant) {
+        // The mark of an earlier death may have been undone by a write that was still on its way.
+        let has_lost_mark = pod.ready && self.pod.marked && !self.pod.ready && !self.has_own_mark;
+        if (self.is_finished() && !has_lost_mark) || list <= self.known_since {
+            return;
+        }
+        if self.mark == Write::Failed {
+            self.mark = Write::Due;
+        }
+        if self.is_busy() {
+            return;
+        }
+        let is_old = self.marked_at.is_some_and(|at| now.since(at) > MARK_VALID);
+        if self.marked_at.is_some() && (pod.ready || !pod.marked || is_old) {
+            (self.mark, self.marked_at) = (Write::Due, None);
+        }
+        self.set_state(pod.clone());
+    }
+
+    /// Takes a new state of the pod, by which it is decided again.
+    pub(super) fn set_state(&mut self, pod: Pod) {
+        (self.pod, self.action) = (pod, None);
+        if self.replace == Write::Failed {
+            self.replace = Write::Due;
+        }
+    }
+
+    /// Sets the action that the facts give, unless this steward's earlier writes speak against it.
+    pub(super) fn decide(&mut self, action: PodAction) {
+        let action = match action {
+            PodAction::Stay(_) => action,
+            // Only the kubelet sets a pod back to Ready, so this node is alive.
+            _ if self.pod.ready && self.has_own_mark => PodAction::Stay(StayReason::ReadyAgain),
+            PodAction::HandOver(_) | PodAction::Delete(_) => action,
+        };
+        if matches!(action, PodAction::Stay(reason) if !reason.is_marked()) {
+            self.waive_mark();
+        }
+        self.action = Some(action);
+    }
+
+    /// Whether it is decided, and stewards may write to it.
+    pub(super) const fn is_open(&self) -> bool {
+        match self.action {
+            None => false,
+            Some(PodAction::Stay(reason)) => reason.is_marked(),
+            Some(PodAction::HandOver(_) | PodAction::Delete(_)) => true,
+        }
+    }
+
+    /// Whether its handover is the next write.
+    pub(super) fn needs_handover(&self) -> bool {
+        self.replace == Write::Due
+            && matches!(self.action, Some(PodAction::HandOver(_)))
+            && !matches!(self.mark, Write::Sent(_))
+    }
+
+    /// Whether its delete is the next write. The API server deletes only marked pods.
+    pub(super) fn needs_delete(&self) -> bool {
+        (self.replace, self.mark) == (Write::Due, Write::Over)
+            && self.marked_at.is_some()
+            && matches!(self.action, Some(PodAction::Delete(_)))
+    }
+
+    /// Whether it should be deleted, but the API server has refused its mark.
+    pub(super) const fn cannot_be_deleted(&self) -> bool {
+        matches!(
+            (&self.action, self.mark, self.marked_at),
+            (Some(PodAction::Delete(_)), Write::Over, None)
+        )
+    }
+
+    /// From when on a mark does more good than harm. Before the confirmation, that is only so for a pod that gets a
+    /// replacement without a further wait, and whose clients have another endpoint.
+    pub(super) fn mark_allowed_at(&self, node: &FailedNode) -> Instant {
+        let gets_replacement = self.is_replaced
+            || policy::has_replacement(&self.pod)
+            || matches!(self.action, Some(PodAction::HandOver(_)))
+            || self.is_deleted_first();
+        if !node.is_confirmed() && (!gets_replacement || self.is_last_endpoint) {
+            Instant::NEVER
+        } else if self.pod.owner.as_ref().is_some_and(Owner::is_custom) {
+            node.failed_at + OPERATOR_WAIT
+        } else {
+            Instant(0)
+        }
+    }
+
+    /// Whether its mark waits for the confirmation, or for the time that an operator gets.
+    pub(super) fn is_mark_deferred(&self, node: &FailedNode, now: Instant) -> bool {
+        self.mark == Write::Due && !self.is_undecided() && now < self.mark_allowed_at(node)
+    }
+
+    /// When its mark is sent. A mark changes the pod's version, and its ReplicaSet then writes a status in place of
+    /// creating pods. So it follows the handover, unless that hangs. `answered_at`: when the API server last accepted a
+    /// handover on this node. Until then, this one has probably waited in a queue.
+    pub(super) fn mark_due(&self, answered_at: Instant, node: &FailedNode) -> Instant {
+        const PATIENCE: Duration = Duration::from_millis(150);
+        let after_handover = match self.replace {
+            _ if self.mark != Write::Due || self.is_undecided() => Instant::NEVER,
+            Write::Sent(at) => answered_at.clamp(at, at + PATIENCE * 2) + PATIENCE,
+            Write::Due | Write::Failed | Write::Over => Instant(0),
+        };
+        after_handover.max(self.mark_allowed_at(node))
+    }
+}

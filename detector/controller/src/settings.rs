@@ -1,0 +1,70 @@
+//! What an operator has chosen for the remediation, and who this steward is.
+
+use std::time::Duration;
+
+use detector_core::identity::MemberId;
+use detector_core::mode::Mode;
+use detector_core::names;
+use detector_core::profile::Profile;
+use detector_k8s::objects::lease::LeaseName;
+use detector_k8s::scope::Scope;
+
+/// The options of the remediation. With the default, it changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// Whether this steward writes its decisions.
+    pub mode: Mode,
+    /// The nodes and namespaces that belong to the remediation.
+    pub scope: Scope,
+    /// Whether pods are moved back to a node that has lost them.
+    pub rebalances: bool,
+    /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
+    /// refuse no connections at all.
+    pub end_connections_after: Option<Duration>,
+    /// The Leases whose holder is emptied if it ran on a dead node.
+    pub release_leases: Vec<LeaseName>,
+    /// The options of the forced move. None: no pod is ever forced.
+    pub force: Option<Force>,
+}
+
+/// The options of the forced move.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Force {
+    /// Nothing is forced, and no fence is asked for, until the host has been silent for this time.
+    pub after: Duration,
+    /// The CSI drivers whose detach takes a host's access away.
+    pub drivers: Vec<String>,
+    /// The namespaces in which the Leases of a host that is off are released.
+    pub lease_namespaces: Vec<String>,
+    /// Keys of the taints that prove Off, beside [`names::OUT_OF_SERVICE`].
+    pub off_taints: Vec<String>,
+}
+
+impl Force {
+    /// Whether the detach of this driver revokes.
+    #[must_use]
+    pub fn lists(&self, driver: &str) -> bool {
+        self.drivers.iter().any(|listed| listed == driver)
+    }
+
+    /// Whether a taint with this key says that a host is off.
+    #[must_use]
+    pub fn says_off(&self, key: &str) -> bool {
+        key == names::OUT_OF_SERVICE || self.off_taints.iter().any(|listed| listed == key)
+    }
+}
+
+/// Everything that does not change while the process runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// Id of this steward.
+    pub own: MemberId,
+    /// Name of the Node that this steward runs on. This steward never acts on it, because that host is alive.
+    pub own_node: String,
+    /// Sets when the confirmation starts.
+    pub profile: Profile,
+    /// The options.
+    pub settings: Settings,
+    /// Random seed of the nonces.
+    pub seed: u64,
+}

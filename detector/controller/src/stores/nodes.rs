@@ -1,0 +1,182 @@
+//! Nodes as the API server shows them, and what a dry run would have written to them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use detector_core::identity::MemberId;
+use detector_k8s::objects::labels::LabelPool;
+use detector_k8s::objects::{Node, OwnTaint, is_older};
+
+/// Writes to one Node that a dry run only recorded. None: there was no such write.
+#[derive(Clone, Copy, Debug, Default)]
+struct DryRun {
+    dead: Option<bool>,
+    degraded: Option<bool>,
+    reachable: Option<&'static str>,
+}
+
+/// All Nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Nodes {
+    seen: BTreeMap<MemberId, Node>,
+    labels: LabelPool,
+    dry_run: BTreeMap<MemberId, DryRun>,
+    /// Members whose Node is being read. If a new state arrives before the answer, the member is removed.
+    reading: BTreeSet<MemberId>,
+    /// Members whose next state is accepted, whatever its version is.
+    any_version: BTreeSet<MemberId>,
+}
+
+impl Nodes {
+    /// The Node of a member, without the writes of a dry run.
+    pub(crate) fn get(&self, subject: MemberId) -> Option<&Node> {
+        self.seen.get(&subject)
+    }
+
+    /// The member whose Node has this name.
+    pub(crate) fn find(&self, name: &str) -> Option<MemberId> {
+        let mut nodes = self.iter();
+        nodes
+            .find(|(_, node)| node.name == name)
+            .map(|(subject, _)| subject)
+    }
+
+    /// All Nodes, without the writes of a dry run.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (MemberId, &Node)> {
+        self.seen.iter().map(|(&subject, node)| (subject, node))
+    }
+
+    /// The members that have a Node.
+    pub(crate) fn members(&self) -> Vec<MemberId> {
+        self.seen.keys().copied().collect()
+    }
+
+    /// Notes that a request for this Node is sent.
+    pub(crate) fn start_reading(&mut self, subject: MemberId) {
+        self.reading.insert(subject);
+    }
+
+    /// Handles the arrival of an answer about this Node. It is newer than the known state, if that was known before the
+    /// request. It has a lower version only if the API server was restored from a backup.
+    pub(crate) fn end_reading(&mut self, subject: MemberId) {
+        if self.reading.remove(&subject) {
+            self.any_version.insert(subject);
+        }
+    }
+
+    /// Handles that the API server was restored from a backup: new states have lower versions than the known ones.
+    pub(crate) fn handle_restored_api(&mut self) {
+        self.any_version = self.seen.keys().copied().collect();
+    }
+
+    /// Whether a newer state of this Node is known.
+    pub(crate) fn is_outdated(&self, subject: MemberId, node: &Node) -> bool {
+        let known = self.get(subject);
+        known.is_some_and(|known| is_older(&node.resource_version, &known.resource_version))
+            && !self.any_version.contains(&subject)
+    }
+
+    /// Stores the new state of a Node.
+    pub(crate) fn insert(&mut self, subject: MemberId, mut node: Node) {
+        self.labels.share(&mut node.labels);
+        // The client of a build without the forced move removes its request while the host is still silent.
+        node.drill_ms = node.drill_ms.or_else(|| self.get(subject)?.drill_ms);
+        self.reading.remove(&subject);
+        self.any_version.remove(&subject);
+        self.seen.insert(subject, node);
+    }
+
+    /// Removes a Node that was deleted.
+    pub(crate) fn remove(&mut self, subject: MemberId) {
+        self.seen.remove(&subject);
+        self.dry_run.remove(&subject);
+        self.reading.remove(&subject);
+        self.any_version.remove(&subject);
+    }
+
+    /// Whether the Node has this taint of ours. In a dry run: whether it would have it.
+    pub(crate) fn has_taint(&self, subject: MemberId, own: OwnTaint) -> bool {
+        let dry_run = self.dry_run.get(&subject).and_then(|written| match own {
+            OwnTaint::Dead => written.dead,
+            OwnTaint::Degraded => written.degraded,
+        });
+        dry_run.unwrap_or_else(|| {
+            self.get(subject)
+                .is_some_and(|node| node.own_taint(own).is_some())
+        })
+    }
+
+    /// Reason of the Node's condition `Reachable`. In a dry run: the reason that it would have.
+    pub(crate) fn reachable(&self, subject: MemberId) -> Option<&str> {
+        let dry_run = self.dry_run.get(&subject).and_then(|written| written.reachable);
+        dry_run.or_else(|| self.get(subject)?.reachable.as_deref())
+    }
+
+    /// Notes that a dry run has added or removed this taint of ours.
+    pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, has_taint: bool) {
+        let written = self.dry_run.entry(subject).or_default();
+        match own {
+            OwnTaint::Dead => written.dead = Some(has_taint),
+            OwnTaint::Degraded => written.degraded = Some(has_taint),
+        }
+    }
+
+    /// Notes that a dry run has written the condition `Reachable` with this reason.
+    pub(crate) fn note_dry_run_condition(&mut self, subject: MemberId, reason: &'static str) {
+        self.dry_run.entry(subject).or_default().reachable = Some(reason);
+    }
+
+    /// The members to whose Nodes a dry run would have written.
+    pub(crate) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
+        self.dry_run.keys().copied()
+    }
+
+    /// Drops the writes of a dry run to this Node.
+    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
+        self.dry_run.remove(&subject);
+    }
+
+    /// Drops the writes of a dry run.
+    pub(crate) fn forget_dry_run(&mut self) {
+        self.dry_run.clear();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(version: &str) -> Node {
+        Node {
+            resource_version: version.into(),
+            ..Node::default()
+        }
+    }
+
+    #[test]
+    fn lower_version_counts_once_after_a_restore_of_the_api_server() {
+        let (subject, mut nodes) = (MemberId(1), Nodes::default());
+        nodes.insert(subject, node("1000"));
+        nodes.handle_restored_api();
+        assert!(!nodes.is_outdated(subject, &node("10")));
+        nodes.insert(subject, node("10"));
+        assert!(nodes.is_outdated(subject, &node("9")));
+    }
+
+    #[test]
+    fn answer_counts_unless_a_new_state_has_arrived_since_the_request() {
+        let (subject, mut nodes) = (MemberId(1), Nodes::default());
+        nodes.insert(subject, node("1000"));
+        assert!(nodes.is_outdated(subject, &node("10")));
+        nodes.start_reading(subject);
+        nodes.end_reading(subject);
+        assert!(
+            !nodes.is_outdated(subject, &node("10")),
+            "the API server was restored"
+        );
+        nodes.insert(subject, node("10"));
+        nodes.start_reading(subject);
+        nodes.insert(subject, node("12"));
+        nodes.end_reading(subject);
+        assert!(nodes.is_outdated(subject, &node("11")));
+    }
+}

@@ -1,0 +1,334 @@
+//! The current verdict about each member, and the pause switch. The remediation reads them for each decision,
+//! and the writer before each try.
+//!
+//! The pause switch stops all writes of the remediation in the whole cluster. This command sets it:
+//!
+//! ```sh
+//! kubectl -n node-failure-detector patch configmap node-failure-detector --type merge -p '{"data":{"paused":"true"}}'
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::api::{Precondition, RequiredVerdict};
+use detector_core::identity::{BootId, MemberId};
+use detector_core::judge::JudgeEvent;
+use detector_core::time::Instant;
+use detector_core::verdict::{Causes, Verdict};
+
+/// The data key of the pause switch in the ConfigMap [`detector_core::names::SETTINGS`].
+pub const PAUSED: &str = "paused";
+
+/// Whether this value of the pause switch stops the writes. Only `false` and a missing value do not. Somebody
+/// who changed the switch wanted to stop the writes.
+#[must_use]
+pub fn is_paused(value: Option<&str>) -> bool {
+    !matches!(value.map(str::trim), None | Some("false"))
+}
+
+/// The newest verdict about each member, and the pause switch.
+///
+/// All clones share one table. The remediation changes it before it does anything else with an event. The
+/// writer only reads it, and it may start a try at any time.
+#[derive(Clone, Debug, Default)]
+pub struct Verdicts(Arc<Mutex<Table>>);
+
+#[derive(Debug)]
+struct Table {
+    by_member: BTreeMap<MemberId, (BootId, Verdict, Causes)>,
+    is_paused: bool,
+}
+
+impl Default for Table {
+    /// There are no verdicts yet, and writes are paused until the pause switch has been read.
+    fn default() -> Self {
+        Self {
+            by_member: BTreeMap::new(),
+            is_paused: true,
+        }
+    }
+}
+
+/// Whether no pod can start on a member with this verdict. None: nobody knows, or the member needs
+/// remediation, which is more important.
+fn starts_no_pod(verdict: Verdict, causes: Causes) -> Option<bool> {
+    match verdict {
+        verdict if verdict.needs_remediation() => None,
+        Verdict::Degraded if causes.is_empty() => None,
+        Verdict::Degraded => Some(causes.starts_no_pod()),
+        _ => Some(false),
+    }
+}
+
+/// Whether this verdict says that the observers hear the host. `Partial` does not: a storm turns `Dead` into it.
+const fn is_heard(verdict: Verdict) -> bool {
+    matches!(verdict, Verdict::Alive | Verdict::Degraded | Verdict::Away)
+}
+
+impl Verdicts {
+    /// Locks the table. A method must not call another one while it holds this lock.
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores a new verdict.
+    pub(crate) fn note(&self, event: &JudgeEvent) {
+        if let JudgeEvent::Changed {
+            subject,
+            boot,
+            verdict,
+            causes,
+            ..
+        } = *event
+        {
+            self.table().by_member.insert(subject, (boot, verdict, causes));
+        }
+    }
+
+    /// The host says through the API server that this boot lives. A verdict of `Deaf`, `Leaving` or `Dead`
+    /// then becomes `Partial`, until the judge sends another one. Returns whether it did.
+    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId) -> bool {
+        let mut table = self.table();
+        let Some((_, verdict, _)) = table
+            .by_member
+            .get_mut(&subject)
+            .filter(|(judged, ..)| *judged == boot)
+        else {
+            return false;
+        };
+        std::mem::replace(verdict, (*verdict).min(Verdict::Partial)).needs_remediation()
+    }
+
+    /// Stores the state of the pause switch. Returns whether it has changed.
+    pub(crate) fn set_paused(&self, is_paused: bool) -> bool {
+        std::mem::replace(&mut self.table().is_paused, is_paused) != is_paused
+    }
+
+    /// Whether the pause switch stops the writes, or has not been read yet.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.table().is_paused
+    }
+
+    /// Removes the verdicts about members that do not exist any more.
+    pub(crate) fn keep(&self, is_known: impl Fn(MemberId) -> bool) {
+        self.table().by_member.retain(|&subject, _| is_known(subject));
+    }
+
+    /// The verdict about a member, and the boot it is about.
+    pub(crate) fn get(&self, subject: MemberId) -> Option<(BootId, Verdict)> {
+        let table = self.table();
+        let (boot, verdict, _) = table.by_member.get(&subject)?;
+        Some((*boot, *verdict))
+    }
+
+    /// The boot of a member, if the observers hear it.
+    pub(crate) fn heard_boot(&self, subject: MemberId) -> Option<BootId> {
+        let (boot, verdict) = self.get(subject)?;
+        is_heard(verdict).then_some(boot)
+    }
+
+    /// Why a member is `Degraded`.
+    pub(crate) fn causes(&self, subject: MemberId) -> Causes {
+        let table = self.table();
+        table
+            .by_member
+            .get(&subject)
+            .map_or(Causes::NONE, |(.., causes)| *causes)
+    }
+
+    /// Whether no pod can start on this member. None: nobody knows, or the member needs remediation, which is
+    /// more important.
+    pub(crate) fn starts_no_pod(&self, subject: MemberId) -> Option<bool> {
+        let table = self.table();
+        let (_, verdict, causes) = table.by_member.get(&subject)?;
+        starts_no_pod(*verdict, *causes)
+    }
+
+    /// Whether a request with this precondition may be tried now. A member without a verdict fulfils no
+    /// precondition.
+    #[must_use]
+    pub fn allow(&self, guard: &Precondition, now: Instant) -> bool {
+        let table = self.table();
+        if table.is_paused || now > guard.not_after {
+            return false;
+        }
+        let Some(&(boot, verdict, causes)) = table.by_member.get(&guard.subject) else {
+            return false;
+        };
+        let needs_remediation = verdict.needs_remediation();
+        match guard.standing {
+            RequiredVerdict::Dead => boot == guard.boot && verdict == Verdict::Dead,
+            RequiredVerdict::NeedsRemediation => boot == guard.boot && needs_remediation,
+            RequiredVerdict::Back => !needs_remediation,
+            RequiredVerdict::Heard => boot == guard.boot && is_heard(verdict),
+            RequiredVerdict::StartsNoPod => {
+                boot == guard.boot && starts_no_pod(verdict, causes) == Some(true)
+            }
+            RequiredVerdict::StartsPods => starts_no_pod(verdict, causes) == Some(false),
+            RequiredVerdict::Exactly(wanted) => verdict == wanted,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detector_core::verdict::{Cause, Evidence};
+    use std::time::Duration;
+
+    const SUBJECT: MemberId = MemberId(7);
+    const BOOT: BootId = BootId(1);
+
+    fn verdicts(boot: BootId, verdict: Verdict) -> Verdicts {
+        because(boot, verdict, Causes::NONE)
+    }
+
+    fn because(boot: BootId, verdict: Verdict, causes: Causes) -> Verdicts {
+        let verdicts = Verdicts::default();
+        verdicts.set_paused(false);
+        verdicts.note(&changed(boot, verdict, causes));
+        verdicts
+    }
+
+    fn changed(boot: BootId, verdict: Verdict, causes: Causes) -> JudgeEvent {
+        JudgeEvent::Changed {
+            subject: SUBJECT,
+            boot,
+            incident: None,
+            verdict,
+            causes,
+            evidence: Evidence::default(),
+            heard_by: None,
+            reports: Vec::new(),
+            farewell: None,
+            longest_silence: Duration::ZERO,
+            at: Instant(1),
+        }
+    }
+
+    fn guard(standing: RequiredVerdict) -> Precondition {
+        Precondition {
+            subject: SUBJECT,
+            boot: BOOT,
+            standing,
+            not_after: Instant(100),
+        }
+    }
+
+    fn allowed(verdicts: &Verdicts, standing: RequiredVerdict) -> bool {
+        verdicts.allow(&guard(standing), Instant(100))
+    }
+
+    #[test]
+    fn precondition_allows_only_its_verdicts() {
+        use Verdict::{Alive, Away, Dead, Deaf, Degraded, Leaving, Partial, Unknown};
+        for verdict in [Unknown, Alive, Degraded, Away, Partial, Deaf, Leaving, Dead] {
+            let now = verdicts(BOOT, verdict);
+            assert_eq!(allowed(&now, RequiredVerdict::Dead), verdict == Dead);
+            assert_eq!(
+                allowed(&now, RequiredVerdict::NeedsRemediation),
+                matches!(verdict, Dead | Leaving | Deaf)
+            );
+            assert_eq!(
+                allowed(&now, RequiredVerdict::Back),
+                !matches!(verdict, Dead | Leaving | Deaf)
+            );
+            assert_eq!(
+                allowed(&now, RequiredVerdict::Heard),
+                matches!(verdict, Alive | Degraded | Away)
+            );
+            assert!(!allowed(&verdicts(BootId(2), verdict), RequiredVerdict::Heard));
+            assert!(allowed(&now, RequiredVerdict::Exactly(verdict)));
+            assert!(!allowed(&now, RequiredVerdict::StartsNoPod));
+            assert_eq!(
+                allowed(&now, RequiredVerdict::StartsPods),
+                !matches!(verdict, Dead | Leaving | Deaf | Degraded)
+            );
+        }
+    }
+
+    #[test]
+    fn node_without_kubelet_starts_no_pod() {
+        let degraded = |boot, causes| because(boot, Verdict::Degraded, causes);
+        let kubelet = Causes::NONE.with(Cause::Kubelet);
+        for (now, starts_no_pod) in [
+            (degraded(BOOT, kubelet), Some(true)),
+            (degraded(BOOT, Causes::NONE.with(Cause::Agent)), Some(false)),
+            (degraded(BOOT, Causes::NONE.with(Cause::Key)), Some(false)),
+            (degraded(BOOT, kubelet.with(Cause::Key)), Some(true)),
+            (degraded(BOOT, Causes::NONE), None),
+        ] {
+            assert_eq!(now.starts_no_pod(SUBJECT), starts_no_pod, "{now:?}");
+            assert_eq!(
+                allowed(&now, RequiredVerdict::StartsNoPod),
+                starts_no_pod == Some(true)
+            );
+            assert_eq!(
+                allowed(&now, RequiredVerdict::StartsPods),
+                starts_no_pod == Some(false)
+            );
+        }
+        let another = degraded(BootId(2), kubelet);
+        assert!(
+            !allowed(&another, RequiredVerdict::StartsNoPod),
+            "the verdict is about another boot"
+        );
+        let nobody = Verdicts::default();
+        assert!(
+            !allowed(&nobody, RequiredVerdict::StartsNoPod) && !allowed(&nobody, RequiredVerdict::StartsPods)
+        );
+    }
+
+    #[test]
+    fn nothing_is_allowed_for_other_boots_too_late_or_paused() {
+        let dead = verdicts(BOOT, Verdict::Dead);
+        assert!(allowed(&dead, RequiredVerdict::Dead));
+        assert!(!allowed(
+            &verdicts(BootId(2), Verdict::Dead),
+            RequiredVerdict::Dead
+        ));
+        assert!(!dead.allow(&guard(RequiredVerdict::Dead), Instant(101)));
+        assert!(dead.set_paused(true));
+        assert!(!allowed(&dead, RequiredVerdict::Dead));
+        let unread = Verdicts::default();
+        unread.note(&changed(BOOT, Verdict::Dead, Causes::NONE));
+        assert!(
+            !allowed(&unread, RequiredVerdict::Dead),
+            "paused until the pause switch has been read"
+        );
+        let nobody = Verdicts::default();
+        nobody.set_paused(false);
+        assert!(!allowed(&nobody, RequiredVerdict::Dead) && !allowed(&nobody, RequiredVerdict::Back));
+    }
+
+    #[test]
+    fn alive_annotation_ends_dead_only_for_its_own_boot() {
+        let dead = verdicts(BOOT, Verdict::Dead);
+        dead.says_alive(SUBJECT, BootId(2));
+        assert!(allowed(&dead, RequiredVerdict::Dead));
+        dead.says_alive(SUBJECT, BOOT);
+        assert!(!allowed(&dead, RequiredVerdict::Dead));
+        assert!(allowed(&dead, RequiredVerdict::Exactly(Verdict::Partial)));
+        let alive = verdicts(BOOT, Verdict::Alive);
+        alive.says_alive(SUBJECT, BOOT);
+        assert!(
+            allowed(&alive, RequiredVerdict::Exactly(Verdict::Alive)),
+            "a better verdict stays"
+        );
+    }
+
+    #[test]
+    fn any_value_but_false_stops_the_writes() {
+        for (value, paused) in [
+            (None, false),
+            (Some("false"), false),
+            (Some(" false\n"), false),
+            (Some("true"), true),
+            (Some("True"), true),
+            (Some("yes"), true),
+            (Some(""), true),
+        ] {
+            assert_eq!(is_paused(value), paused, "{value:?}");
+        }
+    }
+}

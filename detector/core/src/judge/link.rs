@@ -1,0 +1,174 @@
+//! The messages between the judge and the controller. They cross the channel between the real-time thread and tokio.
+
+use std::time::Duration;
+
+use crate::gate::{GateNotice, NodeState};
+use crate::identity::{BootId, IncidentId, MemberId};
+use crate::message::refusal_list::RefusedAddress;
+use crate::message::{Ability, Drill, GoodbyeReason};
+use crate::time::Instant;
+use crate::verdict::{Causes, Evidence, Hold, Verdict};
+
+/// What one observer said about a subject, for people. No decision depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ObserverReport {
+    /// The observer.
+    pub observer: MemberId,
+    /// Whether its silence counts. None: it has not reported any silence.
+    pub ability: Option<Ability>,
+    /// Number of probes in its last report that were lost.
+    pub losses: usize,
+    /// Time since it last heard the subject. None: it never did.
+    pub heard: Option<Duration>,
+}
+
+/// An event from the judge to the remediation.
+#[derive(Clone, Debug, PartialEq)]
+pub enum JudgeEvent {
+    /// A suspicion has started: half of the window, and half of the evidence. The remediation now reads the
+    /// objects that it will need.
+    Suspected {
+        /// The suspected member.
+        subject: MemberId,
+        /// Its current boot.
+        boot: BootId,
+        /// The incident of the suspicion.
+        incident: IncidentId,
+        /// Time of the event, by this steward's clock.
+        at: Instant,
+    },
+    /// The verdict has changed.
+    Changed {
+        /// The member.
+        subject: MemberId,
+        /// The boot that the verdict is about. A new boot gets a new verdict, and proves that the pods of the
+        /// old boot are dead.
+        boot: BootId,
+        /// The incident. None without a suspicion.
+        incident: Option<IncidentId>,
+        /// The verdict that applies now.
+        verdict: Verdict,
+        /// With `Degraded`: the problems of the host. Empty with every other verdict, and if nobody has
+        /// reported a problem for [`crate::profile::AGENT_STALE`].
+        causes: Causes,
+        /// The evidence for the verdict.
+        evidence: Evidence,
+        /// With `Partial`: the observer that heard the host last, while others lost all their probes.
+        heard_by: Option<MemberId>,
+        /// What each observer said last.
+        reports: Vec<ObserverReport>,
+        /// The reason in the goodbye, if the host or its agent has said goodbye.
+        farewell: Option<GoodbyeReason>,
+        /// The longest silence that this boot survived within [`crate::profile::FLAP_MEMORY`]. It is at least
+        /// as long as a stall or a restart of the agent, if these can silence the host.
+        longest_silence: Duration,
+        /// Time of the event, by this steward's clock.
+        at: Instant,
+    },
+    /// A `Dead` is on hold, or a hold has ended.
+    Held {
+        /// The member. None if the hold concerns all members.
+        subject: Option<MemberId>,
+        /// The reason. None if the hold has ended.
+        hold: Option<Hold>,
+        /// Time of the event, by this steward's clock.
+        at: Instant,
+    },
+    /// The answer to [`JudgeRequest::Confirm`].
+    ConfirmationResult {
+        /// The member.
+        subject: MemberId,
+        /// The boot that the request was about.
+        boot: BootId,
+        /// The nonce of the request.
+        nonce: u64,
+        /// Whether a quorum of able observers still finds the host silent by the rule. Each of them was asked
+        /// with this nonce.
+        dead: bool,
+        /// The evidence from their answers.
+        evidence: Evidence,
+        /// When the last necessary answer arrived.
+        at: Instant,
+    },
+    /// The answer to [`JudgeRequest::ProveGate`], once all guards have voted.
+    GateProven {
+        /// The member.
+        subject: MemberId,
+        /// The version of its Node that the commit must name.
+        resource_version: String,
+    },
+    /// A quorum of observers has heard the subject for at least [`crate::profile::RETURN_ROUNDS`] rounds.
+    HealthyRounds {
+        /// The member.
+        subject: MemberId,
+        /// Its current boot.
+        boot: BootId,
+        /// Number of healthy rounds without a break. Each observer probes once in a round.
+        rounds: u32,
+        /// Time of the event, by this steward's clock.
+        at: Instant,
+    },
+}
+
+/// A request from the remediation to the judge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JudgeRequest {
+    /// Ask all observers again, with a new nonce.
+    Confirm {
+        /// The member that is judged `Dead`.
+        subject: MemberId,
+        /// The boot that is judged `Dead`.
+        boot: BootId,
+        /// A random number, never 0.
+        nonce: u64,
+    },
+    /// The members in remediation, according to the ledger. The storm guard does not count them.
+    InRemediation(Vec<MemberId>),
+    /// The members that are gone, as far as anybody can tell. They are no observers any more.
+    Lost(Vec<MemberId>),
+    /// The members whose hosts cannot be told from others. Their silence proves nothing, so no new `Dead` or `Deaf` is
+    /// possible. They are `Degraded` instead.
+    SharedIdentity(Vec<MemberId>),
+    /// Tell an agent how many of its pods should be gone but are not. The judge only forwards this message.
+    SendStuckPods {
+        /// The member whose agent gets the message.
+        subject: MemberId,
+        /// Number of these pods.
+        pods: u32,
+    },
+    /// Tell all agents the addresses of the pods on a dead host. The steward sends this message itself.
+    SendRefusalList {
+        /// The dead host.
+        subject: MemberId,
+        /// The incident of its death.
+        incident: IncidentId,
+        /// All addresses at which connections are refused. None: the host is heard again.
+        addresses: Vec<RefusedAddress>,
+    },
+    /// Send these notices to the agents of Nodes with a gate. The steward does so itself.
+    SendGateNotices(Vec<(MemberId, GateNotice)>),
+    /// Ask the guards in this Node's record for the votes that are missing. Nothing else stands before the commit.
+    ProveGate {
+        /// The Node.
+        node: NodeState,
+        /// The boot that is judged `Dead`.
+        boot: BootId,
+    },
+    /// An operator tests the detection. Tell the agent to be silent, and do not count answers at its kubelet's port.
+    Drill {
+        /// The member.
+        subject: MemberId,
+        /// The request for its agent.
+        drill: Drill,
+        /// Whether this steward runs on that host. Then it is silent too, as it would show that the host lives.
+        is_own_host: bool,
+    },
+    /// The host has written the annotation `alive` for this boot. The verdict is then at most `Partial` for
+    /// [`crate::profile::ALIVE_BY_API_VALID`].
+    AliveByApi {
+        /// The member.
+        subject: MemberId,
+        /// The boot that lives.
+        boot: BootId,
+    },
+}

@@ -1,0 +1,661 @@
+//! The parts of Kubernetes objects that the remediation needs. They are few, as the Nodes and EndpointSlices of
+//! the whole cluster are held in memory.
+
+pub mod fence;
+pub mod gate_webhooks;
+pub mod labels;
+pub mod lease;
+pub mod ledger;
+pub mod placement;
+pub mod selector;
+pub mod webhook;
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::objects::fence::{Fence, FenceRequest};
+use crate::objects::labels::NodeLabels;
+use crate::objects::placement::Placement;
+use crate::objects::selector::NodeSelector;
+use crate::objects::webhook::ServiceName;
+use detector_core::gate::{Label, NodeState, Record};
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::names;
+
+/// The labels of an object.
+pub type Labels = BTreeMap<String, String>;
+
+/// Whether one resourceVersion is older than another. Since 1.35, Kubernetes promises that they are numbers in
+/// the order of etcd. Others are never older.
+#[must_use]
+pub fn is_older(version: &str, other: &str) -> bool {
+    match (version.parse::<u64>(), other.parse::<u64>()) {
+        (Ok(version), Ok(other)) => version < other,
+        _ => false,
+    }
+}
+
+/// A taint of a Node, in the API's format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Taint {
+    /// Key of the taint.
+    pub key: String,
+    /// Value of the taint. Ours holds the number of the incident.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`.
+    pub effect: String,
+    /// Kept as it was, because our merge patch replaces the whole list of taints.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_added: Option<String>,
+}
+
+/// The taints that stewards write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnTaint {
+    /// For a node that is `Dead`, `Leaving` or `Deaf`.
+    Dead,
+    /// For a degraded node that can start no pod.
+    Degraded,
+}
+
+impl OwnTaint {
+    /// Key of this taint.
+    #[must_use]
+    pub const fn key(self) -> &'static str {
+        match self {
+            Self::Dead => names::DEAD_TAINT,
+            Self::Degraded => names::DEGRADED_TAINT,
+        }
+    }
+
+    /// Whether `taint` has the key of this taint, or the one of an earlier version.
+    #[must_use]
+    pub fn is(self, taint: &Taint) -> bool {
+        let old = match self {
+            Self::Dead => names::OLD_DEAD_TAINT,
+            Self::Degraded => names::OLD_DEGRADED_TAINT,
+        };
+        [self.key(), old].contains(&taint.key.as_str())
+    }
+
+    /// The list of taints, with this taint in it exactly once.
+    #[must_use]
+    pub fn add_to(self, taints: &[Taint], incident: IncidentId) -> Vec<Taint> {
+        let mut all = self.remove_from(taints);
+        all.push(Taint {
+            key: self.key().into(),
+            value: Some(incident.to_string()),
+            effect: names::NO_SCHEDULE.into(),
+            time_added: None,
+        });
+        all
+    }
+
+    /// The list of taints, without this taint.
+    #[must_use]
+    pub fn remove_from(self, taints: &[Taint]) -> Vec<Taint> {
+        let others = taints.iter().filter(|taint| !self.is(taint));
+        others.cloned().collect()
+    }
+}
+
+impl Taint {
+    /// Whether stewards write this taint.
+    #[must_use]
+    pub fn is_ours(&self) -> bool {
+        OwnTaint::Dead.is(self) || OwnTaint::Degraded.is(self)
+    }
+
+    /// The incident whose number is in this taint, if it is one of ours.
+    #[must_use]
+    pub fn incident(&self) -> Option<IncidentId> {
+        self.value.as_deref()?.parse().ok()
+    }
+}
+
+/// A Kubernetes Node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Node {
+    /// Name of the Node.
+    pub name: String,
+    /// Its address of the type `Hostname`. In clouds, it often differs from the name.
+    pub hostname: Option<String>,
+    /// UID of the Node. A Node that was deleted and created again has another one.
+    pub uid: String,
+    /// Version of this state.
+    pub resource_version: String,
+    /// All labels.
+    pub labels: NodeLabels,
+    /// All taints, also those that others write.
+    pub taints: Vec<Taint>,
+    /// Value of the annotation [`names::ALIVE`].
+    pub alive: Option<String>,
+    /// Why this Node is left alone: opt-out, deletion, or the taint of an autoscaler. A taint that says that its host
+    /// is off counts only without the forced move.
+    pub spared: Option<&'static str>,
+    /// Whether an option limits the remediation to other Nodes. Writes about this one are then only recorded.
+    pub is_observed: bool,
+    /// Whether the Node belongs to the control plane. If it also has a taint against ordinary pods, it gets a
+    /// condition and Events only.
+    pub control_plane: bool,
+    /// Reason of the condition [`names::REACHABLE`]; None: there is no such condition.
+    pub reachable: Option<String>,
+    /// Whether Kubernetes itself has noticed that the kubelet is silent: the condition `Ready` is `Unknown`.
+    pub is_lost: bool,
+    /// Whether the condition `Ready` is `False`.
+    pub is_not_ready: bool,
+    /// Whether `spec.unschedulable` is set.
+    pub is_cordoned: bool,
+    /// Whether an agent has written its key to the Node. Without a key, the node gets no verdict.
+    pub has_key: bool,
+    /// The boot whose kubelet wrote the status last.
+    pub boot: Option<BootId>,
+    /// Value of the annotation [`names::FENCED`]. It may be about an earlier boot.
+    pub fence: Option<Fence>,
+    /// Set while the condition [`names::FENCE_WANTED`] is true.
+    pub fence_wanted: Option<FenceRequest>,
+    /// Value of the annotation [`names::GATE`]. It may be of an earlier boot.
+    pub gate: Option<Record>,
+    /// When an operator last asked for a drill: wall clock in ms since the epoch.
+    pub drill_ms: Option<u64>,
+}
+
+impl Node {
+    /// Whether the Node is fenced, and shows no later boot.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.fence.is_some_and(|fence| fence.holds_in(self.boot))
+    }
+
+    /// All that this state says about the gate.
+    #[must_use]
+    pub fn gate_state(&self) -> NodeState {
+        NodeState {
+            member: MemberId::of_node(&self.uid),
+            resource_version: self.resource_version.clone(),
+            label: self.gate_label(),
+            record: self.gate.clone(),
+            fenced: self.fence.map(|fence| fence.boot),
+        }
+    }
+
+    /// Value of the label [`names::GATE`].
+    #[must_use]
+    pub fn gate_label(&self) -> Label {
+        Label::parse(self.labels.get(names::GATE))
+    }
+
+    /// The record of this boot, if its gate is on.
+    #[must_use]
+    pub fn armed_gate(&self, boot: BootId) -> Option<&Record> {
+        self.gate.as_ref().filter(|record| record.is_on_in(boot))
+    }
+
+    /// The names that a process on this host may have as the holder of a Lease.
+    pub fn host_names(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.name.as_str()).chain(self.hostname.as_deref())
+    }
+
+    /// Returns this taint of ours, if the Node has it.
+    #[must_use]
+    pub fn own_taint(&self, own: OwnTaint) -> Option<&Taint> {
+        self.taints.iter().find(|taint| own.is(taint))
+    }
+
+    /// Whether the Node has our taint for `Dead`.
+    #[must_use]
+    pub fn is_tainted(&self) -> bool {
+        self.own_taint(OwnTaint::Dead).is_some()
+    }
+}
+
+/// Identity of a pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PodRef {
+    /// Namespace of the pod.
+    pub namespace: String,
+    /// Name of the pod. A second later, another pod may have this name.
+    pub name: String,
+    /// UID of the pod.
+    pub uid: String,
+}
+
+impl std::fmt::Display for PodRef {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// The controller of an object: its owner reference with `controller: true`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Owner {
+    /// `apps/v1`, `v1`, …
+    pub api_version: String,
+    /// `ReplicaSet`, …
+    pub kind: String,
+    /// Name of the controller.
+    pub name: String,
+    /// UID of the controller.
+    pub uid: String,
+}
+
+impl Owner {
+    /// Whether the controller is a Kubernetes ReplicaSet.
+    #[must_use]
+    pub fn is_replica_set(&self) -> bool {
+        (self.api_version.as_str(), self.kind.as_str()) == ("apps/v1", "ReplicaSet")
+    }
+
+    /// Whether the controller is a custom resource, so that an operator watches its pods.
+    #[must_use]
+    pub fn is_custom(&self) -> bool {
+        !matches!(self.api_version.as_str(), "v1" | "apps/v1" | "batch/v1")
+    }
+
+    /// Whether the controller is a Kubernetes ReplicationController.
+    #[must_use]
+    pub fn is_replication_controller(&self) -> bool {
+        (self.api_version.as_str(), self.kind.as_str()) == ("v1", "ReplicationController")
+    }
+
+    /// Whether the controller is a Kubernetes Job.
+    #[must_use]
+    pub fn is_job(&self) -> bool {
+        (self.api_version.as_str(), self.kind.as_str()) == ("batch/v1", "Job")
+    }
+
+    /// Whether the controller is a StatefulSet: that of Kubernetes, or a variant such as OpenKruise's.
+    #[must_use]
+    pub fn is_stateful_set(&self) -> bool {
+        self.kind == "StatefulSet"
+    }
+
+    /// Whether the controller is another pod.
+    #[must_use]
+    pub fn is_pod(&self) -> bool {
+        self.kind == "Pod"
+    }
+
+    /// Whether the controller is a Kubernetes Deployment.
+    #[must_use]
+    pub fn is_deployment(&self) -> bool {
+        (self.api_version.as_str(), self.kind.as_str()) == ("apps/v1", "Deployment")
+    }
+}
+
+/// The object of an Event.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct EventObject {
+    /// `v1`, …
+    pub api_version: String,
+    /// `Node`, …
+    pub kind: String,
+    /// Namespace of the object. Empty: it has none.
+    pub namespace: String,
+    /// Name of the object.
+    pub name: String,
+    /// UID of the object.
+    pub uid: String,
+}
+
+impl EventObject {
+    /// A Node.
+    #[must_use]
+    pub fn node(name: &str, uid: &str) -> Self {
+        Self {
+            api_version: "v1".into(),
+            kind: "Node".into(),
+            namespace: String::new(),
+            name: name.into(),
+            uid: uid.into(),
+        }
+    }
+
+    /// A pod.
+    #[must_use]
+    pub fn pod(pod: PodRef) -> Self {
+        Self {
+            api_version: "v1".into(),
+            kind: "Pod".into(),
+            namespace: pod.namespace,
+            name: pod.name,
+            uid: pod.uid,
+        }
+    }
+
+    /// A controller of pods in this namespace.
+    #[must_use]
+    pub fn controller(namespace: String, controller: Owner) -> Self {
+        Self {
+            api_version: controller.api_version,
+            kind: controller.kind,
+            namespace,
+            name: controller.name,
+            uid: controller.uid,
+        }
+    }
+}
+
+/// How to give a pod back that was handed over: the content of the annotation [`names::HANDED_OVER`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The ReplicaSet that the pod belongs to.
+    pub owner: Owner,
+    /// The boot of its node that was dead.
+    pub boot: BootId,
+    /// The incident of this death.
+    pub incident: IncidentId,
+}
+
+/// The wishes of a ReplicaSet for its pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaSet {
+    /// UID of the ReplicaSet.
+    pub uid: String,
+    /// Its controller, usually a Deployment.
+    pub owner: Option<Owner>,
+    /// Number of wanted pods.
+    pub replicas: u32,
+    /// Whether it has more pods than that.
+    pub has_surplus: bool,
+    /// The revision of the Deployment that it belongs to.
+    pub revision: String,
+    /// Value of the annotation [`names::MOVE_WITH_VOLUMES`]. The Deployment controller copies it from the Deployment.
+    pub moves_with_volumes: Option<bool>,
+    /// Whether it belongs to a DeploymentConfig of OpenShift that allows no new pod beside an old one.
+    pub forbids_surge: bool,
+    /// The Nodes that its template allows.
+    pub template: Box<Placement>,
+}
+
+/// The wishes of a Deployment for its pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Deployment {
+    /// UID of the Deployment.
+    pub uid: String,
+    /// Whether a new pod may run beside an old one. `Recreate` and `maxSurge: 0` forbid it.
+    pub surges: bool,
+    /// Whether the annotation [`names::MOVE_EARLY`] is `true`.
+    pub moves_early: bool,
+    /// The newest revision.
+    pub revision: String,
+    /// Whether all its pods have this revision.
+    pub is_complete: bool,
+    /// Time for which a pod must be ready before it counts.
+    pub min_ready: Duration,
+}
+
+/// A PersistentVolume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// Namespace and name of its claim. None: it is not bound.
+    pub claim: Option<(String, String)>,
+    /// The Nodes that can use it.
+    pub nodes: NodeSelector,
+    /// Where its data is.
+    pub source: VolumeSource,
+    /// Whether each of its access modes allows only one node.
+    pub is_for_one_node: bool,
+    /// Whether pods get it as a raw block device.
+    pub is_block: bool,
+}
+
+impl Volume {
+    /// Name of its CSI driver.
+    #[must_use]
+    pub fn driver(&self) -> Option<&str> {
+        match &self.source {
+            VolumeSource::Csi(driver) => Some(driver),
+            VolumeSource::Local | VolumeSource::HostPath | VolumeSource::Other => None,
+        }
+    }
+}
+
+/// Where the data of a PersistentVolume is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum VolumeSource {
+    /// The CSI driver with this name knows it.
+    Csi(String),
+    /// On a disk of one host.
+    Local,
+    /// In a folder of whichever host mounts it.
+    HostPath,
+    /// In the network, without a CSI driver.
+    #[default]
+    Other,
+}
+
+/// A VolumeAttachment of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attachment {
+    /// Name of its PersistentVolume.
+    pub volume: String,
+    /// Whether its detach is under way.
+    pub is_ending: bool,
+}
+
+/// A toleration, in the API's format.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Toleration {
+    /// Key of the tolerated taint. None means each key, with the operator `Exists`.
+    #[serde(default)]
+    pub key: Option<String>,
+    /// `Exists` or `Equal`. None means `Equal`.
+    #[serde(default)]
+    pub operator: Option<String>,
+    /// Value that `Equal` requires.
+    #[serde(default)]
+    pub value: Option<String>,
+    /// Tolerated effect. None means each effect.
+    #[serde(default)]
+    pub effect: Option<String>,
+    /// How long the pod stays on a Node with this `NoExecute` taint. None means for ever.
+    #[serde(default)]
+    pub toleration_seconds: Option<i64>,
+}
+
+/// What a pod keeps in the `hostPath` volumes that it can write to, as far as their paths and types show it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HostContent {
+    /// It has no such volume.
+    #[default]
+    Nothing,
+    /// Sockets, logs or files of the system, which it does not miss on another host.
+    Disposable,
+    /// Usually the same. But a directory with the name `logs` may be Kafka's, and `/dev` has the host's disks.
+    Unclear,
+    /// Anything else.
+    Data,
+}
+
+/// Value of the annotation [`names::FORCE`]. Each one allows all that those before it allow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ForceConsent {
+    /// There is none, or it has another value.
+    #[default]
+    Unset,
+    /// `gate`: the block devices that the pod shares with other nodes are on the network, so a shut gate stops its writes.
+    Gate,
+    /// `true`: the pod may move without the data on its host, and although it tolerates an unreachable node. If it needs
+    /// the annotation for none of these, the proof Storage covers it whatever its volumes are.
+    True,
+    /// `always`: the proof Storage covers it in any case.
+    Always,
+}
+
+impl ForceConsent {
+    /// Reads the annotation. An unknown value allows nothing.
+    #[must_use]
+    pub fn parse(value: &str) -> Self {
+        match value.trim().to_ascii_lowercase().as_str() {
+            "gate" => Self::Gate,
+            "true" => Self::True,
+            "always" => Self::Always,
+            _ => Self::Unset,
+        }
+    }
+}
+
+/// A pod from the list of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pod {
+    /// Identity of the pod.
+    pub id: PodRef,
+    /// Version of this state.
+    pub resource_version: String,
+    /// Name of its node. Empty: it has none yet.
+    pub node: String,
+    /// Its labels, which its replacement gets too.
+    pub labels: Labels,
+    /// Controller of the pod; None: it has no controller.
+    pub owner: Option<Owner>,
+    /// Whether the pod belongs to the kubelet: it has the annotation `kubernetes.io/config.mirror`, or its
+    /// source is not the API server.
+    pub is_static: bool,
+    /// Whether the annotation [`names::REMEDIATION`] is `off`.
+    pub opted_out: bool,
+    /// The creationTimestamp, as wall clock in ms since the epoch. 0: it is not known.
+    pub created_ms: u64,
+    /// When it was bound to its node, in the same way. Without the condition `PodScheduled`, it is its creation.
+    pub bound_ms: u64,
+    /// Whether the annotation [`names::SUSPECT`] is `never`.
+    pub is_never_suspect: bool,
+    /// Whether the pod has a deletionTimestamp.
+    pub terminating: bool,
+    /// The deletionTimestamp, as wall clock in ms since the epoch. It includes the grace period, so the pod
+    /// should be gone by then.
+    pub due_ms: Option<u64>,
+    /// Whether the phase is `Succeeded` or `Failed`.
+    pub finished: bool,
+    /// Whether our mark says that a steward has set the phase to `Failed`.
+    pub is_failed_by_steward: bool,
+    /// Whether the condition `Ready` is `True`.
+    pub ready: bool,
+    /// Whether the pod has our condition `DisruptionTarget`.
+    pub marked: bool,
+    /// Set while `Ready` is false only by our mark: the boot of its node in which the pod was ready before.
+    pub ready_in: Option<BootId>,
+    /// Whether our mark includes `ContainersReady`.
+    pub containers_marked: bool,
+    /// Whether a container, a sidecar or a readiness gate is not ready, by the last word of the kubelet.
+    pub has_unready_part: bool,
+    /// Whether it has the readiness gate of a cloud load balancer that may ignore our mark.
+    pub has_balancer_gate: bool,
+    /// Set while the pod is handed over.
+    pub handover: Option<Handover>,
+    /// Value of the annotation [`names::DELETION_COST`].
+    pub deletion_cost: Option<String>,
+    /// Value of the annotation [`names::MOVE_WITH_VOLUMES`].
+    pub moves_with_volumes: Option<bool>,
+    /// Value of the annotation [`names::MOVE_EARLY`].
+    pub moves_early: Option<bool>,
+    /// Names of the PersistentVolumeClaims that the pod mounts. Those of generic ephemeral volumes are left out: each
+    /// pod has its own, and a replacement pod gets a new one.
+    pub claims: Vec<String>,
+    /// Those of these claims that the pod mounts read-only.
+    pub read_only_claims: Vec<String>,
+    /// Those of the read-only claims that lack `readOnly` in the pod's `volumes`, so that the node mounts them for writing.
+    pub read_only_mounts: Vec<String>,
+    /// Whether the pod can write to an inline CSI volume. Some drivers mount a bucket or a network share in this way.
+    pub writes_inline_volume: bool,
+    /// Whether the pod has another volume that is neither a claim nor local to its node. Two nodes can write to such
+    /// a volume, and nothing locks it.
+    pub shared_volume: bool,
+    /// What the pod keeps on its host.
+    pub host_content: HostContent,
+    /// The path of the `hostPath` volume with that content. Empty: it writes to none.
+    pub host_path: String,
+    /// The ResourceClaims that the pod names. Those from a template are left out, as a replacement gets new ones.
+    pub resource_claims: Vec<String>,
+    /// Whether the pod uses the host's network.
+    pub host_network: bool,
+    /// Value of the annotation [`names::FORCE`].
+    pub force_consent: ForceConsent,
+    /// Whether the pod was deleted with a grace period of 0. A finalizer keeps it, or that delete was cut off halfway.
+    pub is_forced: bool,
+    /// Whether it has a finalizer.
+    pub has_finalizer: bool,
+    /// Whether the grace period of the pod is 0. A plain delete then removes the object at once, as a forced one does.
+    pub has_no_grace: bool,
+    /// All tolerations of the pod.
+    pub tolerations: Vec<Toleration>,
+    /// The Nodes that it allows. Unlike its template, this includes what admission has added.
+    pub placement: Placement,
+    /// Addresses that belong to this pod alone. Empty for a pod in the network of its host.
+    pub addresses: Vec<IpAddr>,
+}
+
+impl Pod {
+    /// Whether the pod has our deletion cost, which keeps it after its return.
+    #[must_use]
+    pub fn is_kept(&self) -> bool {
+        self.deletion_cost.as_deref() == Some(names::KEEP_COST)
+    }
+
+    /// The controller that the pod belongs to, or returns to after its handover.
+    #[must_use]
+    pub fn own_controller(&self) -> Option<&Owner> {
+        let former = self.handover.as_ref().map(|handover| &handover.owner);
+        former.or(self.owner.as_ref())
+    }
+
+    /// Whether only our mark keeps the pod from being ready, as long as this boot of its node runs.
+    #[must_use]
+    pub fn is_restorable_in(&self, boot: BootId) -> bool {
+        self.ready_in == Some(boot) && !self.has_unready_part && !self.terminating && !self.finished
+    }
+}
+
+/// One endpoint of an EndpointSlice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Name of the endpoint's node.
+    pub node: String,
+    /// UID of the pod, if the endpoint is a pod.
+    pub pod: Option<String>,
+    /// Addresses of the endpoint.
+    pub addresses: Vec<IpAddr>,
+    /// Whether the condition `ready` is true. A missing condition counts as true.
+    pub ready: bool,
+    /// Whether the condition `serving` is true. Unlike `ready`, it stays true while the pod terminates.
+    pub serving: bool,
+    /// Whether the condition `terminating` is true: the pod is being deleted.
+    pub ending: bool,
+}
+
+/// An EndpointSlice of the EndpointSlice controller. Stewards do not watch the EndpointSlices of others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EndpointSlice {
+    /// Namespace of the EndpointSlice.
+    pub namespace: String,
+    /// Name of the EndpointSlice.
+    pub name: String,
+    /// Name of its Service.
+    pub service: String,
+    /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
+    pub endpoints: Vec<Option<Endpoint>>,
+}
+
+impl EndpointSlice {
+    /// Its Service.
+    #[must_use]
+    pub fn service_name(&self) -> ServiceName {
+        ServiceName {
+            namespace: self.namespace.clone(),
+            name: self.service.clone(),
+        }
+    }
+
+    /// Whether it has endpoints of this Service.
+    #[must_use]
+    pub fn belongs_to(&self, service: &ServiceName) -> bool {
+        self.namespace == service.namespace && self.service == service.name
+    }
+}

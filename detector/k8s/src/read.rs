@@ -1,0 +1,250 @@
+//! The reads of a steward. All that a new one needs is in this file: its variant, its path and its answer.
+
+use serde::de::DeserializeOwned;
+
+use crate::http::{config_map, lease_path, namespaced, node_path, segment};
+use crate::objects::lease::{LIST_PATH, Lease, NODE_LEASES};
+use crate::objects::ledger::LedgerObject;
+use crate::objects::{Attachment, Deployment, EndpointSlice, Labels, Node, Pod, ReplicaSet, Volume};
+use crate::scope::Scope;
+use crate::view::{
+    AttachmentView, ClaimView, ConfigMapView, DeploymentView, LeaseView, NamespaceView, NodeView, Page,
+    PodView, ReplicaSetView, VolumeView,
+};
+use detector_core::names;
+
+/// One object or list. It is also the key of its answer in the cache.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Read {
+    /// The ledger.
+    Ledger,
+    /// A Node.
+    Node {
+        /// Its name.
+        name: String,
+    },
+    /// The pods with this `spec.nodeName`.
+    PodsOn {
+        /// Name of the Node.
+        node: String,
+    },
+    /// The pods of a namespace.
+    PodsIn {
+        /// Name of the namespace.
+        namespace: String,
+    },
+    /// The Leases of all leader elections.
+    Leases,
+    /// A namespace.
+    Namespace {
+        /// Its name.
+        name: String,
+    },
+    /// A PersistentVolumeClaim.
+    Claim {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+    /// A PersistentVolume.
+    Volume {
+        /// Its name.
+        name: String,
+    },
+    /// A CSIDriver. Only its existence matters.
+    Driver {
+        /// Its name.
+        name: String,
+    },
+    /// The VolumeAttachments of a node. The API server cannot select them, so it sends all.
+    Attachments {
+        /// Name of the Node.
+        node: String,
+    },
+    /// The Lease that the kubelet of a node renews.
+    KubeletLease {
+        /// Name of the Node.
+        node: String,
+    },
+    /// A ReplicationController.
+    ReplicationController {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+    /// A ReplicaSet.
+    ReplicaSet {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+    /// A Deployment.
+    Deployment {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
+}
+
+/// Content of the answer to a successful call.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Answer {
+    /// The answer has no content that matters.
+    Nothing,
+    /// The ledger.
+    Ledger(LedgerObject),
+    /// A Node.
+    Node(Box<Node>),
+    /// A list of pods.
+    Pods(Vec<Pod>),
+    /// A namespace.
+    Namespace {
+        /// Whether the namespace has the annotation `remediation: off`.
+        opted_out: bool,
+        /// Whether an option limits the remediation to other namespaces.
+        is_observed: bool,
+        /// Its labels.
+        labels: Labels,
+    },
+    /// A list of Leases.
+    Leases(Vec<Lease>),
+    /// A claim.
+    Claim {
+        /// Whether several nodes can use the claim at once, by each of its access modes.
+        shared: bool,
+        /// Name of its PersistentVolume. None: it has none yet.
+        volume: Option<String>,
+    },
+    /// A PersistentVolume.
+    Volume(Volume),
+    /// The VolumeAttachments of one node.
+    Attachments(Vec<Attachment>),
+    /// The last renewal of a kubelet's Lease, by the kubelet's wall clock, in ms since the epoch.
+    Renewal(u64),
+    /// A ReplicaSet or a ReplicationController.
+    ReplicaSet(ReplicaSet),
+    /// A Deployment.
+    Deployment(Deployment),
+    /// An EndpointSlice after a write.
+    Slice(EndpointSlice),
+    /// A pod after a write.
+    Pod(Box<Pod>),
+}
+
+impl Read {
+    /// The Node with this name.
+    #[must_use]
+    pub fn node(name: &str) -> Self {
+        Self::Node {
+            name: name.to_owned(),
+        }
+    }
+
+    /// The pods on the Node with this name.
+    #[must_use]
+    pub fn pods_on(node: &str) -> Self {
+        Self::PodsOn {
+            node: node.to_owned(),
+        }
+    }
+
+    /// Path and query of the request.
+    #[must_use]
+    pub fn path(&self) -> String {
+        match self {
+            Self::Ledger => config_map(names::LEDGER),
+            Self::Node { name } => node_path(name),
+            Self::PodsOn { node } => format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", segment(node)),
+            Self::PodsIn { namespace } => format!("/api/v1/namespaces/{}/pods", segment(namespace)),
+            Self::Leases => LIST_PATH.to_owned(),
+            Self::Namespace { name } => format!("/api/v1/namespaces/{}", segment(name)),
+            Self::Claim { namespace, name } => {
+                namespaced("api/v1", namespace, "persistentvolumeclaims", name)
+            }
+            Self::Volume { name } => format!("/api/v1/persistentvolumes/{}", segment(name)),
+            Self::Driver { name } => format!("/apis/storage.k8s.io/v1/csidrivers/{}", segment(name)),
+            Self::Attachments { .. } => String::from("/apis/storage.k8s.io/v1/volumeattachments"),
+            Self::KubeletLease { node } => lease_path(NODE_LEASES, node),
+            Self::ReplicationController { namespace, name } => {
+                namespaced("api/v1", namespace, "replicationcontrollers", name)
+            }
+            Self::ReplicaSet { namespace, name } => {
+                namespaced("apis/apps/v1", namespace, "replicasets", name)
+            }
+            Self::Deployment { namespace, name } => {
+                namespaced("apis/apps/v1", namespace, "deployments", name)
+            }
+        }
+    }
+
+    /// Name of the object, for logs.
+    pub(crate) fn object_name(&self) -> String {
+        match self {
+            Self::Ledger => String::from("ledger"),
+            Self::Leases => String::from("leases"),
+            Self::Attachments { .. } => String::from("volumeattachments"),
+            Self::KubeletLease { node } => format!("{NODE_LEASES}/{node}"),
+            Self::Node { name }
+            | Self::PodsOn { node: name }
+            | Self::PodsIn { namespace: name }
+            | Self::Namespace { name }
+            | Self::Volume { name }
+            | Self::Driver { name } => name.clone(),
+            Self::Claim { namespace, name }
+            | Self::ReplicationController { namespace, name }
+            | Self::ReplicaSet { namespace, name }
+            | Self::Deployment { namespace, name } => format!("{namespace}/{name}"),
+        }
+    }
+
+    /// Decodes the body of a successful answer.
+    pub(crate) fn decode(&self, body: &[u8], scope: &Scope) -> Result<Answer, String> {
+        Ok(match self {
+            Self::Ledger => Answer::Ledger(parse::<ConfigMapView>(body)?.ledger()),
+            Self::Node { .. } => Answer::Node(Box::new(parse::<NodeView>(body)?.node(scope))),
+            Self::PodsOn { .. } | Self::PodsIn { .. } => {
+                Answer::Pods(items(body)?.map(|view: PodView| view.pod()).collect())
+            }
+            Self::Leases => Answer::Leases(items(body)?.map(|view: LeaseView| view.lease()).collect()),
+            Self::Namespace { .. } => {
+                let namespace = parse::<NamespaceView>(body)?;
+                Answer::Namespace {
+                    opted_out: namespace.opted_out(),
+                    is_observed: scope.observes_namespace(namespace.labels()),
+                    labels: namespace.metadata.labels,
+                }
+            }
+            Self::Claim { .. } => {
+                let claim = parse::<ClaimView>(body)?;
+                Answer::Claim {
+                    shared: claim.shared(),
+                    volume: claim.volume(),
+                }
+            }
+            Self::Volume { .. } => Answer::Volume(parse::<VolumeView>(body)?.volume()),
+            Self::Driver { .. } => Answer::Nothing,
+            Self::Attachments { node } => Answer::Attachments(
+                items(body)?
+                    .filter_map(|view: AttachmentView| view.on(node))
+                    .collect(),
+            ),
+            Self::KubeletLease { .. } => Answer::Renewal(parse::<LeaseView>(body)?.renewed_ms()),
+            Self::ReplicaSet { .. } | Self::ReplicationController { .. } => {
+                Answer::ReplicaSet(parse::<ReplicaSetView>(body)?.replica_set())
+            }
+            Self::Deployment { .. } => Answer::Deployment(parse::<DeploymentView>(body)?.deployment()),
+        })
+    }
+}
+
+pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(body).map_err(|error| format!("invalid object: {error}"))
+}
+
+fn items<T: DeserializeOwned>(body: &[u8]) -> Result<impl Iterator<Item = T>, String> {
+    Ok(parse::<Page<T>>(body)?.items.into_iter())
+}

@@ -1,0 +1,282 @@
+//! The fields of a Node that the remediation and the roster need.
+
+use std::net::IpAddr;
+
+use serde::Deserialize;
+
+use super::{ConditionView, Meta, Object};
+use crate::objects::fence::{Fence, FenceRequest};
+use crate::objects::{Node, Taint};
+use crate::scope::{self, Scope, is_control_plane};
+use detector_core::gate::Record;
+use detector_core::identity::BootId;
+use detector_core::names;
+use detector_core::roster::{MAX_ADDRESSES, Member, PublicKey};
+
+/// Label with the zone of a Node.
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// `v1/Node`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct NodeView {
+    /// Metadata.
+    pub metadata: Meta,
+    spec: NodeSpec,
+    status: NodeStatus,
+}
+object!(NodeView);
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeSpec {
+    taints: Vec<Taint>,
+    unschedulable: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct NodeStatus {
+    addresses: Vec<Address>,
+    conditions: Vec<ConditionView>,
+    node_info: NodeInfo,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct NodeInfo {
+    #[serde(rename = "bootID")]
+    boot_id: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Address {
+    r#type: String,
+    address: String,
+}
+
+impl NodeView {
+    fn spared(&self) -> Option<&'static str> {
+        scope::spared_node(
+            self.metadata.deletion_timestamp.is_some(),
+            self.metadata
+                .annotations
+                .get(names::REMEDIATION)
+                .map(String::as_str),
+            self.metadata.labels.contains_key(scope::EXCLUDE_DISRUPTION),
+            self.spec.taints.iter().map(|taint| taint.key.as_str()),
+        )
+    }
+
+    /// The Node for the remediation, whose options are in `scope`.
+    #[must_use]
+    pub fn node(&self, scope: &Scope) -> Node {
+        let condition = |r#type: &str| {
+            let mut conditions = self.status.conditions.iter();
+            conditions.find(|condition| condition.r#type == r#type)
+        };
+        Node {
+            name: self.metadata.name.clone(),
+            hostname: self.hostname(),
+            uid: self.metadata.uid.clone(),
+            resource_version: self.metadata.resource_version.clone(),
+            labels: self.metadata.labels.clone().into(),
+            taints: self.spec.taints.clone(),
+            alive: self.metadata.annotations.get(names::ALIVE).cloned(),
+            spared: self.spared().or_else(|| {
+                let is_protected = scope.protected_nodes.match_any(&self.metadata.labels);
+                is_protected.then_some("protected by the option --protect-nodes")
+            }),
+            is_observed: scope.observes_node(&self.metadata.labels),
+            control_plane: is_control_plane(&self.metadata.labels),
+            reachable: condition(names::REACHABLE).map(|condition| condition.reason.clone()),
+            is_lost: condition("Ready").is_some_and(|ready| ready.status == "Unknown"),
+            is_not_ready: condition("Ready").is_some_and(|ready| ready.status == "False"),
+            is_cordoned: self.spec.unschedulable,
+            has_key: self.key().is_some(),
+            boot: self.boot(),
+            fence: self
+                .metadata
+                .annotations
+                .get(names::FENCED)
+                .and_then(|text| Fence::parse(text)),
+            fence_wanted: condition(names::FENCE_WANTED)
+                .filter(|wanted| wanted.status == "True")
+                .map(|wanted| FenceRequest::parse(&wanted.message)),
+            gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
+            drill_ms: self.drill().and_then(|text| text.split(' ').next()?.parse().ok()),
+        }
+    }
+
+    fn hostname(&self) -> Option<String> {
+        let mut addresses = self.status.addresses.iter();
+        Some(
+            addresses
+                .find(|address| address.r#type == "Hostname")?
+                .address
+                .clone(),
+        )
+    }
+
+    /// The key of the agent. An invalid key counts as no key.
+    fn key(&self) -> Option<PublicKey> {
+        self.metadata.annotations.get(names::PUBLIC_KEY)?.parse().ok()
+    }
+
+    /// The member for the roster.
+    #[must_use]
+    pub fn member(&self) -> Member {
+        let is_off = |taint: &Taint| scope::OFF_TAINTS.contains(&taint.key.as_str());
+        let is_removed = self.spared().is_some() || self.spec.taints.iter().any(is_off);
+        Member {
+            name: self.metadata.name.clone(),
+            uid: self.metadata.uid.clone(),
+            addresses: self.addresses(),
+            zone: self.metadata.labels.get(ZONE).cloned().unwrap_or_default(),
+            key: self.key(),
+            control_plane: is_control_plane(&self.metadata.labels),
+            // A Node with our opt-out is observed like any other. Only a Node that others remove is leaving.
+            leaving: is_removed && !self.metadata.opted_out(),
+        }
+    }
+
+    /// The request of an operator for a drill.
+    #[must_use]
+    pub fn drill(&self) -> Option<&str> {
+        self.metadata.annotations.get(names::DRILL).map(String::as_str)
+    }
+
+    /// The boot of the host whose kubelet wrote the status last. None if the kubelet did not say it.
+    #[must_use]
+    pub fn boot(&self) -> Option<BootId> {
+        BootId::shown(&self.status.node_info.boot_id)
+    }
+
+    /// Addresses of the host, in the order of the Node. These are its InternalIPs, or its ExternalIPs if there are none. The
+    /// API server reaches the kubelet in the same way.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let of_type = |r#type: &str| -> Vec<IpAddr> {
+            let addresses = self.status.addresses.iter();
+            let addresses = addresses.filter(|address| address.r#type == r#type);
+            addresses
+                .filter_map(|address| address.address.parse().ok())
+                .take(MAX_ADDRESSES)
+                .collect()
+        };
+        let internal = of_type("InternalIP");
+        if internal.is_empty() {
+            of_type("ExternalIP")
+        } else {
+            internal
+        }
+    }
+}
+
+#[cfg(test)]
+#[expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a test fails by panicking"
+)]
+mod tests {
+    use super::{NodeView, Scope};
+    use crate::scope::Labels;
+    use crate::view::read;
+    use serde_json::{Value, json};
+    use std::net::IpAddr;
+
+    #[test]
+    fn node_fields_are_parsed() {
+        let key = "ab".repeat(32);
+        let node: NodeView = read(&json!({
+            "metadata": {
+                "name": "n", "uid": "u", "resourceVersion": "7",
+                "labels": {"topology.kubernetes.io/zone": "a"},
+                "annotations": {"node-failure-detector.io/public-key": key, "node-failure-detector.io/alive": "x 1"},
+                "managedFields": [{"manager": "kubelet"}],
+            },
+            "spec": {"podCIDR": "10.0.0.0/24", "taints": [
+                {"key": "k", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}]},
+            "status": {
+                "addresses": [{"type": "Hostname", "address": "n"}, {"type": "InternalIP", "address": "10.1.0.1"},
+                    {"type": "InternalIP", "address": "fd00::1"}, {"type": "InternalIP", "address": "nonsense"}],
+                "conditions": [{"type": "Ready", "status": "True", "reason": "KubeletReady"},
+                    {"type": "node-failure-detector.io/Reachable", "status": "False", "reason": "Leaving"}],
+            },
+        }));
+        let object = node.node(&Scope::default());
+        assert_eq!(
+            object.taints[0].time_added.as_deref(),
+            Some("2026-01-01T00:00:00Z")
+        );
+        assert_eq!(object.reachable.as_deref(), Some("Leaving"));
+        assert_eq!(object.alive.as_deref(), Some("x 1"));
+        assert_eq!((object.spared, object.control_plane), (None, false));
+        assert!(!object.is_lost && object.has_key);
+        let lost: NodeView =
+            read(&json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}));
+        assert!(lost.node(&Scope::default()).is_lost);
+        let member = node.member();
+        assert_eq!(
+            member.addresses,
+            [IpAddr::from([10, 1, 0, 1]), "fd00::1".parse().unwrap()]
+        );
+        assert_eq!(member.zone, "a");
+        assert_eq!(member.key.map(|key| key.to_string()), Some(key));
+        assert!(!member.leaving);
+    }
+
+    #[test]
+    fn external_addresses_count_only_without_internal_ones() {
+        let addresses = |addresses: Value| {
+            let node: NodeView = read(&json!({"status": {"addresses": addresses}}));
+            node.addresses()
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        };
+        let name = json!({"type": "Hostname", "address": "talos-worker-1"});
+        let external = json!({"type": "ExternalIP", "address": "192.0.2.11"});
+        let internal = json!({"type": "InternalIP", "address": "10.0.0.11"});
+        assert_eq!(addresses(json!([name, external])), ["192.0.2.11"]);
+        assert_eq!(addresses(json!([name, external, internal])), ["10.0.0.11"]);
+        assert!(addresses(json!([name])).is_empty());
+    }
+
+    #[test]
+    fn node_is_leaving_when_others_remove_it_but_not_by_opt_out() {
+        let with = |value: Value| read::<NodeView>(&value);
+        let out = with(json!({"metadata": {"annotations": {"node-failure-detector.io/remediation": "off"}}}));
+        assert!(out.node(&Scope::default()).spared.is_some() && !out.member().leaving);
+        let going =
+            with(json!({"spec": {"taints": [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]}}));
+        assert!(going.node(&Scope::default()).spared.is_some() && going.member().leaving);
+        let deleted = with(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
+        assert!(deleted.member().leaving);
+    }
+
+    #[test]
+    fn control_plane_is_known_by_its_labels() {
+        for label in [
+            "node-role.kubernetes.io/control-plane",
+            "node.kubernetes.io/microk8s-controlplane",
+        ] {
+            let node: NodeView = read(&json!({"metadata": {"labels": {label: "", "pool": "database"}}}));
+            let object = node.node(&Scope::default());
+            assert!(object.control_plane && node.member().control_plane, "{label}");
+            assert_eq!(object.spared, None);
+            for option in ["control-plane", "pool=database"] {
+                let scope = Scope {
+                    protected_nodes: Labels::parse(option).unwrap(),
+                    ..Scope::default()
+                };
+                assert!(
+                    node.node(&scope).spared.is_some() && !node.member().leaving,
+                    "{option}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,585 @@
+//! The fields of a pod that the remediation needs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use super::host_path::HostPath;
+use super::{ConditionView, Meta, Object};
+use crate::change;
+use crate::objects::placement::{Affinity, Placement, Spread};
+use crate::objects::{ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
+use detector_core::names;
+
+/// Annotation with the source from which the kubelet got the pod.
+const SOURCE: &str = "kubernetes.io/config.source";
+
+/// Annotation of a mirror pod.
+const MIRROR: &str = "kubernetes.io/config.mirror";
+
+/// Start of the readiness gates of the AWS Load Balancer Controller, and the gate of GKE's network endpoint groups.
+const BALANCER_GATES: [&str; 2] = [
+    "target-health.elbv2.k8s.aws/",
+    "cloud.google.com/load-balancer-neg-ready",
+];
+
+/// Group and kind of controllers that create a pod for one Node, and set its `nodeName` themselves. Nothing in such a pod
+/// shows that it never runs elsewhere.
+const NODE_CONTROLLERS: [(&str, &str); 3] = [
+    ("longhorn.io", "InstanceManager"),
+    ("longhorn.io", "BackingImageManager"),
+    ("longhorn.io", "BackingImageDataSource"),
+];
+
+/// `v1/Pod`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PodView {
+    /// Metadata.
+    pub metadata: Meta,
+    spec: PodSpec,
+    status: PodStatus,
+}
+object!(PodView);
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodSpec {
+    node_name: String,
+    containers: Vec<Container>,
+    init_containers: Vec<Container>,
+    termination_grace_period_seconds: Option<i64>,
+    tolerations: Vec<Toleration>,
+    node_selector: BTreeMap<String, String>,
+    affinity: Affinity,
+    topology_spread_constraints: Vec<Spread>,
+    /// Whether the pod uses the network of its host.
+    host_network: bool,
+    volumes: Vec<Volume>,
+    readiness_gates: Vec<ReadinessGate>,
+    resource_claims: Vec<ResourceClaimUse>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ResourceClaimUse {
+    /// None: the claim comes from a template.
+    resource_claim_name: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ReadinessGate {
+    condition_type: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Container {
+    name: String,
+    /// `Always` makes an init container a sidecar.
+    restart_policy: String,
+    volume_mounts: Vec<VolumeUse>,
+    /// Volumes that the container uses as block devices. It can write to them.
+    volume_devices: Vec<VolumeUse>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct VolumeUse {
+    name: String,
+    mount_path: String,
+    read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Volume {
+    name: String,
+    persistent_volume_claim: Option<ClaimSource>,
+    /// An inline volume of a CSI driver. Most have secrets or certificates.
+    csi: Option<CsiSource>,
+    host_path: Option<HostPath>,
+    /// All other sources.
+    #[serde(flatten)]
+    source: BTreeMap<String, serde::de::IgnoredAny>,
+}
+
+/// The other volume sources that are local to one host, that belong to one pod alone, or that no pod can write to.
+const LOCAL: [&str; 8] = [
+    "emptyDir",
+    "ephemeral",
+    "gitRepo",
+    "configMap",
+    "secret",
+    "downwardAPI",
+    "projected",
+    "image",
+];
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ClaimSource {
+    claim_name: String,
+    read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct CsiSource {
+    read_only: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct PodStatus {
+    phase: String,
+    #[serde(rename = "podIPs")]
+    pod_ips: Vec<PodIp>,
+    conditions: Vec<ConditionView>,
+    container_statuses: Vec<ContainerStatus>,
+    init_container_statuses: Vec<ContainerStatus>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerStatus {
+    name: String,
+    ready: bool,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodIp {
+    ip: String,
+}
+
+impl PodView {
+    /// Addresses that belong to this pod alone.
+    fn addresses(&self) -> Vec<IpAddr> {
+        let own = self.status.pod_ips.iter().filter(|_| !self.spec.host_network);
+        own.filter_map(|address| address.ip.parse().ok()).collect()
+    }
+
+    /// How to give the pod back. None: it was not handed over, or somebody has changed the annotation.
+    fn handover(&self) -> Option<Handover> {
+        let text = self.metadata.annotations.get(names::HANDED_OVER)?;
+        let handover: Handover = serde_json::from_str(text).ok()?;
+        handover.owner.is_replica_set().then_some(handover)
+    }
+
+    /// The mounts and devices by which a container can write to this volume.
+    fn writers<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = &'a VolumeUse> {
+        let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
+        let uses = containers.flat_map(|container| {
+            let mounts = container.volume_mounts.iter().filter(|mount| !mount.read_only);
+            mounts.chain(&container.volume_devices)
+        });
+        uses.filter(|used| used.name == volume.name)
+    }
+
+    /// Whether a container can write to this volume, as far as the containers decide.
+    fn is_written(&self, volume: &Volume) -> bool {
+        self.writers(volume).next().is_some()
+    }
+
+    /// Of the `hostPath` volumes that the pod can write to, the one that most likely has data: its content and its path.
+    fn host_content(&self) -> (HostContent, &str) {
+        let contents = self.spec.volumes.iter().filter_map(|volume| {
+            let host_path = volume.host_path.as_ref()?;
+            let writers = self.writers(volume);
+            let content = writers.map(|used| host_path.content(&used.mount_path)).max()?;
+            Some((content, host_path.path.as_str()))
+        });
+        contents.max().unwrap_or_default()
+    }
+
+    /// The Node that its controller has chosen for it. Empty: the scheduler has chosen, or that is not known.
+    fn chosen_node(&self) -> String {
+        let is_chosen = self.metadata.controller().is_some_and(|owner| {
+            let group = owner.api_version.split('/').next().unwrap_or_default();
+            NODE_CONTROLLERS.contains(&(group, &owner.kind))
+        });
+        if is_chosen {
+            self.spec.node_name.clone()
+        } else {
+            String::new()
+        }
+    }
+
+    /// The claims that no container can write to.
+    fn read_only_claims(&self) -> Vec<String> {
+        // Two volumes can use the same claim.
+        let claims = || {
+            let volumes = self.spec.volumes.iter();
+            volumes.filter_map(|volume| Some((volume, volume.persistent_volume_claim.as_ref()?)))
+        };
+        let written: Vec<&String> = claims()
+            .filter(|(volume, claim)| !claim.read_only && self.is_written(volume))
+            .map(|(_, claim)| &claim.claim_name)
+            .collect();
+        let names = claims().map(|(_, claim)| &claim.claim_name);
+        names.filter(|name| !written.contains(name)).cloned().collect()
+    }
+
+    /// The condition of this type, if it has this status.
+    fn condition(&self, r#type: &str, status: &str) -> Option<&ConditionView> {
+        let mut conditions = self.status.conditions.iter();
+        conditions.find(|condition| condition.r#type == r#type && condition.status == status)
+    }
+
+    /// The same, if a steward has written it.
+    fn own_condition(&self, r#type: &str, status: &str) -> Option<&ConditionView> {
+        self.condition(r#type, status)
+            .filter(|condition| condition.reason == names::REASON)
+    }
+
+    /// Whether all containers, sidecars and readiness gates are ready. The kubelet computes `Ready` from these.
+    fn are_parts_ready(&self) -> bool {
+        let is_ready = |container: &Container| {
+            let mut statuses = self
+                .status
+                .container_statuses
+                .iter()
+                .chain(&self.status.init_container_statuses);
+            statuses.any(|status| status.name == container.name && status.ready)
+        };
+        let sidecars = self
+            .spec
+            .init_containers
+            .iter()
+            .filter(|init| init.restart_policy == "Always");
+        let mut gates = self.spec.readiness_gates.iter();
+        self.spec.containers.iter().chain(sidecars).all(is_ready)
+            && gates.all(|gate| self.condition(&gate.condition_type, "True").is_some())
+    }
+
+    /// The pod for the remediation.
+    #[must_use]
+    pub fn pod(&self) -> Pod {
+        let meta = &self.metadata;
+        let claims = self.spec.volumes.iter();
+        let claims = claims.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+        let created = meta.creation_timestamp.as_deref();
+        let created_ms = created.and_then(milliseconds).unwrap_or_default();
+        let read_only_claims = self.read_only_claims();
+        let read_only_mounts = (claims.clone())
+            .filter(|claim| !claim.read_only && read_only_claims.contains(&claim.claim_name))
+            .map(|claim| claim.claim_name.clone())
+            .collect();
+        let (host_content, host_path) = self.host_content();
+        Pod {
+            id: PodRef {
+                namespace: meta.namespace.clone(),
+                name: meta.name.clone(),
+                uid: meta.uid.clone(),
+            },
+            resource_version: meta.resource_version.clone(),
+            node: self.spec.node_name.clone(),
+            labels: meta.labels.clone(),
+            owner: meta.controller(),
+            is_static: meta.annotations.contains_key(MIRROR)
+                || meta.annotations.get(SOURCE).is_some_and(|source| source != "api"),
+            opted_out: meta.opted_out(),
+            created_ms,
+            bound_ms: self
+                .condition("PodScheduled", "True")
+                .and_then(|bound| milliseconds(bound.last_transition_time.as_deref()?))
+                .unwrap_or(created_ms),
+            is_never_suspect: meta.says(names::SUSPECT, names::NEVER),
+            terminating: meta.deletion_timestamp.is_some(),
+            due_ms: meta.deletion_timestamp.as_deref().and_then(milliseconds),
+            finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
+            is_failed_by_steward: self
+                .own_condition("DisruptionTarget", "True")
+                .is_some_and(|mark| mark.message == change::FAILED_MESSAGE),
+            ready: self.condition("Ready", "True").is_some(),
+            marked: self.own_condition("DisruptionTarget", "True").is_some(),
+            ready_in: self
+                .own_condition("Ready", "False")
+                .and_then(|mark| change::ready_in(&mark.message)),
+            containers_marked: self.own_condition("ContainersReady", "False").is_some(),
+            has_unready_part: !self.are_parts_ready(),
+            has_balancer_gate: self.spec.readiness_gates.iter().any(|gate| {
+                BALANCER_GATES
+                    .iter()
+                    .any(|start| gate.condition_type.starts_with(start))
+            }),
+            handover: self.handover(),
+            deletion_cost: meta.annotations.get(names::DELETION_COST).cloned(),
+            moves_with_volumes: meta.moves_with_volumes(),
+            moves_early: meta.allows(names::MOVE_EARLY),
+            claims: claims.map(|claim| claim.claim_name.clone()).collect(),
+            read_only_claims,
+            read_only_mounts,
+            writes_inline_volume: self.spec.volumes.iter().any(|volume| {
+                let csi = volume.csi.as_ref();
+                csi.is_some_and(|csi| !csi.read_only) && self.is_written(volume)
+            }),
+            shared_volume: self.spec.volumes.iter().any(|volume| {
+                let mut sources = volume.source.keys();
+                sources.any(|source| !LOCAL.contains(&source.as_str()))
+            }),
+            host_network: self.spec.host_network,
+            host_content,
+            host_path: host_path.to_owned(),
+            resource_claims: (self.spec.resource_claims.iter())
+                .filter_map(|claim| claim.resource_claim_name.clone())
+                .collect(),
+            force_consent: (meta.annotations.get(names::FORCE))
+                .map_or(ForceConsent::Unset, |value| ForceConsent::parse(value)),
+            is_forced: meta.deletion_grace_period_seconds == Some(0),
+            has_finalizer: !meta.finalizers.is_empty(),
+            has_no_grace: self.spec.termination_grace_period_seconds == Some(0),
+            tolerations: self.spec.tolerations.clone(),
+            placement: Placement {
+                node_name: self.chosen_node(),
+                node_selector: self.spec.node_selector.clone(),
+                affinity: self.spec.affinity.clone(),
+                topology_spread_constraints: self.spec.topology_spread_constraints.clone(),
+            },
+            addresses: self.addresses(),
+        }
+    }
+}
+
+/// Milliseconds since the epoch, for a time in an API object. `None` if it is invalid or before the epoch.
+pub fn milliseconds(time: &str) -> Option<u64> {
+    let time: Timestamp = time.parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok()
+}
+
+#[cfg(test)]
+#[expect(
+    clippy::indexing_slicing,
+    clippy::unwrap_used,
+    reason = "a test fails by panicking"
+)]
+mod tests {
+    use super::PodView;
+    use crate::call::{Call, build_request};
+    use crate::objects::PodRef;
+    use crate::view::read;
+    use detector_core::identity::BootId;
+    use serde_json::json;
+    use std::net::IpAddr;
+
+    #[test]
+    fn binding_and_exemption_are_read_for_the_rule_about_suspects() {
+        let mut json = json!({"metadata": {"creationTimestamp": "1970-01-01T00:00:01Z"}});
+        let pod = read::<PodView>(&json).pod();
+        assert_eq!((pod.bound_ms, pod.is_never_suspect), (1_000, false));
+        json["metadata"]["annotations"] = json!({"node-failure-detector.io/suspect": " Never"});
+        json["status"] = json!({"conditions": [
+            {"type": "PodScheduled", "status": "True", "lastTransitionTime": "1970-01-01T00:05:00Z"},
+            {"type": "Ready", "status": "False", "lastTransitionTime": null},
+        ]});
+        let pod = read::<PodView>(&json).pod();
+        assert_eq!(
+            (pod.created_ms, pod.bound_ms, pod.is_never_suspect),
+            (1_000, 300_000, true)
+        );
+    }
+
+    #[test]
+    fn mark_can_be_undone_only_if_all_parts_are_ready() {
+        let boot = BootId(0xb007);
+        let mark = Call::Mark {
+            pod: PodRef::default(),
+            at_ms: 0,
+            ready_in: Some(boot),
+            with_containers: true,
+        };
+        let mut conditions = build_request(&mark, "").body["status"]["conditions"].take();
+        let gate = "target-health.elbv2.k8s.aws/web";
+        conditions
+            .as_array_mut()
+            .unwrap()
+            .insert(0, json!({"type": gate, "status": "True"}));
+        let marked = json!({
+            "spec": {
+                "containers": [{"name": "web"}],
+                "initContainers": [{"name": "setup"}, {"name": "proxy", "restartPolicy": "Always"}],
+                "readinessGates": [{"conditionType": gate}],
+            },
+            "status": {
+                "conditions": conditions,
+                "containerStatuses": [{"name": "web", "ready": true}],
+                "initContainerStatuses": [{"name": "setup", "ready": false}, {"name": "proxy", "ready": true}],
+            },
+        });
+        let pod = read::<PodView>(&marked).pod();
+        assert!(pod.is_restorable_in(boot) && pod.marked && pod.containers_marked && pod.has_balancer_gate);
+        for (field, value) in [
+            ("/status/containerStatuses/0/ready", json!(false)),
+            ("/status/containerStatuses", json!([])),
+            ("/status/initContainerStatuses/1/ready", json!(false)),
+            ("/status/conditions/0/status", json!("False")),
+            ("/status/conditions/1/reason", json!("ContainersNotReady")),
+            ("/status/conditions/1/message", json!("the mark of version 0.1.0")),
+        ] {
+            let mut changed = marked.clone();
+            *changed.pointer_mut(field).unwrap() = value;
+            assert!(!read::<PodView>(&changed).pod().is_restorable_in(boot), "{field}");
+        }
+    }
+
+    #[test]
+    fn pod_fields_are_parsed() {
+        let pod = read::<PodView>(&json!({
+            "metadata": {
+                "name": "web-0", "namespace": "shop", "uid": "u", "resourceVersion": "9",
+                "ownerReferences": [
+                    {"apiVersion": "v1", "kind": "Other", "uid": "x"},
+                    {"apiVersion": "apps/v1", "kind": "ReplicaSet", "uid": "rs", "controller": true}],
+            },
+            "spec": {
+                "tolerations": [{"operator": "Exists"}],
+                "volumes": [{"name": "a", "emptyDir": {}}, {"name": "b", "persistentVolumeClaim": {"claimName": "data"}},
+                    {"name": "c", "ephemeral": {"volumeClaimTemplate": {}}}],
+            },
+            "status": {"phase": "Running", "conditions": [
+                {"type": "Ready", "status": "True"},
+                {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]},
+        }))
+        .pod();
+        assert_eq!(
+            pod.owner.as_ref().map(|owner| owner.kind.as_str()),
+            Some("ReplicaSet")
+        );
+        assert_eq!(pod.claims, ["data"], "the pod's own claim holds no other pod");
+        assert!(!pod.shared_volume);
+        assert!(pod.ready && !pod.marked, "a mark of another program is not ours");
+        assert!(!pod.is_static && !pod.finished && !pod.terminating);
+        assert_eq!(pod.tolerations[0].operator.as_deref(), Some("Exists"));
+    }
+
+    #[test]
+    fn pod_has_the_time_of_its_creation() {
+        let pod: PodView = read(&json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:30Z"}}));
+        assert_eq!(pod.pod().created_ms, 1_767_225_630_000);
+    }
+
+    #[test]
+    fn deleted_pod_has_the_time_by_which_it_should_be_gone() {
+        let due = |time: &str| {
+            let pod: PodView = read(&json!({"metadata": {"deletionTimestamp": time}}));
+            (pod.pod().terminating, pod.pod().due_ms)
+        };
+        assert_eq!(due("2026-01-01T00:00:30Z"), (true, Some(1_767_225_630_000)));
+        assert_eq!(due("soon"), (true, None));
+    }
+
+    #[test]
+    fn claim_is_read_only_when_no_container_can_write_to_it() {
+        let read_only = |claim: serde_json::Value, mounts: serde_json::Value, devices: serde_json::Value| {
+            let pod: PodView = read(&json!({"spec": {
+                "volumes": [{"name": "v", "persistentVolumeClaim": claim}],
+                "containers": [{"volumeMounts": mounts, "volumeDevices": devices}],
+            }}));
+            pod.pod().read_only_claims == ["data"]
+        };
+        let claim = json!({"claimName": "data"});
+        let (none, mount) = (json!([]), json!([{"name": "v"}]));
+        assert!(!read_only(claim.clone(), mount.clone(), none.clone()));
+        assert!(read_only(
+            claim.clone(),
+            json!([{"name": "v", "readOnly": true}]),
+            none.clone()
+        ));
+        assert!(!read_only(claim, none.clone(), mount.clone()));
+        assert!(read_only(
+            json!({"claimName": "data", "readOnly": true}),
+            mount,
+            none
+        ));
+    }
+
+    #[test]
+    fn handover_is_read_only_from_a_valid_annotation() {
+        let handover = |text: &str| {
+            let annotations = json!({"node-failure-detector.io/handed-over": text});
+            let pod: PodView = read(&json!({"metadata": {"annotations": annotations}}));
+            pod.pod().handover
+        };
+        let text = |kind: &str| {
+            format!(
+                "{{\"owner\":{{\"apiVersion\":\"apps/v1\",\"kind\":\"{kind}\",\"name\":\"w\",\"uid\":\"u\"}},\
+                 \"boot\":\"0000000000000001\",\"incident\":\"0000000000000002\"}}"
+            )
+        };
+        assert!(handover(&text("ReplicaSet")).is_some_and(|handover| handover.owner.name == "w"));
+        for text in [text("DaemonSet"), String::new(), "{}".to_owned()] {
+            assert_eq!(handover(&text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn pod_in_the_network_of_its_host_has_no_address_of_its_own() {
+        let addresses = |host_network: bool| {
+            let pod: PodView = read(&json!({
+                "spec": {"hostNetwork": host_network},
+                "status": {"podIPs": [{"ip": "10.1.0.2"}, {"ip": "fd00::2"}, {"ip": "none"}]},
+            }));
+            pod.pod().addresses
+        };
+        let own: Vec<IpAddr> = vec![[10, 1, 0, 2].into(), [0xfd00, 0, 0, 0, 0, 0, 0, 2].into()];
+        assert_eq!((addresses(false), addresses(true)), (own, Vec::new()));
+    }
+
+    #[test]
+    fn grace_period_of_zero_is_noticed() {
+        let has_no_grace = |spec| read::<PodView>(&json!({"spec": spec})).pod().has_no_grace;
+        assert!(has_no_grace(json!({"terminationGracePeriodSeconds": 0})));
+        assert!(!has_no_grace(json!({"terminationGracePeriodSeconds": 30})));
+        assert!(!has_no_grace(json!({})));
+    }
+
+    #[test]
+    fn volume_is_shared_when_another_host_can_write_to_it() {
+        for (source, shared) in [
+            ("emptyDir", false),
+            ("configMap", false),
+            ("hostPath", false),
+            ("iscsi", true),
+            ("nfs", true),
+            ("csi", false),
+            ("ephemeral", false),
+            ("a source of tomorrow", true),
+        ] {
+            let volumes = json!([{"name": "a", "emptyDir": {}}, {"name": "b", source: {}}]);
+            let pod: PodView = read(&json!({"spec": {"volumes": volumes}}));
+            assert_eq!(pod.pod().shared_volume, shared, "{source}");
+        }
+    }
+
+    #[test]
+    fn inline_volume_is_written_unless_it_is_read_only() {
+        let writes = |csi: serde_json::Value, mount: serde_json::Value| {
+            let pod: PodView = read(&json!({"spec": {
+                "volumes": [{"name": "v", "csi": csi}],
+                "containers": [{"volumeMounts": [mount]}],
+            }}));
+            pod.pod().writes_inline_volume
+        };
+        let secrets = json!({"driver": "secrets-store.csi.k8s.io", "readOnly": true});
+        let bucket = json!({"driver": "gcsfuse.csi.storage.gke.io"});
+        assert!(!writes(secrets, json!({"name": "v"})));
+        assert!(writes(bucket.clone(), json!({"name": "v"})));
+        assert!(!writes(bucket, json!({"name": "v", "readOnly": true})));
+    }
+
+    #[test]
+    fn static_pod_is_recognized_by_its_annotations() {
+        for (annotation, value, is_static) in [
+            ("kubernetes.io/config.mirror", "x", true),
+            ("kubernetes.io/config.source", "file", true),
+            ("kubernetes.io/config.source", "api", false),
+        ] {
+            let pod: PodView = read(&json!({"metadata": {"annotations": {annotation: value}}}));
+            assert_eq!(pod.pod().is_static, is_static, "{annotation}={value}");
+        }
+    }
+}

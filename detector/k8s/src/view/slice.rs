@@ -1,0 +1,174 @@
+//! The fields of an EndpointSlice and of a Service that the remediation needs.
+
+use std::net::IpAddr;
+
+use serde::Deserialize;
+
+use super::{Meta, Object};
+use crate::objects::{Endpoint, EndpointSlice};
+
+/// Label with the controller that manages an EndpointSlice.
+pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+
+/// Label with the Service of an EndpointSlice.
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
+/// The only controller whose EndpointSlices are patched, as it corrects our mistakes.
+pub const SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
+
+/// `discovery.k8s.io/v1/EndpointSlice`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SliceView {
+    /// Metadata.
+    pub metadata: Meta,
+    endpoints: Option<Vec<EndpointView>>,
+    ports: Option<Vec<PortView>>,
+}
+object!(SliceView);
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct EndpointView {
+    addresses: Vec<String>,
+    node_name: Option<String>,
+    target_ref: Option<TargetRef>,
+    conditions: EndpointConditions,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct TargetRef {
+    kind: String,
+    uid: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct EndpointConditions {
+    ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct PortView {
+    port: Option<u16>,
+}
+
+/// `v1/Service`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ServiceView {
+    /// Metadata.
+    pub metadata: Meta,
+    spec: ServiceSpec,
+}
+object!(ServiceView);
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ServiceSpec {
+    publish_not_ready_addresses: bool,
+}
+
+impl ServiceView {
+    /// Whether its endpoints are ready even if their pods are not.
+    #[must_use]
+    pub const fn publishes_unready(&self) -> bool {
+        self.spec.publish_not_ready_addresses
+    }
+}
+
+impl SliceView {
+    /// The EndpointSlice for the remediation.
+    #[must_use]
+    pub fn slice(&self) -> EndpointSlice {
+        let endpoint = |view: &EndpointView| {
+            let pod = view.target_ref.as_ref().filter(|target| target.kind == "Pod");
+            let ready = view.conditions.ready.unwrap_or(true);
+            Some(Endpoint {
+                node: view.node_name.clone()?,
+                pod: pod.and_then(|pod| pod.uid.clone()),
+                addresses: view
+                    .addresses
+                    .iter()
+                    .filter_map(|address| address.parse().ok())
+                    .collect(),
+                ready,
+                serving: view.conditions.serving.unwrap_or(ready),
+                ending: view.conditions.terminating.unwrap_or(false),
+            })
+        };
+        EndpointSlice {
+            namespace: self.metadata.namespace.clone(),
+            name: self.metadata.name.clone(),
+            service: self
+                .metadata
+                .labels
+                .get(SERVICE_NAME)
+                .cloned()
+                .unwrap_or_default(),
+            endpoints: self.endpoints.iter().flatten().map(endpoint).collect(),
+        }
+    }
+
+    /// All addresses, each with the first port. This is for the EndpointSlice of the API servers.
+    #[must_use]
+    pub fn sockets(&self) -> Vec<(IpAddr, u16)> {
+        let port = self.ports.iter().flatten().find_map(|port| port.port);
+        let addresses = self
+            .endpoints
+            .iter()
+            .flatten()
+            .flat_map(|endpoint| &endpoint.addresses);
+        addresses
+            .filter_map(|address| Some((address.parse().ok()?, port?)))
+            .collect()
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
+mod tests {
+    use super::SliceView;
+    use crate::objects::Endpoint;
+    use crate::view::read;
+    use serde_json::json;
+    use std::net::IpAddr;
+
+    #[test]
+    fn endpoints_keep_their_order_and_are_ready_by_default() {
+        let slice = read::<SliceView>(&json!({
+            "metadata": {"name": "s", "namespace": "d"},
+            "ports": [{"name": "https", "port": 6443}],
+            "endpoints": [
+                {"addresses": ["10.0.0.1"], "conditions": {}},
+                {"addresses": ["10.0.0.2"], "nodeName": "n", "conditions": {"ready": false, "serving": true, "terminating": true},
+                    "targetRef": {"kind": "Pod", "uid": "u"}},
+                {"addresses": ["fd00::3"], "nodeName": "n", "conditions": {}},
+            ],
+        }));
+        let endpoint = |address: &str, pod: Option<&str>, ready| {
+            Some(Endpoint {
+                node: "n".into(),
+                pod: pod.map(str::to_owned),
+                addresses: address.parse().into_iter().collect(),
+                ready,
+                serving: true,
+                ending: !ready,
+            })
+        };
+        assert_eq!(
+            slice.slice().endpoints,
+            [
+                None,
+                endpoint("10.0.0.2", Some("u"), false),
+                endpoint("fd00::3", None, true)
+            ]
+        );
+        assert_eq!(slice.sockets().len(), 3);
+        assert_eq!(slice.sockets()[0], (IpAddr::from([10, 0, 0, 1]), 6443));
+    }
+}

@@ -1,0 +1,229 @@
+//! The fields of ReplicaSets and Deployments that decide about their pods.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+
+use super::Meta;
+use crate::objects::placement::Placement;
+use crate::objects::{Deployment, ReplicaSet};
+use detector_core::names;
+
+/// Annotation with the revision of a Deployment, also on its ReplicaSets.
+const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// Annotation of a ReplicationController of OpenShift: its DeploymentConfig as JSON. Stewards thus need no right to read that.
+const ENCODED_CONFIG: &str = "openshift.io/encoded-deployment-config";
+
+/// `apps/v1/ReplicaSet`, or `v1/ReplicationController`, which has the same fields.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ReplicaSetView {
+    metadata: Meta,
+    spec: Spec,
+    status: Status,
+}
+
+/// `apps/v1/Deployment`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct DeploymentView {
+    metadata: Meta,
+    spec: Spec,
+    status: Status,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Spec {
+    replicas: u32,
+    min_ready_seconds: u64,
+    strategy: Strategy,
+    template: Template,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Template {
+    spec: Box<Placement>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Strategy {
+    r#type: String,
+    rolling_update: Option<RollingUpdate>,
+    /// The same in a DeploymentConfig.
+    rolling_params: Option<RollingUpdate>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct RollingUpdate {
+    max_surge: Option<IntOrString>,
+    max_unavailable: Option<IntOrString>,
+}
+
+/// A number of pods, or a share such as `25%`.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged)]
+enum IntOrString {
+    Int(i32),
+    String(String),
+}
+
+/// `apps.openshift.io/v1/DeploymentConfig`.
+#[derive(Debug, Deserialize)]
+struct DeploymentConfig {
+    spec: ConfigSpec,
+}
+
+#[derive(Debug, Deserialize)]
+struct ConfigSpec {
+    strategy: Strategy,
+}
+
+impl DeploymentConfig {
+    /// Whether a new pod may run beside an old one. Nobody knows that of the strategy `Custom`.
+    fn surges(self) -> bool {
+        let strategy = self.spec.strategy;
+        let limits = strategy.rolling_params.unwrap_or_default();
+        // Without `maxSurge`, a rollout that may take pods away need not add any.
+        let surges = (limits.max_surge.as_ref()).map_or_else(
+            || !limits.max_unavailable.as_ref().is_some_and(is_above_zero),
+            is_above_zero,
+        );
+        strategy.r#type == "Rolling" && surges
+    }
+}
+
+fn is_above_zero(pods: &IntOrString) -> bool {
+    match pods {
+        IntOrString::Int(pods) => *pods > 0,
+        IntOrString::String(share) => share.trim_end_matches('%') != "0",
+    }
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Status {
+    replicas: u32,
+    updated_replicas: u32,
+    observed_generation: i64,
+}
+
+impl ReplicaSetView {
+    /// The ReplicaSet for the remediation.
+    #[must_use]
+    pub fn replica_set(&self) -> ReplicaSet {
+        ReplicaSet {
+            uid: self.metadata.uid.clone(),
+            owner: self.metadata.controller(),
+            replicas: self.spec.replicas,
+            has_surplus: self.status.replicas > self.spec.replicas,
+            revision: revision(&self.metadata),
+            moves_with_volumes: self.metadata.moves_with_volumes(),
+            forbids_surge: self.forbids_surge(),
+            template: self.spec.template.spec.clone(),
+        }
+    }
+
+    /// A DeploymentConfig whose strategy cannot be read may forbid it, too.
+    fn forbids_surge(&self) -> bool {
+        let allows = |text: &String| serde_json::from_str(text).is_ok_and(DeploymentConfig::surges);
+        let owner = self.metadata.controller();
+        owner.is_some_and(|owner| owner.kind == "DeploymentConfig")
+            && !self.metadata.annotations.get(ENCODED_CONFIG).is_some_and(allows)
+    }
+}
+
+impl DeploymentView {
+    /// The Deployment for the remediation.
+    #[must_use]
+    pub fn deployment(&self) -> Deployment {
+        let status = &self.status;
+        // The API server fills this in for each Deployment with the strategy `RollingUpdate`.
+        let surge = self.spec.strategy.rolling_update.as_ref();
+        let surge = surge.and_then(|update| update.max_surge.as_ref());
+        Deployment {
+            uid: self.metadata.uid.clone(),
+            surges: surge.is_some_and(is_above_zero),
+            // Not the copy on the ReplicaSet: that one stays when the user removes the annotation.
+            moves_early: self.metadata.allows(names::MOVE_EARLY) == Some(true),
+            revision: revision(&self.metadata),
+            is_complete: status.observed_generation >= self.metadata.generation
+                && status.updated_replicas == status.replicas,
+            min_ready: Duration::from_secs(self.spec.min_ready_seconds),
+        }
+    }
+}
+
+fn revision(metadata: &Meta) -> String {
+    metadata.annotations.get(REVISION).cloned().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::read;
+    use serde_json::json;
+
+    #[test]
+    fn deployment_without_surge_wants_no_second_pod() {
+        for (strategy, surges) in [
+            (
+                json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "25%"}}),
+                true,
+            ),
+            (
+                json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1}}),
+                true,
+            ),
+            (
+                json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0}}),
+                false,
+            ),
+            (
+                json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": "0%"}}),
+                false,
+            ),
+            (json!({"type": "Recreate"}), false),
+        ] {
+            let deployment: DeploymentView = read(&json!({"spec": {"strategy": strategy}}));
+            assert_eq!(deployment.deployment().surges, surges, "{strategy}");
+        }
+    }
+
+    #[test]
+    fn rollout_is_complete_when_all_pods_are_new() {
+        let is_complete = |generation: i64, updated: u32, all: u32| {
+            let deployment: DeploymentView = read(&json!({
+                "metadata": {"generation": generation, "annotations": {"deployment.kubernetes.io/revision": "3"}},
+                "spec": {"replicas": 6, "minReadySeconds": 5},
+                "status": {"observedGeneration": 2, "updatedReplicas": updated, "replicas": all},
+            }));
+            let deployment = deployment.deployment();
+            assert_eq!(
+                (deployment.revision.as_str(), deployment.min_ready.as_secs()),
+                ("3", 5)
+            );
+            deployment.is_complete
+        };
+        assert!(is_complete(2, 6, 6));
+        assert!(!is_complete(3, 6, 6), "the controller has not seen the change");
+        assert!(!is_complete(2, 4, 7));
+        assert!(is_complete(2, 4, 4), "a quota may allow no more");
+    }
+
+    #[test]
+    fn replica_set_has_a_surplus_and_an_owner() {
+        let set: ReplicaSetView = read(&json!({
+            "metadata": {"uid": "u", "annotations": {"node-failure-detector.io/move-with-volumes": "yes"},
+                "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}]},
+            "spec": {"replicas": 2}, "status": {"replicas": 3},
+        }));
+        let set = set.replica_set();
+        assert!(set.has_surplus && set.owner.is_some_and(|owner| owner.name == "web"));
+        assert_eq!(set.moves_with_volumes, Some(false), "only `true` allows it");
+    }
+}

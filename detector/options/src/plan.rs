@@ -1,0 +1,112 @@
+//! The subcommand `detector plan`.
+
+use std::path::PathBuf;
+
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use super::raw::{ConfigError, Role};
+use super::{config_file, flags, is_json, raw, steward};
+use detector_controller::Force;
+use detector_k8s::scope::Scope;
+
+/// Options of the steward that `detector plan` has, too.
+const OPTIONS: &[&str] = &[
+    "enforce-nodes",
+    "enforce-namespaces",
+    "protect-nodes",
+    "force",
+    "force-drivers",
+    "force-off-taints",
+];
+
+/// The validated options of `detector plan`.
+#[derive(Debug)]
+pub struct PlanConfig {
+    /// Name of the Node. Empty: all nodes.
+    pub node: String,
+    /// Saved lists of objects. Empty: ask the API server.
+    pub files: Vec<PathBuf>,
+    /// Access to Kubernetes. None: the service account of the pod.
+    pub kubeconfig: Option<PathBuf>,
+    /// The nodes and namespaces in the stewards' own options.
+    pub scope: Scope,
+    /// The stewards' options of the forced move. None: it is off.
+    pub force: Option<Force>,
+    /// Whether to print JSON lines instead of a table.
+    pub json: bool,
+}
+
+/// Defines `detector plan`.
+#[must_use]
+pub fn command() -> Command {
+    cluster_command().args(flags(|option| option.name == "kubeconfig"))
+}
+
+/// The argument `NODE`.
+#[must_use]
+pub fn node() -> Arg {
+    Arg::new("node")
+        .value_name("NODE")
+        .required(true)
+        .value_parser(clap::builder::NonEmptyStringValueParser::new())
+        .help("Name of the Node")
+}
+
+/// Defines `detector cluster plan`. All commands of `detector cluster` have their own option for the kubeconfig.
+#[must_use]
+pub fn cluster_command() -> Command {
+    Command::new("plan")
+        .about("Print what stewards would do with the pods of a node if it died now")
+        .arg(node().required(false).required_unless_present("all-nodes"))
+        .arg(
+            Arg::new("all-nodes")
+                .long("all-nodes")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("node")
+                .help("Print one row for each node instead: how many of its pods would move"),
+        )
+        .arg(
+            Arg::new("from")
+                .long("from")
+                .value_name("FILES")
+                .value_delimiter(',')
+                .value_parser(clap::value_parser!(PathBuf))
+                .action(ArgAction::Append)
+                .help(
+                    "Saved lists instead of the API server, with commas between them: JSON, YAML, the output of \
+                     `kubectl cluster-info dump`, directories, or - for standard input. Up to 2 GiB in all, and 128 MiB \
+                     in a YAML file. \
+                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,leases,csidrivers,volumeattachments -A -o json` \
+                     prints all that is needed, except for resourceclaims.",
+                ),
+        )
+        .arg(
+            Arg::new("output")
+                .long("output")
+                .default_value("table")
+                .value_parser(["table", "json"])
+                .ignore_case(true)
+                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, way_out, node_move_share and node_leases)"),
+        )
+        .arg(config_file())
+        .args(flags(|option| OPTIONS.contains(&option.name)))
+}
+
+/// Validates the options of both commands. `environment` looks up an environment variable.
+///
+/// # Errors
+/// The first invalid value.
+pub fn config(
+    matches: &ArgMatches,
+    environment: impl Fn(&str) -> Option<String>,
+) -> Result<PlanConfig, ConfigError> {
+    let raw = raw(Role::Steward, matches, environment)?;
+    Ok(PlanConfig {
+        node: matches.get_one::<String>("node").cloned().unwrap_or_default(),
+        files: matches.get_many("from").into_iter().flatten().cloned().collect(),
+        kubeconfig: steward::kubeconfig(&raw)?,
+        scope: steward::scope(&raw)?,
+        force: steward::force(&raw)?,
+        json: is_json(matches),
+    })
+}
