@@ -1,8 +1,8 @@
 //! Everything that agents and stewards do outside the pure state machines: kernel, sockets, disk, API servers.
 //!
-//! The crate `detector_core` decides. This crate reads clocks, loads kernel programs, and executes commands. The
-//! library is internal to this repository: users rely on the binary, its configuration, its outputs and its
-//! Kubernetes objects. The crate `detector_client` has the commands for a laptop, and what they share with this crate.
+//! [`detector_core`] and [`detector_controller`] decide. This crate reads clocks, loads kernel programs, and executes commands.
+//! The library is internal to this repository: users rely on the binary, its configuration, its outputs and its
+//! Kubernetes objects. The binary also offers the commands of [`detector_client`], which no agent or steward uses.
 //!
 //! | module | reaches |
 //! |---|---|

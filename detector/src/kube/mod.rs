@@ -6,8 +6,9 @@
 //!       └── client: open connections, and a new one after each failed try
 //! ```
 //!
-//! These modules do no IO: [`view`] (the fields that are read of each object), [`reply`] (the meaning of an
-//! answer), [`api_clock`] (the time of an API server), [`publisher`] (when our ConfigMaps are written),
+//! [`detector_k8s`] builds the requests and decodes the answers.
+//!
+//! These modules do no IO: [`api_clock`] (the time of an API server), [`publisher`] (when our ConfigMaps are written),
 //! and [`conditions`] (the conditions that an agent writes). Nor do `drill` (requests of operators) and `status_map` (when the
 //! state of the mesh is written). The rest is IO.
 

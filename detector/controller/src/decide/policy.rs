@@ -246,7 +246,7 @@ pub const fn describe_hold(hold: Hold) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detector_k8s::objects::Deployment;
+    use detector_k8s::objects::{Deployment, Taint};
 
     fn owned(api_version: &str, kind: &str) -> Pod {
         Pod {
