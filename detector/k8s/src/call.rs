@@ -1,5 +1,4 @@
-//! The calls of a steward. All that a new write needs is in this file: its variant, its request, its lane and its kind in the
-//! incident log.
+//! The calls of a steward. Each write has its variant, its request, its lane and its kind in the incident log here.
 
 use std::collections::BTreeMap;
 

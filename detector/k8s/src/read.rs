@@ -13,7 +13,7 @@ use crate::view::{
 };
 use detector_core::names;
 
-/// One object or list. It is also the key of its answer in the cache.
+/// One object or list.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Read {
     /// The ledger.
@@ -141,14 +141,6 @@ impl Read {
     pub fn node(name: &str) -> Self {
         Self::Node {
             name: name.to_owned(),
-        }
-    }
-
-    /// The pods on the Node with this name.
-    #[must_use]
-    pub fn pods_on(node: &str) -> Self {
-        Self::PodsOn {
-            node: node.to_owned(),
         }
     }
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use crate::call::Call;
 use detector_core::backoff::Backoff;
-use detector_core::profile::LONGEST_TRY;
-use detector_core::profile::WRITE_TIMEOUT;
+use detector_core::profile::{LONGEST_TRY, WRITE_TIMEOUT};
 use detector_core::time::nanos;
 
 /// Maximum number of tries of one call.
@@ -40,7 +39,13 @@ pub fn time_limit(call: &Call, tried: u32) -> Duration {
         }
         // The API server has just answered the ledger, so a delay is more likely a webhook.
         Call::Taints { .. } | Call::ChangePod { .. } => growing.max(WRITE_TIMEOUT * 2),
-        _ => growing,
+        Call::Read(_)
+        | Call::Ledger { .. }
+        | Call::Slice { .. }
+        | Call::Mark { .. }
+        | Call::Restore { .. }
+        | Call::Condition { .. }
+        | Call::Event { .. } => growing,
     }
 }
 

@@ -13,10 +13,12 @@ pub(crate) struct Selector {
 }
 
 impl Selector {
+    /// An unknown operator matches, so that no webhook is overlooked.
     pub(crate) fn selects(&self, labels: &Labels) -> bool {
         let label = |key| labels.get(key).map(String::as_str);
         (self.match_labels.iter()).all(|(key, value)| label(key) == Some(value))
-            && (self.match_expressions.iter()).all(|wanted| wanted.accepts(label(&wanted.key)))
+            && (self.match_expressions.iter())
+                .all(|wanted| wanted.has_member(label(&wanted.key)).unwrap_or(true))
     }
 }
 
@@ -99,15 +101,22 @@ impl Term {
 }
 
 impl Requirement {
-    fn accepts(&self, value: Option<&str>) -> bool {
+    /// Evaluates the operators on sets, which are all that a label selector has. None: it has another operator.
+    fn has_member(&self, value: Option<&str>) -> Option<bool> {
         let is_listed = self.values.iter().any(|listed| Some(listed.as_str()) == value);
         match self.operator.as_str() {
-            "In" => is_listed,
-            "NotIn" => !is_listed,
-            "Exists" => value.is_some(),
-            "DoesNotExist" => value.is_none(),
-            operator => compares(value, operator, self.values.first().map(String::as_str)),
+            "In" => Some(is_listed),
+            "NotIn" => Some(!is_listed),
+            "Exists" => Some(value.is_some()),
+            "DoesNotExist" => Some(value.is_none()),
+            _ => None,
         }
+    }
+
+    fn accepts(&self, value: Option<&str>) -> bool {
+        let limit = self.values.first().map(String::as_str);
+        self.has_member(value)
+            .unwrap_or_else(|| compares(value, &self.operator, limit))
     }
 
     fn asks_for(&self, names: &[&str]) -> bool {
@@ -122,5 +131,20 @@ pub(super) fn compares(value: Option<&str>, operator: &str, limit: Option<&str>)
         (Some(value), "Gt", Some(limit)) => value > limit,
         (Some(value), "Lt", Some(limit)) => value < limit,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_operator_lets_a_webhook_match_and_no_node() {
+        let wanted = r#"{"matchExpressions": [{"key": "a", "operator": "Near", "values": ["b"]}]}"#;
+        let of_webhook: Selector = serde_json::from_str(wanted).unwrap();
+        assert!(of_webhook.selects(&Labels::new()));
+        let of_pod: NodeSelector =
+            serde_json::from_str(&format!(r#"{{"nodeSelectorTerms": [{wanted}]}}"#)).unwrap();
+        assert!(!of_pod.selects(&Node::default()));
     }
 }

@@ -19,7 +19,7 @@ impl Api {
         let mut forced = None;
         match call {
             Call::Read(Read::ReplicaSet { name, .. }) | Call::Read(Read::Deployment { name, .. }) => {
-                self.update_status(name)
+                self.update_status(name);
             }
             Call::Read(Read::KubeletLease { node }) => self.renew_heartbeat(node, now),
             Call::Read(Read::Attachments { node }) => self.attach_disks(node),
