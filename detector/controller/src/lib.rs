@@ -48,7 +48,7 @@
 //! no pod ([`node::degraded`]), the return of pods ([`pods::handovers`], [`pods::rebalance`]), and the search for pods that do not end
 //! ([`pods::stuck`]).
 //!
-//! In mode `observe`, each write comes out as [`Command::DryRun`]. It then counts as done at once.
+//! In mode `observe`, each write comes out as [`api::Command::DryRun`]. It then counts as done at once.
 
 mod confirmation;
 mod context;

@@ -97,7 +97,7 @@ pub enum Fault {
     Refused {
         /// HTTP status code.
         code: u16,
-        /// The API server's message. [`Refuser::of`] finds in it who refused.
+        /// The API server's message. [`detector_k8s::reply::Refuser::of`] finds in it who refused.
         message: String,
     },
     /// There was no answer.

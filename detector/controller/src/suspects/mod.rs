@@ -1,7 +1,7 @@
 //! Workloads whose pods may kill their hosts, for example by a bug in a driver.
 //!
 //! Kubernetes alone loses one host to such a pod in six minutes. A move in a second would take host after host. So stewards
-//! keep a [`history`] of their moves and of the deaths that followed. The young pods of a workload that it makes suspect
+//! keep a [history](crate::ledger::history) of their moves and of the deaths that followed. The young pods of a workload that it makes suspect
 //! lose their endpoints, and are left to Kubernetes.
 //!
 //! Everything is decided as of the time of the verdict in the ledger, so all stewards reach the same result, however late.

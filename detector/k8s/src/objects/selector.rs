@@ -139,12 +139,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unknown_operator_lets_a_webhook_match_and_no_node() {
+    fn unknown_operator_lets_a_webhook_match_and_no_node() -> serde_json::Result<()> {
         let wanted = r#"{"matchExpressions": [{"key": "a", "operator": "Near", "values": ["b"]}]}"#;
-        let of_webhook: Selector = serde_json::from_str(wanted).unwrap();
+        let of_webhook: Selector = serde_json::from_str(wanted)?;
         assert!(of_webhook.selects(&Labels::new()));
-        let of_pod: NodeSelector =
-            serde_json::from_str(&format!(r#"{{"nodeSelectorTerms": [{wanted}]}}"#)).unwrap();
+        let of_pod: NodeSelector = serde_json::from_str(&format!(r#"{{"nodeSelectorTerms": [{wanted}]}}"#))?;
         assert!(!of_pod.selects(&Node::default()));
+        Ok(())
     }
 }
