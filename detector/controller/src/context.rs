@@ -8,6 +8,8 @@ use std::net::IpAddr;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::api::{Command, Precondition, Request, RequestId, RequiredVerdict};
+use crate::cache::{Cache, Fresh, Reader};
+use crate::decide::candidates::Candidates;
 use crate::decide::policy::hold_of_node;
 use crate::incident::{CANCELLED, IncidentRecord, SCHEMA, Step};
 use crate::ledger::budget::ClusterSize;
@@ -17,7 +19,6 @@ use crate::schedule;
 use crate::settings::Config;
 use crate::stalls::{CallEnd, STALL_AFTER, StallChange, Stalls};
 use crate::stores::nodes::Nodes;
-use crate::stores::owners::Owners;
 use crate::stores::slices::{LastEndpoints, SliceIndex};
 use crate::stores::verdicts::Verdicts;
 use crate::stores::webhooks::Webhooks;
@@ -32,7 +33,7 @@ use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::reachable_condition;
 use detector_k8s::http;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{EventObject, Node, OwnTaint, Owner, Taint};
+use detector_k8s::objects::{EventObject, Node, OwnTaint, Taint};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -76,6 +77,7 @@ impl Incident {
 /// A call that has not ended yet.
 #[derive(Debug)]
 pub(super) struct PendingCall {
+    pub(super) id: RequestId,
     pub(super) incident: Incident,
     pub(super) purpose: Purpose,
     /// Name of the object, for logs.
@@ -105,7 +107,7 @@ pub(super) struct Context {
     pub(super) verdicts: Verdicts,
     pub(super) nodes: Nodes,
     pub(super) slices: SliceIndex,
-    pub(super) owners: Owners,
+    pub(super) cache: Cache,
     pub(super) webhooks: Webhooks,
     pub(super) ledger: LedgerStore,
     pub(super) stalls: Stalls,
@@ -134,7 +136,7 @@ impl Context {
             verdicts: Verdicts::default(),
             nodes: Nodes::default(),
             slices: SliceIndex::default(),
-            owners: Owners::default(),
+            cache: Cache::default(),
             webhooks: Webhooks::default(),
             ledger: LedgerStore::default(),
             stalls: Stalls::default(),
@@ -329,6 +331,7 @@ impl Context {
             Command::Call(request)
         });
         let pending = PendingCall {
+            id,
             incident: incident.clone(),
             purpose,
             object,
@@ -373,6 +376,7 @@ impl Context {
     /// Handles that the API server was restored from a backup.
     pub(super) fn handle_restored_api(&mut self) {
         self.nodes.handle_restored_api();
+        self.cache.clear();
         self.ledger.read_again();
     }
 
@@ -381,15 +385,51 @@ impl Context {
         self.last_call
     }
 
-    /// Reads the ReplicaSet of a pod in this namespace, and its Deployment, unless it has another owner or was read
-    /// shortly before.
-    pub(super) fn read_owner(&mut self, namespace: &str, owner: &Owner, incident: &Incident) {
-        if owner.is_replica_set() {
-            let key = (namespace.to_owned(), owner.name.clone());
-            if let Some(call) = self.owners.read(&key, self.now) {
-                self.send(incident, None, call, Purpose::ReadOwner(key));
+    /// The outcome of a read, if the cache has one that is fresh enough. Otherwise a request is on its way, and the reader
+    /// runs again when it has ended.
+    pub(super) fn read(
+        &mut self,
+        read: &Read,
+        fresh: Fresh,
+        reader: Reader,
+        incident: &Incident,
+    ) -> Option<Outcome> {
+        if let Some(outcome) = self.cache.get(read, fresh) {
+            return Some(outcome.clone());
+        }
+        let waiter = (incident.subject, reader);
+        if !self.cache.join(read, fresh, waiter) {
+            self.send(
+                incident,
+                None,
+                Call::Read(read.clone()),
+                Purpose::Cached(read.clone(), reader),
+            );
+            self.cache.start(read.clone(), self.last_call, waiter);
+        }
+        None
+    }
+
+    /// Cancels the reads for which only this reader waits.
+    pub(super) fn stop_reading(&mut self, subject: MemberId, reader: Reader) {
+        for id in self.cache.leave((subject, reader)) {
+            if let Some(pending) = self.pending.get_mut(&id) {
+                pending.is_cancelled = true;
+                self.commands.push_back(Command::Cancel(id));
             }
         }
+    }
+
+    /// Cancels all calls and reads of the remediation of a node.
+    pub(super) fn cancel_all(&mut self, subject: MemberId) {
+        self.cancel(subject, |_| true);
+        self.stop_reading(subject, Reader::Pods);
+        self.stop_reading(subject, Reader::Force);
+    }
+
+    /// The Nodes on which replacements for the pods of this one could run. None: its own Node is not known.
+    pub(super) fn candidates(&self, subject: MemberId) -> Option<Candidates<'_>> {
+        Candidates::new(subject, &self.nodes, &self.verdicts)
     }
 
     /// Takes a call that has ended, and records how a write ended.

@@ -34,7 +34,9 @@
 //! | [`force`] | The forced move of pods that must run only once |
 //! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
 //! | [`ledger`] | Which steward works on which node, and the budget |
-//! | [`stores`] | What the watches, the reads and the judge have shown |
+//! | [`stores`] | What the watches and the judge have shown |
+//! | [`cache`] | What the reads of namespaces, owners and volumes have shown |
+//! | [`decide`] | What becomes of each pod, by these objects |
 //!
 //! Each part owns its state, and gets the [`context`] that all parts share.
 //!
@@ -61,6 +63,7 @@ mod settings;
 mod stalls;
 
 pub mod api;
+pub mod cache;
 pub mod decide;
 pub mod incident;
 pub mod ledger;

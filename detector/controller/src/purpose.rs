@@ -1,15 +1,15 @@
 //! Why a call was sent. Each part has an enum of its own calls, so every answer has exactly one receiver.
 
+use crate::cache::Reader;
 use crate::force::ReleaseWrite;
-use crate::force::survey::SurveyRead;
 use crate::ledger::store::LedgerCall;
-use crate::stores::owners::SetKey;
 use crate::stores::slices::SliceKey;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::objects::{Owner, PodRef};
+use detector_k8s::read::Read;
 
 /// Why a call was sent.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,10 +18,9 @@ pub(super) enum Purpose {
     Node(NodeCall),
     EndHandover(HandoverCall),
     DegradedTaint(TaintChange),
-    ReadOwner(SetKey),
+    /// A request of the cache, and the reader that has caused it.
+    Cached(Read, Reader),
     FindStuckPods,
-    /// A list of the pods on a Node with a gate.
-    FindWaitingPods,
     /// A list for the search of pods that return to a node.
     Rebalance,
     Evict,
@@ -45,7 +44,7 @@ pub(super) enum NodeCall {
     CheckNode,
     Taint(TaintChange),
     PatchSlice(SliceKey),
-    Fact(FactCall),
+    ListPods,
     /// A write to the pod with this UID.
     Pod(PodWrite, String),
     ListLeases,
@@ -59,7 +58,6 @@ pub(super) enum NodeCall {
 /// The calls of a forced move.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum ForceCall {
-    Read(SurveyRead),
     Heartbeat,
     CheckNode,
     /// The mark on the pod with this UID.
@@ -98,19 +96,6 @@ pub(super) enum RestoreCall {
     List,
     /// The write to the pod with this UID.
     Write(String),
-}
-
-/// The reads that decide about the pods of one node.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum FactCall {
-    ListPods,
-    Namespace(String),
-    /// Namespace and name.
-    Claim(String, String),
-    /// Namespace and name of the volume's claim.
-    Volume(String, String),
-    /// Namespace and name.
-    ReplicationController(String, String),
 }
 
 /// The writes to a pod of a dead node.
@@ -184,17 +169,16 @@ impl Purpose {
             | Self::Node(
                 NodeCall::ReadNode
                 | NodeCall::CheckNode
-                | NodeCall::Fact(_)
+                | NodeCall::ListPods
                 | NodeCall::ListLeases
-                | NodeCall::Force(ForceCall::Read(_) | ForceCall::Heartbeat | ForceCall::CheckNode)
+                | NodeCall::Force(ForceCall::Heartbeat | ForceCall::CheckNode)
                 | NodeCall::Leftover(LeftoverCall::List)
                 | NodeCall::Release(ReleaseCall::ListAttachments)
                 | NodeCall::Restore(RestoreCall::List),
             )
             | Self::EndHandover(HandoverCall::CheckNode | HandoverCall::ListSiblings(_))
-            | Self::ReadOwner(_)
+            | Self::Cached(..)
             | Self::FindStuckPods
-            | Self::FindWaitingPods
             | Self::Rebalance => return None,
         })
     }
@@ -202,11 +186,12 @@ impl Purpose {
     /// The kind of write that cannot succeed while this call fails. None: no remediation or recovery depends on it.
     pub(super) const fn blocks(&self) -> Option<WriteKind> {
         match self {
-            Self::Node(NodeCall::Fact(_)) | Self::ReadOwner(_) => Some(WriteKind::HandOver),
+            Self::Cached(_, reader) => reader.blocks(),
+            Self::Node(NodeCall::ListPods) => Some(WriteKind::HandOver),
             Self::Node(NodeCall::CheckNode) | Self::EndHandover(HandoverCall::CheckNode) => {
                 Some(WriteKind::Delete)
             }
-            Self::Node(NodeCall::Force(ForceCall::Read(_) | ForceCall::Heartbeat | ForceCall::CheckNode)) => {
+            Self::Node(NodeCall::Force(ForceCall::Heartbeat | ForceCall::CheckNode)) => {
                 Some(WriteKind::Fence)
             }
             Self::Node(NodeCall::Release(ReleaseCall::ListAttachments)) => Some(WriteKind::Unfence),
@@ -216,7 +201,6 @@ impl Purpose {
             Self::Node(_) | Self::EndHandover(_) | Self::DegradedTaint(_) => self.write_kind(),
             Self::Ledger(_)
             | Self::FindStuckPods
-            | Self::FindWaitingPods
             | Self::Rebalance
             | Self::Evict
             | Self::Condition(_)

@@ -1,6 +1,7 @@
 //! The state machine of the remediation.
 
 use crate::api::{ApiEvent, Command};
+use crate::cache::Reader;
 use crate::context::{Context, Incident, PendingCall};
 use crate::force;
 use crate::force::gate_notices::GateNotices;
@@ -247,6 +248,7 @@ impl Remediator {
     /// Does what is due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.set_now(now);
+        self.context.cache.sweep(now);
         self.remediations.touch_due(now);
         self.run_until_idle();
     }
@@ -427,6 +429,7 @@ impl Remediator {
     /// Hands an answer to the part that asked.
     fn route(&mut self, call: PendingCall, tries: u32, outcome: Outcome) {
         let PendingCall {
+            id,
             incident,
             purpose,
             is_cancelled,
@@ -463,18 +466,18 @@ impl Remediator {
                 .conditions
                 .handle_answer(&incident, verdict, &outcome, context),
             Purpose::DegradedTaint(_) => self.degraded.handle_answer(&incident, &outcome, context),
-            Purpose::ReadOwner(key) => {
-                if let Some(call) = context.owners.handle_answer(&key, outcome) {
-                    context.send(&incident, None, call, Purpose::ReadOwner(key));
-                } else {
-                    // Several nodes may wait for this answer.
-                    self.remediations.touch_all();
+            Purpose::Cached(read, _) => {
+                for (subject, reader) in context.cache.end(read, id, outcome, context.now) {
+                    match reader {
+                        Reader::Pods | Reader::Force => drop(self.remediations.touch(subject)),
+                        Reader::Handovers => self.handovers.touch(subject),
+                        Reader::Gate => self.gate_notices.handle_ended_read(context.now),
+                    }
                 }
             }
             Purpose::EndHandover(call) => self.handovers.handle_answer(&incident, call, &outcome, context),
             Purpose::Rebalance | Purpose::Evict => self.rebalancer.handle_answer(&outcome, context),
             Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
-            Purpose::FindWaitingPods => self.gate_notices.handle_answer(&outcome, context.now),
         }
     }
 

@@ -144,6 +144,39 @@ impl Read {
         }
     }
 
+    /// The pods on this node.
+    #[must_use]
+    pub fn pods_on(node: &str) -> Self {
+        Self::PodsOn {
+            node: node.to_owned(),
+        }
+    }
+
+    /// The namespace with this name.
+    #[must_use]
+    pub fn namespace(name: &str) -> Self {
+        Self::Namespace {
+            name: name.to_owned(),
+        }
+    }
+
+    /// The claim with this namespace and name.
+    #[must_use]
+    pub fn claim(namespace: &str, name: &str) -> Self {
+        Self::Claim {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+        }
+    }
+
+    /// The PersistentVolume with this name.
+    #[must_use]
+    pub fn volume(name: &str) -> Self {
+        Self::Volume {
+            name: name.to_owned(),
+        }
+    }
+
     /// Path and query of the request.
     #[must_use]
     pub fn path(&self) -> String {

@@ -24,6 +24,15 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// The answer, if the call succeeded.
+    #[must_use]
+    pub const fn answer(&self) -> Option<&Answer> {
+        match self {
+            Self::Done(answer) => Some(answer),
+            _ => None,
+        }
+    }
+
     /// Describes the outcome for the incident log.
     #[must_use]
     pub fn describe(&self) -> String {

@@ -3,7 +3,7 @@
 mod overview;
 mod report;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
@@ -14,13 +14,13 @@ use tokio::sync::OnceCell;
 
 use crate::kube::saved_objects::{SavedFiles, SavedObjects};
 use detector_controller::Force;
+use detector_controller::cache::Cache;
 use detector_controller::plan::{DecidingKind, NodePlan};
 use detector_k8s::call::{Call, build_request};
 use detector_k8s::http::get;
 use detector_k8s::objects::Node;
 use detector_k8s::objects::lease::{LIST_PATH, Lease};
 use detector_k8s::objects::selector::NodeSelector;
-use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
@@ -41,68 +41,45 @@ const RESOURCE_VERSIONS: [&str; 3] = ["v1", "v1beta2", "v1beta1"];
 /// The reads so far. The search for ways out plans each pod again, and the plans of several nodes share most objects.
 #[derive(Default)]
 struct Reads {
-    /// By the text of the call.
-    answers: BTreeMap<String, (Call, Outcome)>,
+    cache: Cache,
     nodes: OnceCell<Option<Vec<Node>>>,
     leases: OnceCell<Option<Vec<Lease>>>,
 }
 
 impl Reads {
-    fn get(&self, call: &Call) -> Option<Outcome> {
-        let (_, outcome) = self.answers.get(&format!("{call:?}"))?;
-        Some(outcome.clone())
-    }
-
-    /// Makes those of the reads that have no answer yet.
-    async fn add(
+    /// Calls `make` until it lacks no read.
+    async fn complete<T>(
         &mut self,
-        calls: impl IntoIterator<Item = &Call>,
         source: &impl Source,
         scope: &Scope,
-    ) -> anyhow::Result<()> {
-        let mut seen = BTreeSet::new();
-        let calls = calls.into_iter().map(|call| (format!("{call:?}"), call));
-        let new: Vec<_> = calls
-            .filter(|(key, _)| !self.answers.contains_key(key) && seen.insert(key.clone()))
-            .collect();
-        for some in new.chunks(PARALLEL) {
-            let outcomes = join_all(some.iter().map(|(_, call)| source.read(call, scope))).await;
-            for ((key, call), outcome) in some.iter().zip(outcomes) {
-                self.answers.insert(key.clone(), ((*call).clone(), outcome?));
+        mut make: impl FnMut(&Cache) -> Result<T, Vec<Read>>,
+    ) -> anyhow::Result<T> {
+        loop {
+            let missing = match make(&self.cache) {
+                Ok(made) => return Ok(made),
+                Err(missing) => Vec::from_iter(BTreeSet::from_iter(missing)),
+            };
+            for some in missing.chunks(PARALLEL) {
+                let calls: Vec<Call> = some.iter().cloned().map(Call::Read).collect();
+                let outcomes = join_all(calls.iter().map(|call| source.read(call, scope))).await;
+                for (read, outcome) in some.iter().zip(outcomes) {
+                    self.cache.insert(read.clone(), outcome?);
+                }
             }
-        }
-        Ok(())
-    }
-
-    /// The `Hostname` address of the Node.
-    fn hostname(&self, node: &str) -> Option<String> {
-        match self.get(&Call::Read(Read::Node {
-            name: node.to_owned(),
-        }))? {
-            Outcome::Done(Answer::Node(node)) => node.hostname,
-            _ => None,
         }
     }
 
     /// The resources that a proof depends on, and that could not be read.
     fn refused(&self) -> BTreeSet<&'static str> {
-        let reads = self.answers.values();
-        reads
-            .filter_map(|(call, outcome)| refused_resource(call, outcome))
-            .collect()
+        let resources = self.cache.refused().filter_map(|read| match read {
+            Read::Claim { .. } => Some("persistentvolumeclaims"),
+            Read::Volume { .. } => Some("persistentvolumes"),
+            Read::Driver { .. } => Some("csidrivers"),
+            Read::Attachments { .. } => Some("volumeattachments"),
+            _ => None,
+        });
+        resources.collect()
     }
-}
-
-/// The resource of a read that was refused, if a proof depends on it.
-fn refused_resource(call: &Call, outcome: &Outcome) -> Option<&'static str> {
-    let resource = match call {
-        Call::Read(Read::Claim { .. }) => "persistentvolumeclaims",
-        Call::Read(Read::Volume { .. }) => "persistentvolumes",
-        Call::Read(Read::Driver { .. }) => "csidrivers",
-        Call::Read(Read::Attachments { .. }) => "volumeattachments",
-        _ => return None,
-    };
-    matches!(outcome, Outcome::Refused(_)).then_some(resource)
 }
 
 /// Where the objects come from: an API server, or saved lists.
@@ -132,21 +109,9 @@ async fn make<S: Source>(
     force: Option<&Force>,
     reads: &mut Reads,
 ) -> anyhow::Result<PlanReport> {
-    let mut plan = NodePlan::new(node);
-    if let Some(force) = force {
-        plan = plan.with_force(force.clone());
-    }
-    while let requests @ [_, ..] = plan.take_requests().as_slice() {
-        reads
-            .add(requests.iter().map(|request| &request.call), source, scope)
-            .await?;
-        for request in requests {
-            plan.handle_answer(
-                request.id,
-                reads.get(&request.call).context("an answer is missing")?,
-            );
-        }
-    }
+    let mut plan = reads
+        .complete(source, scope, |cache| NodePlan::new(node, force, cache))
+        .await?;
     for (namespace, name) in plan.needed_resource_claims() {
         let nodes = source.resource_claim(&namespace, &name).await?;
         plan.set_resource_claim(namespace, name, nodes);
@@ -162,15 +127,16 @@ async fn make<S: Source>(
         kinds.remove(&DecidingKind::Node);
     }
     let hint = source.hint(node, kinds, force.map(|_| reads.refused()).unwrap_or_default());
-    let ways_out = loop {
-        match plan.ways_out(&|call| reads.get(call)) {
-            Ok(ways) => break ways,
-            Err(calls) => reads.add(&calls, source, scope).await?,
-        }
-    };
+    let ways_out = reads
+        .complete(source, scope, |cache| plan.ways_out(cache))
+        .await?;
     let report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
     let leases = reads.leases.get_or_try_init(|| source.leases()).await?;
-    Ok(report.with_leases(leases.as_deref(), node, reads.hostname(node).as_deref()))
+    Ok(report.with_leases(
+        leases.as_deref(),
+        node,
+        plan.node().and_then(|node| node.hostname.as_deref()),
+    ))
 }
 
 /// The texts of `plan --all-nodes`.

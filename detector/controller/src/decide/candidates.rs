@@ -1,6 +1,7 @@
 //! Whether the replacement of a pod can run on another Node of today.
 
-use crate::context::Context;
+use crate::stores::nodes::Nodes;
+use crate::stores::verdicts::Verdicts;
 use detector_core::identity::MemberId;
 use detector_k8s::objects::placement::{HOSTNAME, Placement, admits, domain_keys};
 use detector_k8s::objects::selector::NodeSelector;
@@ -24,25 +25,24 @@ pub(crate) enum Fit {
 pub(crate) struct Candidates<'a> {
     subject: MemberId,
     host: &'a Node,
-    context: &'a Context,
+    nodes: &'a Nodes,
+    verdicts: &'a Verdicts,
 }
 
 impl<'a> Candidates<'a> {
     /// None: the Node of the dead host is not known.
-    pub(crate) fn new(subject: MemberId, context: &'a Context) -> Option<Self> {
-        let host = context.nodes.get(subject)?;
+    pub(crate) fn new(subject: MemberId, nodes: &'a Nodes, verdicts: &'a Verdicts) -> Option<Self> {
+        let host = nodes.get(subject)?;
         Some(Self {
             subject,
             host,
-            context,
+            nodes,
+            verdicts,
         })
     }
 
     fn others(self) -> impl Iterator<Item = (MemberId, &'a Node)> {
-        self.context
-            .nodes
-            .iter()
-            .filter(move |(id, _)| *id != self.subject)
+        self.nodes.iter().filter(move |(id, _)| *id != self.subject)
     }
 
     /// Whether a pod or template allows only the dead host.
@@ -83,7 +83,7 @@ impl<'a> Candidates<'a> {
 
     /// Verdicts count too, because a node that waits for the budget has no taint yet.
     fn starts_pods(self, id: MemberId, node: &Node) -> bool {
-        let verdicts = &self.context.verdicts;
+        let verdicts = self.verdicts;
         !node.is_lost
             && !node.is_not_ready
             && verdicts

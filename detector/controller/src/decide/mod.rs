@@ -2,4 +2,9 @@
 
 pub mod action;
 pub(crate) mod candidates;
+pub(crate) mod coverage;
+pub(crate) mod moves;
+pub(crate) mod owner;
 pub mod policy;
+pub(crate) mod survey;
+pub(crate) mod volumes;

@@ -3,8 +3,8 @@
 
 use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
 use crate::decide::candidates::Fit;
+use crate::decide::owner::PodOwner;
 use crate::settings::Force;
-use crate::stores::owners::PodOwner;
 use detector_core::names;
 use detector_core::verdict::Hold;
 use detector_k8s::objects::{ForceConsent, HostContent, Node, Owner, Pod, ReplicaSet, Toleration, placement};

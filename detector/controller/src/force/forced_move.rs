@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::api::RequiredVerdict;
+use crate::api::{RequestId, RequiredVerdict};
+use crate::cache::{Fresh, Reader};
 use crate::confirmation::Confirmation;
 use crate::context::{Context, Incident};
 use crate::decide::action::StayReason;
-use crate::decide::candidates::Candidates;
-use crate::force::coverage::{AssessedPod, Cover, Coverage, Gap, Role};
+use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
+use crate::decide::survey::Survey;
+use crate::decide::volumes::LeftVolumes;
 use crate::force::ending;
 use crate::force::gate_proof::{GateProof, Poll};
 use crate::force::heartbeat::Heartbeat;
 use crate::force::off::{self, OffTaint};
-use crate::force::survey::Survey;
-use crate::force::volumes::LeftVolumes;
 use crate::incident::Step;
 use crate::node::failed_node::{DRILL_OVER, FailedNode};
 use crate::pods::writes::{self, MarkForm};
@@ -40,7 +40,7 @@ const SURVEY_LEAD: Duration = Duration::from_millis(400);
 /// No write follows from an older survey.
 const SURVEY_VALID: Duration = Duration::from_secs(10);
 
-/// Pause before the round that looks what has come of the last one.
+/// Shortest pause between two rounds. The second one checks the result of the first.
 const NEXT_LOOK: Duration = Duration::from_millis(100);
 
 /// While pods wait, the first steward looks at this interval whether their owners have changed something.
@@ -95,8 +95,8 @@ struct Round {
 enum Stage {
     /// The next round starts at this time.
     Resting(Instant),
-    /// The survey was started at this time.
-    Surveying(Survey, Instant),
+    /// The survey was started at this time, and takes only answers that were requested after this call.
+    Surveying(Survey, Instant, RequestId),
     /// The round waits for its marks, its confirmation and its commit.
     Writing(Round),
     /// The round waits for its last answers.
@@ -157,6 +157,7 @@ impl ForcedMove {
             self.end_round(incident, context);
         }
         self.due = due(standing.off_since, node, context);
+        self.read(incident, context);
         if self.open > 0 {
             return;
         }
@@ -167,7 +168,7 @@ impl ForcedMove {
             Stage::Resting(at) if context.now >= self.due.before(SURVEY_LEAD).max(*at) => {
                 self.start_round(incident, context);
             }
-            Stage::Surveying(survey, _) if survey.is_over() && context.now >= self.due => {
+            Stage::Surveying(survey, ..) if survey.is_over() && context.now >= self.due => {
                 self.decide(node, context);
             }
             Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
@@ -206,15 +207,19 @@ impl ForcedMove {
         let force = context.config.settings.force.as_ref();
         let has_namespaces = force.is_some_and(|force| !force.lease_namespaces.is_empty());
         let has_gate = self.gate.available_at() != Instant::NEVER;
-        let survey = Survey::start(
-            has_namespaces && (self.standing.off_since.is_some() || has_gate),
-            incident,
-            context,
-        );
-        (self.stage, self.rounds) = (
-            Stage::Surveying(survey, context.now),
-            self.rounds.saturating_add(1),
-        );
+        let with_leases = has_namespaces && (self.standing.off_since.is_some() || has_gate);
+        let drivers = force.map_or(&[][..], |force| &force.drivers);
+        let survey = Survey::for_proof(&incident.node, drivers, with_leases);
+        self.stage = Stage::Surveying(survey, context.now, context.last_call());
+        self.rounds = self.rounds.saturating_add(1);
+        self.read(incident, context);
+    }
+
+    /// Continues the survey. A forced delete never rests on an answer that was requested before its round began.
+    fn read(&mut self, incident: &Incident, context: &mut Context) {
+        if let Stage::Surveying(survey, _, after) = &mut self.stage {
+            survey.advance(|read| context.read(read, Fresh::After(*after), Reader::Force, incident));
+        }
     }
 
     /// Pauses until the next round. The first one after a change of the standing follows at once.
@@ -231,8 +236,9 @@ impl ForcedMove {
         self.stage = Stage::Ending;
         self.gate.stop();
         context.cancel(incident.subject, |call| {
-            matches!(call, NodeCall::Force(ForceCall::Read(_) | ForceCall::CheckNode))
+            *call == NodeCall::Force(ForceCall::CheckNode)
         });
+        context.stop_reading(incident.subject, Reader::Force);
     }
 
     /// The proof with which this boot is fenced.
@@ -270,12 +276,13 @@ impl ForcedMove {
     /// Chooses the goal of a round whose survey is over, and sends its marks.
     fn decide(&mut self, node: &FailedNode, context: &mut Context) {
         let incident = &node.incident;
-        let Stage::Surveying(mut survey, started_at) = std::mem::replace(&mut self.stage, Stage::Ending)
+        let Stage::Surveying(mut survey, started_at, after) =
+            std::mem::replace(&mut self.stage, Stage::Ending)
         else {
             return;
         };
         let valid_until = started_at + SURVEY_VALID;
-        let candidates = Candidates::new(incident.subject, context);
+        let candidates = context.candidates(incident.subject);
         let (Some(candidates), Some(force)) = (candidates, &context.config.settings.force) else {
             return;
         };
@@ -283,7 +290,10 @@ impl ForcedMove {
             self.rest(context.now);
             return;
         }
-        self.has_seen_leftover |= survey.finished_pods().any(ending::has_begun);
+        self.has_seen_leftover |= survey
+            .all_pods()
+            .iter()
+            .any(|pod| pod.finished && ending::has_begun(pod));
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
         let volumes = LeftVolumes::of(&survey, force);
@@ -292,8 +302,13 @@ impl ForcedMove {
         // The list of all attachments is expensive, so it is read only if it can cause a commit or prevent one.
         let volumes_decide =
             fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
-        if volumes_decide && survey.read_left_volumes(incident, context) {
-            self.stage = Stage::Surveying(survey, started_at);
+        if volumes_decide && survey.need_left_volumes() {
+            self.stage = Stage::Surveying(survey, started_at, after);
+            self.read(incident, context);
+            // Another round may have read all that was missing.
+            if matches!(&self.stage, Stage::Surveying(survey, ..) if survey.is_over()) {
+                self.decide(node, context);
+            }
             return;
         }
         let proof = self.proof(&pods, &volumes, fenced_by, context.now);
@@ -398,12 +413,14 @@ impl ForcedMove {
             .chain(has_old_taint.then_some(Obstacle::OldTaint))
             .chain((self.gate.has_failed() && proof.is_none()).then_some(Obstacle::NoVotes));
         let has_gate = self.gate.available_at() != Instant::NEVER;
-        let gaps = pods
+        let blockers = pods
             .0
             .iter()
             .filter_map(|assessed| match (&assessed.role, &assessed.cover) {
-                (Role::Held(gap), _) => Some(format!("{}: {gap}", assessed.pod.id)),
-                (_, Cover::Missing(gap)) if proof.is_none() => Some(format!("{}: {gap}", assessed.pod.id)),
+                (Role::Held(blocker), _) => Some(format!("{}: {blocker}", assessed.pod.id)),
+                (_, Cover::Missing(blocker)) if proof.is_none() => {
+                    Some(format!("{}: {blocker}", assessed.pod.id))
+                }
                 _ => None,
             });
         let at_gate = pods
@@ -411,12 +428,12 @@ impl ForcedMove {
             .iter()
             .filter(|assessed| has_gate && proof.is_none() && assessed.is_open);
         let at_gate =
-            at_gate.filter_map(|assessed| Some(format!("{}: {}", assessed.pod.id, assessed.gate_gap()?)));
+            at_gate.filter_map(|assessed| Some(format!("{}: {}", assessed.pod.id, assessed.gate_blocker()?)));
         let waiting = pods.waiting().map(|assessed| assessed.pod.id.to_string());
         let missing = obstacles
             .map(|obstacle| obstacle.to_string())
             .chain(at_gate)
-            .chain(gaps)
+            .chain(blockers)
             .chain(volumes.describe().filter(|_| proof.is_none()));
         let step = Step::Proof {
             proof: proof.filter(|_| self.standing.obstacle.is_none()),
@@ -543,16 +560,13 @@ impl ForcedMove {
     ) {
         match (call, &mut self.stage) {
             (ForceCall::Heartbeat, _) => self.heartbeat.handle_answer(&outcome, incident, context),
-            (ForceCall::Read(read), Stage::Surveying(survey, _)) => {
-                survey.handle_answer(read, outcome, incident, context);
-            }
             (ForceCall::CheckNode, Stage::Writing(round)) => {
                 round
                     .confirmation
                     .handle_node_check(incident.subject, &outcome, context.now);
             }
-            // Their round has ended.
-            (ForceCall::Read(_) | ForceCall::CheckNode, _) => {}
+            // Its round has ended.
+            (ForceCall::CheckNode, _) => {}
             (ForceCall::Mark(uid), _) => {
                 self.open = self.open.saturating_sub(1);
                 self.handle_mark(&uid, outcome, incident, context);
@@ -665,7 +679,7 @@ fn hold_suspects(pods: &mut Coverage, node: &FailedNode, context: &mut Context) 
     for assessed in &mut pods.0 {
         let may_hold = assessed.role == Role::Waits && !assessed.pod.is_forced;
         if may_hold && suspects::held(&assessed.pod, node, context).is_some() {
-            assessed.role = Role::Held(Gap::Stays(StayReason::Suspect));
+            assessed.role = Role::Held(Blocker::Stays(StayReason::Suspect));
         }
     }
 }

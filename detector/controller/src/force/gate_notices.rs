@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::force::gate_notices::pod_check::{PodCheck, RecentAnswers};
-use crate::purpose::Purpose;
+use crate::force::gate_notices::pod_check::PodCheck;
 use detector_core::gate::{GateNotice, Label};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
 use detector_core::mode::Mode;
 use detector_core::time::Instant;
 use detector_k8s::objects::Node;
-use detector_k8s::reply::Outcome;
 
 /// Interval of the notices to one agent.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(2);
@@ -46,7 +44,6 @@ pub(crate) struct GateNotices {
     sent_at: Instant,
     /// The check of one Node's pods that is under way.
     check: Option<PodCheck>,
-    recent: RecentAnswers,
     /// Whether a read is in flight.
     is_reading: bool,
     listed_at: Instant,
@@ -145,8 +142,10 @@ impl GateNotices {
             return due;
         }
         (gated.list_at, self.listed_at) = (context.now + LIST_INTERVAL, context.now);
-        self.recent.forget_old(context.now);
-        self.check = Some(PodCheck::new(context.incident(IncidentId(0), subject, BootId(0))));
+        self.check = Some(PodCheck::new(
+            context.incident(IncidentId(0), subject, BootId(0)),
+            context,
+        ));
         self.continue_check(context);
         Instant::NEVER
     }
@@ -159,8 +158,7 @@ impl GateNotices {
         let Some(gated) = self.nodes.get_mut(&check.incident.subject) else {
             return;
         };
-        if let Some(call) = check.next_call(&self.recent) {
-            context.send(&check.incident, None, call, Purpose::FindWaitingPods);
+        if check.read(context) {
             (self.check, self.is_reading) = (Some(check), true);
         } else if let Some(allows) = check.allows_gate(context)
             && gated.has_waiting_pod.replace(allows) != Some(allows)
@@ -169,12 +167,9 @@ impl GateNotices {
         }
     }
 
-    /// Handles the answer to a read.
-    pub(crate) fn handle_answer(&mut self, outcome: &Outcome, now: Instant) {
+    /// Handles that the read of the check has ended.
+    pub(crate) const fn handle_ended_read(&mut self, now: Instant) {
         (self.is_reading, self.due) = (false, Some(now));
-        if let Some(check) = &mut self.check {
-            check.handle_answer(outcome, &mut self.recent, now);
-        }
     }
 }
 

@@ -2,8 +2,8 @@
 //!
 //! Silence is no proof, as a host that is cut off still writes. So the order is:
 //!
-//! 1. A [`survey`] reads the pods and their volumes, and [`coverage`] says which of them wait and what covers them.
-//!    [`volumes`] whose pods are gone can wait too.
+//! 1. A [survey](crate::decide::survey) reads the pods and their volumes, and [coverage](crate::decide::coverage) says which of them wait and what covers them.
+//!    [Volumes](crate::decide::volumes) whose pods are gone can wait too.
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
 //! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
 //!    The [`forced_move`] then sets the pods to `Failed` and deletes them ([`ending`]). If the host returns or the steward dies
@@ -13,7 +13,6 @@
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
 //! who works: the stewards act in turn, each does what those before it have not done, and two at once do no harm.
 
-pub(super) mod coverage;
 mod ending;
 mod forced_move;
 pub(super) mod gate_notices;
@@ -22,9 +21,8 @@ mod heartbeat;
 mod leftovers;
 mod off;
 mod release;
-pub(super) mod survey;
-mod volumes;
 
+use crate::cache::Reader;
 use crate::context::Context;
 use crate::force::forced_move::ForcedMove;
 use crate::force::leftovers::Leftovers;
@@ -78,6 +76,7 @@ impl NodeForce {
             }
         } else if self.forced_move.take().is_some() {
             context.cancel(node.incident.subject, |call| matches!(call, NodeCall::Force(_)));
+            context.stop_reading(node.incident.subject, Reader::Force);
         }
         self.leftovers.step(node, context);
         let may_unfence = !self.leftovers.keeps_fence();

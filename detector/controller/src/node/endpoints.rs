@@ -72,7 +72,7 @@ impl EndpointPatches {
         incident: &Incident,
         context: &mut Context,
     ) {
-        (self.open_pods).extend(facts.open_pods().into_iter().map(str::to_owned));
+        self.open_pods.extend(facts.open_pods());
         let Some((due, lists)) = self.next_list else {
             return;
         };
@@ -115,7 +115,7 @@ impl EndpointPatches {
             let with_serving = !patches.is_serving_refused;
             let serves = |endpoint: &Endpoint| {
                 let is_open = endpoint.pod.as_ref().map_or_else(
-                    || pods.facts.is_open(&slice.namespace),
+                    || pods.facts.survey.is_open(&slice.namespace),
                     |uid| self.open_pods.contains(uid) && !pods.opted_out().contains(uid),
                 );
                 is_open && (endpoint.ready || (with_serving && endpoint.serving))

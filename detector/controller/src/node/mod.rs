@@ -26,7 +26,7 @@ use crate::node::recovery::Recovery;
 use crate::node::refusals::NodeRefusals;
 use crate::pods::NodePods;
 use crate::pods::restore::Restore;
-use crate::purpose::{FactCall, NodeCall, TaintChange};
+use crate::purpose::{NodeCall, TaintChange};
 use crate::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, RETRY};
 use crate::stores::slices::LastEndpoints;
 use crate::suspects;
@@ -104,7 +104,7 @@ impl NodeRemediation {
 
     /// Cancels all calls, and forgets what was read and done.
     fn stop_work(&mut self, context: &mut Context) {
-        context.cancel(self.node.incident.subject, |_| true);
+        context.cancel_all(self.node.incident.subject);
         context.stalls.forget(self.node.incident.subject);
         self.node.try_again();
         self.work = None;
@@ -280,12 +280,10 @@ impl NodeRemediation {
         match (call, &mut self.work) {
             (NodeCall::ReadNode, _) => node.handle_read(&outcome, context.now),
             (NodeCall::Taint(change), _) => self.handle_taints(change, &outcome, context),
-            (NodeCall::Fact(call), _) => {
-                let (is_list, is_done) = (call == FactCall::ListPods, matches!(outcome, Outcome::Done(_)));
-                self.pods.handle_fact(call, outcome, node, context);
-                if is_list && is_done {
+            (NodeCall::ListPods, _) => {
+                if self.pods.handle_list(outcome, context.now) {
                     self.refusals.handle_list(self.pods.facts.listed(), context);
-                } else if is_list && !node.needs_remediation() {
+                } else if !node.needs_remediation() {
                     // The recovery has asked for this list.
                     node.retry_at = context.now + RETRY;
                 }
@@ -357,6 +355,7 @@ impl NodeRemediation {
 
     /// Does all that is due.
     pub(crate) fn step(&mut self, context: &mut Context) {
+        self.pods.read(&self.node.incident, context);
         self.remediate(context);
         self.force.step(&self.node, context);
     }

@@ -124,7 +124,7 @@ impl NodeRefusals {
         let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
         for (uid, pod) in &mut self.pods {
             pod.serves_webhook |= backends.contains(uid);
-            pod.is_open |= pods.facts.is_open(&pod.namespace);
+            pod.is_open = pod.is_open || pods.facts.survey.is_open(&pod.namespace);
             pod.is_replaced |= pods.is_replaced(uid);
         }
         let subject = node.incident.subject;

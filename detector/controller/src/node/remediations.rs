@@ -91,7 +91,7 @@ impl Remediations {
             };
             remediation.step(context);
             if remediation.is_over(context) {
-                context.cancel(subject, |_| true);
+                context.cancel_all(subject);
                 self.by_member.remove(&subject);
             } else {
                 remediation.update_deadline(context);

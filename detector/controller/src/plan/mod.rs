@@ -1,6 +1,6 @@
 //! Predicts what stewards would do with the pods of a node if it died now. `detector plan` prints this.
 //!
-//! The plan sends the same reads as a remediation, and decides with the same functions. Answers may come from an API
+//! The plan needs the same reads as a remediation, and decides with the same functions. Answers may come from an API
 //! server or from saved lists.
 
 mod way_out;
@@ -9,22 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::api::{Command, Request, RequestId};
-use crate::context::{Context, Incident};
+use crate::cache::Cache;
 use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
 use crate::decide::candidates::{Candidates, Fit};
-use crate::decide::policy;
-use crate::force::coverage::{AssessedPod, Cover, Coverage, Gap, Role};
-use crate::force::survey::Survey;
-use crate::pods::facts::PodFacts;
-use crate::purpose::{FactCall, ForceCall, NodeCall, Purpose};
-use crate::{Config, Force, Settings};
+use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
+use crate::decide::survey::{Survey, reads_of_claims};
+use crate::decide::{moves, policy};
+use crate::settings::Force;
+use crate::stores::nodes::Nodes;
+use crate::stores::verdicts::Verdicts;
 use detector_core::gate::Label;
-use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::profile::Profile;
-use detector_core::time::{Instant, Wall};
+use detector_core::identity::MemberId;
 use detector_core::verdict::Hold;
-use detector_k8s::call::Call;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::objects::{Node, Pod, placement};
@@ -100,15 +96,15 @@ pub struct PlannedForce {
 impl PlannedForce {
     fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool, wants_gate: bool) -> Option<Self> {
         let (proof, why) = match (&assessed.role, &assessed.cover) {
-            (Role::Held(gap), _) | (Role::Replaced | Role::Other, Cover::Missing(gap)) => {
-                (None, gap.to_string())
+            (Role::Held(blocker), _) | (Role::Replaced | Role::Other, Cover::Missing(blocker)) => {
+                (None, blocker.to_string())
             }
             (Role::Replaced | Role::Other, _) => return None,
             (Role::Waits, _) if has_gate => {
                 (Some(Proof::Gate), String::from("its node has a gate that is on"))
             }
-            (Role::Waits, Cover::Missing(gap)) => (Some(Proof::Off), gap.to_string()),
-            (Role::Waits, Cover::Harmless) => (Some(Proof::Off), Gap::NoVolume.to_string()),
+            (Role::Waits, Cover::Missing(blocker)) => (Some(Proof::Off), blocker.to_string()),
+            (Role::Waits, Cover::Harmless) => (Some(Proof::Off), Blocker::NoVolume.to_string()),
             (Role::Waits, Cover::Revoked) if proves_storage => (
                 Some(Proof::Storage),
                 String::from("a detach takes away each volume that it can write to"),
@@ -127,9 +123,9 @@ impl PlannedForce {
             blocks_storage: matches!(assessed.cover, Cover::Missing(_)),
             why,
             blocks_gate: assessed
-                .gate_gap()
+                .gate_blocker()
                 .filter(|_| wants_gate)
-                .map(|gap| gap.to_string()),
+                .map(|blocker| blocker.to_string()),
             starts_empty: assessed.starts_empty,
         })
     }
@@ -156,143 +152,112 @@ pub enum DecidingKind {
     ResourceClaim,
 }
 
-/// The plan for one node, and the reads that it still needs.
-pub struct NodePlan {
-    context: Context,
-    incident: Incident,
-    facts: PodFacts,
-    survey: Survey,
-    /// Reads without an answer.
-    open: BTreeMap<RequestId, Call>,
-    /// Why stewards leave the whole node alone.
-    left_alone: Option<&'static str>,
-    has_agent: bool,
-    is_observed: bool,
-    /// Whether [`Self::set_nodes`] has given another Node.
-    has_other_nodes: bool,
-    /// Names of the objects that could not be read, by kind, namespace and name. The key of a Deployment has the name of
-    /// its ReplicaSet, and that of a volume has the name of its claim.
-    unreadable: BTreeMap<(DecidingKind, String, String), String>,
-    /// The Nodes that can use each ResourceClaim, by its namespace and name.
-    resource_claims: BTreeMap<(String, String), NodeSelector>,
+/// The kind and name of the object of a read, if it decides about pods.
+fn deciding_object(read: &Read) -> Option<(DecidingKind, String)> {
+    let (kind, name) = match read {
+        Read::Namespace { name } => (DecidingKind::Namespace, name),
+        Read::Claim { name, .. } => (DecidingKind::PersistentVolumeClaim, name),
+        Read::Volume { name } => (DecidingKind::PersistentVolume, name),
+        Read::ReplicationController { name, .. } => (DecidingKind::ReplicationController, name),
+        Read::ReplicaSet { name, .. } => (DecidingKind::ReplicaSet, name),
+        Read::Deployment { name, .. } => (DecidingKind::Deployment, name),
+        _ => return None,
+    };
+    Some((kind, name.clone()))
 }
 
-/// A context that only reads. So it needs no settings, and its time stands still.
-pub(super) fn reading_context() -> Context {
-    let config = Config {
-        own: MemberId(0),
-        own_node: String::new(),
-        profile: Profile::LAN,
-        settings: Settings::default(),
-        seed: 0,
-    };
-    Context::new(
-        config,
-        Wall {
-            at: Instant(1),
-            ms: 0,
-        },
-    )
+/// The planned node among the Nodes. Saved Nodes may have no UID, so they are numbered.
+const HOST: MemberId = MemberId(0);
+
+/// The plan for one node.
+#[derive(Default)]
+pub struct NodePlan {
+    name: String,
+    force: Option<Force>,
+    nodes: Nodes,
+    /// There are none, as no judge runs.
+    verdicts: Verdicts,
+    is_node_refused: bool,
+    /// None: the pods could not be listed.
+    moves: Option<Survey>,
+    /// The survey of the forced move. It is empty if that is off.
+    proof: Survey,
+    /// Why stewards leave the whole node alone.
+    left_alone: Option<&'static str>,
+    /// Whether [`Self::set_nodes`] has given another Node.
+    has_other_nodes: bool,
+    /// The Nodes that can use each ResourceClaim, by its namespace and name. None: it could not be read.
+    resource_claims: BTreeMap<(String, String), Option<NodeSelector>>,
 }
 
 impl NodePlan {
-    /// Starts a plan for the node with this name.
+    /// Makes the plan for the node with this name. With options for the forced move, it plans that too.
+    ///
+    /// # Errors
+    /// The cache lacks these reads. Add their outcomes, and call this again.
+    pub fn new(node: &str, force: Option<&Force>, cache: &Cache) -> Result<Self, Vec<Read>> {
+        Self::from_outcomes(node, force.cloned(), |read| cache.last(read).cloned())
+    }
+
+    fn from_outcomes(
+        name: &str,
+        force: Option<Force>,
+        outcome_of: impl Fn(&Read) -> Option<Outcome>,
+    ) -> Result<Self, Vec<Read>> {
+        let required = |read: Read| outcome_of(&read).ok_or_else(|| vec![read]);
+        let mut plan = Self {
+            name: name.to_owned(),
+            ..Self::default()
+        };
+        match required(Read::node(name))? {
+            Outcome::Done(Answer::Node(node)) => {
+                plan.left_alone = why_left_alone(&node, force.as_ref());
+                plan.nodes.insert(HOST, *node);
+            }
+            other => {
+                plan.left_alone = Some("its Node could not be read");
+                plan.is_node_refused = matches!(other, Outcome::Refused(_));
+            }
+        }
+        if let Outcome::Done(Answer::Pods(pods)) = required(Read::pods_on(name))? {
+            plan.moves.insert(Survey::for_moves(pods)).advance(&outcome_of);
+        }
+        if let Some(force) = &force {
+            plan.proof = Survey::for_proof(name, &force.drivers, false);
+            plan.proof.advance(&outcome_of);
+        }
+        plan.force = force;
+        let missing: Vec<Read> = plan.surveys().flat_map(Survey::missing).cloned().collect();
+        if missing.is_empty() {
+            Ok(plan)
+        } else {
+            Err(missing)
+        }
+    }
+
+    fn surveys(&self) -> impl Iterator<Item = &Survey> {
+        self.moves.iter().chain([&self.proof])
+    }
+
+    /// The Node, if it could be read.
     #[must_use]
-    pub fn new(node: &str) -> Self {
-        let incident = Incident {
-            id: IncidentId(0),
-            subject: MemberId(0),
-            boot: BootId(0),
-            node: node.to_owned(),
-        };
-        let mut context = reading_context();
-        let name = node.to_owned();
-        context.send(
-            &incident,
-            None,
-            Call::Read(Read::Node { name }),
-            NodeCall::ReadNode,
-        );
-        Self {
-            context,
-            incident,
-            facts: PodFacts::default(),
-            survey: Survey::default(),
-            open: BTreeMap::new(),
-            left_alone: None,
-            has_agent: false,
-            is_observed: false,
-            has_other_nodes: false,
-            unreadable: BTreeMap::new(),
-            resource_claims: BTreeMap::new(),
-        }
+    pub fn node(&self) -> Option<&Node> {
+        self.nodes.get(HOST)
     }
 
-    /// Also plans the forced move, with these options.
-    #[must_use]
-    pub fn with_force(mut self, force: Force) -> Self {
-        self.context.config.settings.force = Some(force);
-        self.survey = Survey::start(false, &self.incident, &mut self.context);
-        self
+    /// The pods on the node.
+    pub(crate) fn listed(&self) -> &[Pod] {
+        self.moves.as_ref().map_or(&[], Survey::all_pods)
     }
 
-    /// Takes the reads that are needed next. None are left when the plan is complete.
-    pub fn take_requests(&mut self) -> Vec<Request> {
-        let mut requests = Vec::new();
-        while let Some(command) = self.context.take_command() {
-            if let Command::Call(request) = command {
-                self.open.insert(request.id, request.call.clone());
-                requests.push(request);
-            }
-        }
-        requests
-    }
-
-    /// Handles the answer to a read. [`Outcome::Refused`]: the object could not be read.
-    pub fn handle_answer(&mut self, id: RequestId, outcome: Outcome) {
-        let Some(call) = self.open.remove(&id) else {
-            return;
-        };
-        let Some(pending) = self.context.end_call(id, 1, &outcome) else {
-            return;
-        };
-        if matches!(outcome, Outcome::Refused(_)) {
-            self.note_unreadable(call, &pending.purpose);
-        }
-        match pending.purpose {
-            Purpose::Node(NodeCall::ReadNode) => {
-                if let Outcome::Done(Answer::Node(node)) = outcome {
-                    self.left_alone = why_left_alone(&node, self.context.config.settings.force.as_ref());
-                    self.has_agent = node.has_key;
-                    self.is_observed = node.is_observed;
-                    self.context.nodes.insert(self.incident.subject, *node);
-                } else {
-                    self.left_alone = Some("its Node could not be read");
-                }
-                self.facts.list(&self.incident, &mut self.context);
-            }
-            Purpose::Node(NodeCall::Fact(call)) => {
-                self.facts
-                    .handle_answer(call, outcome, &self.incident, &mut self.context);
-            }
-            Purpose::Node(NodeCall::Force(ForceCall::Read(read))) => {
-                self.survey
-                    .handle_answer(read, outcome, &self.incident, &mut self.context);
-            }
-            Purpose::ReadOwner(key) => {
-                if let Some(call) = self.context.owners.handle_answer(&key, outcome) {
-                    self.context
-                        .send(&self.incident, None, call, Purpose::ReadOwner(key));
-                }
-            }
-            other => debug_assert!(false, "a plan sends no call for {other:?}"),
-        }
+    fn candidates(&self) -> Option<Candidates<'_>> {
+        Candidates::new(HOST, &self.nodes, &self.verdicts)
     }
 
     /// Whether the plan for a pod may depend on the other Nodes. Listing them is expensive in a large cluster.
     #[must_use]
     pub fn needs_nodes(&self) -> bool {
-        let mut pods = self.facts.listed().iter();
+        let mut pods = self.listed().iter();
         self.coverage()
             .0
             .iter()
@@ -311,10 +276,9 @@ impl NodePlan {
 
     /// Sets the Nodes of the cluster, which a steward knows from its watch. Without them, no other Node fits.
     pub fn set_nodes(&mut self, nodes: Vec<Node>) {
-        let others = nodes.into_iter().filter(|node| node.name != self.incident.node);
-        // Saved Nodes may have no UID.
+        let others = nodes.into_iter().filter(|node| node.name != self.name);
         for (id, node) in (1..).map(MemberId).zip(others) {
-            self.context.nodes.insert(id, node);
+            self.nodes.insert(id, node);
             self.has_other_nodes = true;
         }
     }
@@ -323,19 +287,14 @@ impl NodePlan {
     /// action, but one can keep a replacement from starting.
     #[must_use]
     pub fn needed_resource_claims(&self) -> BTreeSet<(String, String)> {
-        let pods = self.facts.listed().iter().filter(|pod| self.is_replaced(pod));
+        let pods = self.listed().iter().filter(|pod| self.is_replaced(pod));
         pods.flat_map(|pod| (pod.resource_claims.iter()).map(|name| (pod.id.namespace.clone(), name.clone())))
             .collect()
     }
 
     /// Sets the Nodes that can use the devices of a ResourceClaim. None: it could not be read.
     pub fn set_resource_claim(&mut self, namespace: String, name: String, nodes: Option<NodeSelector>) {
-        if let Some(nodes) = nodes {
-            self.resource_claims.insert((namespace, name), nodes);
-        } else {
-            let key = (DecidingKind::ResourceClaim, namespace, name.clone());
-            self.unreadable.insert(key, name);
-        }
+        self.resource_claims.insert((namespace, name), nodes);
     }
 
     fn is_replaced(&self, pod: &Pod) -> bool {
@@ -348,40 +307,17 @@ impl NodePlan {
     /// The ResourceClaim that keeps the replacement of this pod from starting. Its devices are on the dead host, and
     /// Kubernetes frees them only when the old pod is gone.
     fn binding_resource_claim<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
-        let candidates = Candidates::new(self.incident.subject, &self.context)?;
+        let candidates = self.candidates()?;
         let is_on_host = |name: &&String| {
             let nodes = self
                 .resource_claims
                 .get(&(pod.id.namespace.clone(), (*name).clone()));
-            nodes.is_some_and(|nodes| candidates.selects_only_host(nodes))
+            nodes
+                .and_then(Option::as_ref)
+                .is_some_and(|nodes| candidates.selects_only_host(nodes))
         };
         let claim = pod.resource_claims.iter().find(is_on_host)?;
         self.is_replaced(pod).then_some(claim)
-    }
-
-    fn note_unreadable(&mut self, call: Call, purpose: &Purpose) {
-        let (kind, namespace, name) = match call {
-            Call::Read(Read::Node { name }) => (DecidingKind::Node, String::new(), name),
-            Call::Read(Read::Namespace { name }) => (DecidingKind::Namespace, String::new(), name),
-            Call::Read(Read::Claim { namespace, name }) => {
-                (DecidingKind::PersistentVolumeClaim, namespace, name)
-            }
-            Call::Read(Read::Volume { name }) => (DecidingKind::PersistentVolume, String::new(), name),
-            Call::Read(Read::ReplicationController { namespace, name }) => {
-                (DecidingKind::ReplicationController, namespace, name)
-            }
-            Call::Read(Read::ReplicaSet { namespace, name }) => (DecidingKind::ReplicaSet, namespace, name),
-            Call::Read(Read::Deployment { namespace, name }) => (DecidingKind::Deployment, namespace, name),
-            _ => return,
-        };
-        let (namespace, known_as) = match purpose {
-            Purpose::ReadOwner(key) => key.clone(),
-            Purpose::Node(NodeCall::Fact(FactCall::Volume(namespace, claim))) => {
-                (namespace.clone(), claim.clone())
-            }
-            _ => (namespace, name.clone()),
-        };
-        self.unreadable.insert((kind, namespace, known_as), name);
     }
 
     /// Why stewards leave the whole node alone. None: they act if it dies.
@@ -393,23 +329,30 @@ impl NodePlan {
     /// Whether the node has had an agent. Without one, stewards do not notice its death. The plan then shows what they
     /// would do with an agent.
     #[must_use]
-    pub const fn has_agent(&self) -> bool {
-        self.has_agent
+    pub fn has_agent(&self) -> bool {
+        self.node().is_some_and(|node| node.has_key)
     }
 
     /// Whether an option limits the remediation to other nodes.
     #[must_use]
-    pub const fn is_observed(&self) -> bool {
-        self.is_observed
+    pub fn is_observed(&self) -> bool {
+        self.node().is_some_and(|node| node.is_observed)
     }
 
     /// The kinds of all objects that could not be read. Empty: none of them decides about a pod.
     #[must_use]
     pub fn unreadable_kinds(&self) -> BTreeSet<DecidingKind> {
-        let pods = self.facts.listed();
+        let pods = self.listed();
         let mut kinds = BTreeSet::new();
         if pods.iter().any(|pod| self.unreadable_object(pod).is_some()) {
-            kinds.extend(self.unreadable.keys().map(|(kind, ..)| *kind));
+            let refused = self
+                .surveys()
+                .flat_map(Survey::refused)
+                .filter_map(deciding_object);
+            kinds.extend(refused.map(|(kind, _)| kind));
+            kinds.extend(self.is_node_refused.then_some(DecidingKind::Node));
+            let lacks_claim = self.resource_claims.values().any(Option::is_none);
+            kinds.extend(lacks_claim.then_some(DecidingKind::ResourceClaim));
         }
         if pods.iter().any(|pod| self.misses_nodes(pod)) {
             kinds.insert(DecidingKind::Node);
@@ -417,13 +360,10 @@ impl NodePlan {
         kinds
     }
 
-    /// The plan for each pod, by namespace and name. None: an answer is still missing.
+    /// The plan for each pod, by namespace and name. None: a read has failed.
     #[must_use]
     pub fn pods(&self) -> Option<Vec<PlannedPod>> {
-        if !self.open.is_empty() || !self.facts.has_fresh_list(self.context.now) {
-            return None;
-        }
-        let pods = self.facts.listed().iter();
+        let pods = self.moves.as_ref()?.all_pods().iter();
         let mut planned: Vec<PlannedPod> = pods.map(|pod| self.plan_pod(pod)).collect::<Option<_>>()?;
         let coverage = self.coverage();
         // Without a pod that waits, no proof is needed, and so no pod blocks one.
@@ -440,7 +380,7 @@ impl NodePlan {
     }
 
     fn is_gate_armed(&self) -> bool {
-        let node = self.context.nodes.get(self.incident.subject);
+        let node = self.node();
         node.is_some_and(|node| node.boot.and_then(|boot| node.armed_gate(boot)).is_some())
     }
 
@@ -451,31 +391,25 @@ impl NodePlan {
 
     /// The label is enough, because a gate is switched off while a pod blocks it.
     fn wants_gate(&self) -> bool {
-        let node = self.context.nodes.get(self.incident.subject);
+        let node = self.node();
         self.is_gate_armed() || node.is_some_and(|node| node.gate_label() != Label::Off)
     }
 
     /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone.
     fn coverage(&self) -> Coverage {
-        let force = self
-            .context
-            .config
-            .settings
-            .force
-            .as_ref()
-            .filter(|_| self.left_alone.is_none());
-        let known = force.zip(Candidates::new(self.incident.subject, &self.context));
+        let force = self.force.as_ref().filter(|_| self.left_alone.is_none());
+        let known = force.zip(self.candidates());
         known.map_or_else(Coverage::default, |(force, candidates)| {
-            Coverage::of(&self.survey, candidates, force)
+            Coverage::of(&self.proof, candidates, force)
         })
     }
 
-    /// The action of the stewards. None: they decide nothing about this pod, or an answer is still missing.
+    /// The action of the stewards. None: they decide nothing about this pod, or a read has failed.
     fn action(&self, pod: &Pod) -> Option<PodAction> {
         if self.left_alone.is_some() || policy::has_replacement(pod) {
             return None;
         }
-        self.facts.decide(pod, true, self.incident.subject, &self.context)
+        moves::action(pod, true, self.moves.as_ref()?, self.candidates()?)
     }
 
     fn plan_pod(&self, pod: &Pod) -> Option<PlannedPod> {
@@ -537,8 +471,8 @@ impl NodePlan {
 
     /// What becomes of the replacement of a pod that is handed over.
     fn prospect(&self, pod: &Pod) -> Option<&'static str> {
-        let candidates = Candidates::new(self.incident.subject, &self.context)?;
-        Some(match self.facts.fit(pod, candidates) {
+        let candidates = self.candidates()?;
+        Some(match moves::fit(pod, self.moves.as_ref()?, candidates) {
             Fit::Nowhere if self.has_other_nodes => "but no other Node fits: its replacement waits for one",
             Fit::OtherDomain => "and replaced at once, in another domain of its spread if that allows it",
             Fit::OtherNode | Fit::Nowhere | Fit::Unknown => "and replaced at once",
@@ -556,41 +490,37 @@ impl NodePlan {
     }
 
     /// The first object that decides about this pod and could not be read: its kind and name.
-    fn unreadable_object(&self, pod: &Pod) -> Option<(DecidingKind, &str)> {
-        let find = |kind: DecidingKind, namespace: &str, name: &str| {
-            let key = (kind, namespace.to_owned(), name.to_owned());
-            self.unreadable.get(&key).map(|name| (kind, name.as_str()))
-        };
+    fn unreadable_object(&self, pod: &Pod) -> Option<(DecidingKind, String)> {
         if self.left_alone.is_some() {
-            return find(DecidingKind::Node, "", &self.incident.node);
+            return self
+                .is_node_refused
+                .then(|| (DecidingKind::Node, self.name.clone()));
         }
         if policy::has_replacement(pod) || pod.opted_out {
             return None;
         }
-        let namespace = &pod.id.namespace;
-        if let Some(found) = find(DecidingKind::Namespace, "", namespace) {
-            return Some(found);
+        let (survey, namespace) = (self.moves.as_ref()?, &pod.id.namespace);
+        let mut reads = vec![Read::namespace(namespace)];
+        if policy::needs_claims(pod, survey.policy_of(namespace)?) {
+            reads.extend(reads_of_claims(pod));
         }
-        if policy::needs_claims(pod, self.facts.namespace(pod)?) {
-            let mut claims = pod.claims.iter();
-            let found = claims.find_map(|claim| find(DecidingKind::PersistentVolumeClaim, namespace, claim));
-            if found.is_some() {
-                return found;
-            }
+        // The rest only decides about pods that may be deleted otherwise.
+        let may_move = matches!(moves::reason_without_owner(pod, survey), Some((None, _)));
+        if may_move {
+            let volumes = pod
+                .claims
+                .iter()
+                .filter_map(|claim| survey.volume_name(pod, claim));
+            reads.extend(survey.reads_of_owners(pod).chain(volumes.map(Read::volume)));
         }
-        // The owner only decides about pods that may be deleted otherwise.
-        let (reason, _) = self.facts.reason_without_owner(pod)?;
-        let owner = pod.owner.as_ref().filter(|_| reason.is_none())?;
-        let of_owner = if owner.is_replica_set() {
-            find(DecidingKind::ReplicaSet, namespace, &owner.name)
-                .or_else(|| find(DecidingKind::Deployment, namespace, &owner.name))
-        } else {
-            find(DecidingKind::ReplicationController, namespace, &owner.name)
+        if let Some(read) = reads.iter().find(|read| survey.is_refused(read)) {
+            return deciding_object(read);
+        }
+        let is_unreadable = |claim: &&String| {
+            may_move && self.resource_claims.get(&(namespace.clone(), (*claim).clone())) == Some(&None)
         };
-        let (mut claims, mut resource_claims) = (pod.claims.iter(), pod.resource_claims.iter());
-        of_owner
-            .or_else(|| claims.find_map(|claim| find(DecidingKind::PersistentVolume, namespace, claim)))
-            .or_else(|| resource_claims.find_map(|claim| find(DecidingKind::ResourceClaim, namespace, claim)))
+        let claim = pod.resource_claims.iter().find(is_unreadable)?;
+        Some((DecidingKind::ResourceClaim, claim.clone()))
     }
 }
 

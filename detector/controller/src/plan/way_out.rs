@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use thiserror::Error;
 
 use super::NodePlan;
+use crate::cache::Cache;
 use crate::decide::action::{PodAction, StayReason};
+use crate::decide::coverage::{AssessedPod, Blocker, Cover, Role};
 use crate::decide::policy;
-use crate::force::coverage::{AssessedPod, Cover, Gap, Role};
 use detector_core::names;
-use detector_k8s::call::Call;
 use detector_k8s::objects::placement::Placement;
 use detector_k8s::objects::{ForceConsent, Pod};
 use detector_k8s::read::Answer;
@@ -122,15 +122,12 @@ enum Next {
 /// Enough for all changes, one after the other.
 const MAX_TRIALS: usize = 12;
 
-/// The answers so far. None: this read is still to be made.
-type Known<'a> = &'a dyn Fn(&Call) -> Option<Outcome>;
-
 impl NodePlan {
-    /// The way out for each pod that needs one, by namespace and name. The plan must be complete.
+    /// The way out for each pod that needs one, by namespace and name.
     ///
     /// # Errors
-    /// These reads are missing. Make them, and call this again.
-    pub fn ways_out(&mut self, known: Known<'_>) -> Result<BTreeMap<String, WayOut>, Vec<Call>> {
+    /// The cache lacks these reads. Add their outcomes, and call this again.
+    pub fn ways_out(&mut self, cache: &Cache) -> Result<BTreeMap<String, WayOut>, Vec<Read>> {
         let (mut ways, mut missing) = (BTreeMap::new(), Vec::new());
         if self.left_alone.is_some() {
             return Ok(ways);
@@ -138,13 +135,13 @@ impl NodePlan {
         let coverage = self.coverage();
         let needs_proof = coverage.0.iter().any(AssessedPod::is_concerned);
         let has_gate = self.has_gate(&coverage);
-        for pod in self.facts.listed().to_vec() {
+        for pod in self.listed().to_vec() {
             let assessed = coverage.0.iter().find(|assessed| assessed.pod.id == pod.id);
             let blocks =
-                needs_proof && !has_gate && assessed.is_some_and(|one| self.blocking_gap(one).is_some());
-            match self.way_out(&pod, blocks, known) {
+                needs_proof && !has_gate && assessed.is_some_and(|one| self.proof_blocker(one).is_some());
+            match self.way_out(&pod, blocks, cache) {
                 Ok(way) => ways.extend(way.map(|way| (pod.id.to_string(), way))),
-                Err(calls) => missing.extend(calls),
+                Err(reads) => missing.extend(reads),
             }
         }
         if missing.is_empty() {
@@ -154,11 +151,11 @@ impl NodePlan {
         }
     }
 
-    fn way_out(&mut self, pod: &Pod, blocks: bool, known: Known<'_>) -> Result<Option<WayOut>, Vec<Call>> {
-        let has_force = self.context.config.settings.force.is_some();
+    fn way_out(&mut self, pod: &Pod, blocks: bool, cache: &Cache) -> Result<Option<WayOut>, Vec<Read>> {
+        let has_force = self.force.is_some();
         let (changes, end) = match self.action(pod) {
             Some(PodAction::Stay(reason)) if !is_needless(reason) => {
-                self.search(pod, Self::towards_move, known)?
+                self.search(pod, Self::towards_move, cache)?
             }
             _ => (Vec::new(), End::Needless),
         };
@@ -178,7 +175,7 @@ impl NodePlan {
             }),
         });
         if blocks {
-            parts.extend(match self.search(pod, Self::towards_no_block, known)? {
+            parts.extend(match self.search(pod, Self::towards_no_block, cache)? {
                 (same, End::Reached) if same == changes && !parts.is_empty() => {
                     Some("it then stops blocking the node's proof".to_owned())
                 }
@@ -201,16 +198,16 @@ impl NodePlan {
         &mut self,
         pod: &Pod,
         next: fn(&Self, &Pod) -> Next,
-        known: Known<'_>,
-    ) -> Result<(Vec<Change>, End), Vec<Call>> {
+        cache: &Cache,
+    ) -> Result<(Vec<Change>, End), Vec<Read>> {
         let mut changes: Vec<Change> = Vec::new();
         for _ in 0..MAX_TRIALS {
-            let mut trial = self.trial(pod, &changes, known)?;
+            let mut trial = self.trial(pod, &changes, cache)?;
             // A large cluster has too many Nodes to copy them for each trial.
-            std::mem::swap(&mut trial.context.nodes, &mut self.context.nodes);
-            let changed = trial.facts.listed().iter().find(|listed| listed.id == pod.id);
+            std::mem::swap(&mut trial.nodes, &mut self.nodes);
+            let changed = trial.listed().iter().find(|listed| listed.id == pod.id);
             let shown = changed.map_or(Next::End(End::Needless), |changed| next(&trial, changed));
-            std::mem::swap(&mut trial.context.nodes, &mut self.context.nodes);
+            std::mem::swap(&mut trial.nodes, &mut self.nodes);
             match shown {
                 Next::Try(change) => {
                     changes.retain(|earlier| !change.replaces(earlier));
@@ -226,8 +223,8 @@ impl NodePlan {
     }
 
     /// The plan for this pod and its helpers alone, with these changes, and with the forced move.
-    fn trial(&self, pod: &Pod, changes: &[Change], known: Known<'_>) -> Result<Self, Vec<Call>> {
-        let mut force = self.context.config.settings.force.clone().unwrap_or_default();
+    fn trial(&self, pod: &Pod, changes: &[Change], cache: &Cache) -> Result<Self, Vec<Read>> {
+        let mut force = self.force.clone().unwrap_or_default();
         force
             .drivers
             .extend(changes.iter().filter_map(|change| match change {
@@ -240,39 +237,21 @@ impl NodePlan {
             .iter()
             .for_each(|change| change.apply_to_pod(&mut changed));
         let related = self
-            .facts
             .listed()
             .iter()
             .filter(|other| other.id != pod.id && (owns(other, pod) || owns(pod, other)));
         let pods: Vec<Pod> = related.cloned().chain([changed]).collect();
 
-        let (mut trial, mut missing) = (Self::new(&self.incident.node).with_force(force), Vec::new());
-        loop {
-            let requests = trial.take_requests();
-            if requests.is_empty() {
-                return if missing.is_empty() {
-                    Ok(trial)
-                } else {
-                    Err(missing)
-                };
+        Self::from_outcomes(&self.name, Some(force), |read| {
+            if let Read::PodsOn { .. } = read {
+                return Some(Outcome::Done(Answer::Pods(pods.clone())));
             }
-            for request in requests {
-                let outcome = match request.call {
-                    Call::Read(Read::PodsOn { .. }) => Some(Outcome::Done(Answer::Pods(pods.clone()))),
-                    _ => known(&request.call),
-                };
-                match outcome {
-                    Some(Outcome::Done(mut answer)) => {
-                        changes
-                            .iter()
-                            .for_each(|change| change.apply_to_answer(&mut answer));
-                        trial.handle_answer(request.id, Outcome::Done(answer));
-                    }
-                    Some(failed) => trial.handle_answer(request.id, failed),
-                    None => missing.push(request.call),
-                }
+            let mut outcome = cache.last(read)?.clone();
+            if let Outcome::Done(answer) = &mut outcome {
+                changes.iter().for_each(|change| change.apply_to_answer(answer));
             }
-        }
+            Some(outcome)
+        })
     }
 
     fn assessed(&self, pod: &Pod) -> Option<AssessedPod> {
@@ -290,23 +269,23 @@ impl NodePlan {
         };
         match self.assessed(pod).map(|assessed| assessed.role) {
             Some(Role::Waits) => Next::End(End::Proof),
-            Some(Role::Held(gap)) => against_gap(&gap, pod),
+            Some(Role::Held(blocker)) => against_blocker(&blocker, pod),
             _ => against_reason(reason, pod),
         }
     }
 
     fn towards_no_block(&self, pod: &Pod) -> Next {
-        let gap = self
+        let blocker = self
             .assessed(pod)
-            .and_then(|assessed| self.blocking_gap(&assessed));
-        gap.map_or(Next::End(End::Reached), |gap| against_gap(&gap, pod))
+            .and_then(|assessed| self.proof_blocker(&assessed));
+        blocker.map_or(Next::End(End::Reached), |blocker| against_blocker(&blocker, pod))
     }
 
     /// Why a pod blocks the proof that its node is set up for: Gate where a gate is wanted, and otherwise Storage.
-    fn blocking_gap(&self, assessed: &AssessedPod) -> Option<Gap> {
+    fn proof_blocker(&self, assessed: &AssessedPod) -> Option<Blocker> {
         match &assessed.cover {
-            _ if self.wants_gate() => assessed.gate_gap(),
-            Cover::Missing(gap) => Some(gap.clone()),
+            _ if self.wants_gate() => assessed.gate_blocker(),
+            Cover::Missing(blocker) => Some(blocker.clone()),
             Cover::Revoked | Cover::Allowed | Cover::Harmless => None,
         }
     }
@@ -337,20 +316,22 @@ fn against_reason(reason: StayReason, pod: &Pod) -> Next {
     }
 }
 
-fn against_gap(gap: &Gap, pod: &Pod) -> Next {
-    match gap {
-        Gap::Stays(reason) => against_reason(*reason, pod),
-        Gap::HostPath(_) | Gap::StartsEmpty => Next::Try(Change::Consent(ForceConsent::True)),
-        Gap::HostNetwork => Next::Try(Change::LeaveHostNetwork),
-        Gap::SharedDisk(_) => Next::Try(Change::Consent(ForceConsent::Gate)),
-        Gap::Unlisted { driver, .. } => Next::Try(Change::ListDriver(driver.clone())),
+fn against_blocker(blocker: &Blocker, pod: &Pod) -> Next {
+    match blocker {
+        Blocker::Stays(reason) => against_reason(*reason, pod),
+        Blocker::HostPath(_) | Blocker::StartsEmpty => Next::Try(Change::Consent(ForceConsent::True)),
+        Blocker::HostNetwork => Next::Try(Change::LeaveHostNetwork),
+        Blocker::SharedDisk(_) => Next::Try(Change::Consent(ForceConsent::Gate)),
+        Blocker::Unlisted { driver, .. } => Next::Try(Change::ListDriver(driver.clone())),
         // A missing right or file is no reason to accept a second writer.
-        Gap::Unreadable(_) | Gap::NotInstalled(_) | Gap::NotAttached(_) => {
-            Next::End(End::Unknown(gap.to_string()))
+        Blocker::Unreadable(_) | Blocker::NotInstalled(_) | Blocker::NotAttached(_) => {
+            Next::End(End::Unknown(blocker.to_string()))
         }
-        Gap::NoVolume | Gap::NoClaim | Gap::NoDriver(_) | Gap::ManyNodes(_) | Gap::NotWaived(_) => {
-            Next::Try(Change::Consent(ForceConsent::Always))
-        }
+        Blocker::NoVolume
+        | Blocker::NoClaim
+        | Blocker::NoDriver(_)
+        | Blocker::ManyNodes(_)
+        | Blocker::NotWaived(_) => Next::Try(Change::Consent(ForceConsent::Always)),
     }
 }
 

@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use crate::cache::Fresh;
 use crate::context::Context;
-use crate::stores::owners::PodOwner;
+use crate::decide::owner::PodOwner;
+use crate::pods::facts::ANSWER_VALID;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::verdict::{Cause, Verdict};
 use detector_k8s::change::CostChange;
 use detector_k8s::objects::{Handover, OwnTaint, Pod};
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
 
 /// A pod that does not become ready returns after this time. Its ReplicaSet then deletes it, and it has a replacement.
 const UNREADY_AFTER: Duration = Duration::from_mins(10);
@@ -35,6 +39,15 @@ pub(crate) enum NodeState {
     /// Nothing happens until it is one of the others.
     #[default]
     Other,
+}
+
+/// The last outcome of a read about a ReplicaSet or its Deployment. It stays valid while the next one is on its way.
+pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
+    let fresh = Fresh::Within {
+        age: ANSWER_VALID * 2,
+        of: context.now,
+    };
+    context.cache.get(read, fresh).cloned()
 }
 
 /// State of a node. Only a node that can run and serve pods gives them back. On a node that nobody can reach, pods are

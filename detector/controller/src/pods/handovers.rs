@@ -10,14 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
+use crate::cache::{Fresh, Reader};
 use crate::confirmation::Confirmation;
 use crate::context::{Context, Incident};
-use crate::pods::handover_steps::{NextStep, NodeState, is_outdated, next_after_recovery, state_of};
+use crate::decide::owner::PodOwner;
+use crate::pods::facts::ANSWER_VALID;
+use crate::pods::handover_steps::{
+    NextStep, NodeState, is_outdated, last_outcome, next_after_recovery, state_of,
+};
 use crate::pods::siblings::{LabelledPods, Siblings};
 use crate::pods::writes::{self, MarkForm};
 use crate::purpose::{HandoverCall, Purpose};
 use crate::schedule::{self, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, RETRY, SLOW_TURN};
-use crate::stores::owners::PodOwner;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
@@ -109,6 +113,15 @@ impl Handovers {
                 self.by_node.remove(name);
             }
         }
+    }
+
+    /// Schedules the pods of this member to be checked.
+    pub(crate) fn touch(&mut self, subject: MemberId) {
+        let nodes = self
+            .by_node
+            .iter()
+            .filter(|(_, node)| node.subject.unwrap_or_default() == subject);
+        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
     }
 
     /// When the pods must be checked again.
@@ -248,7 +261,14 @@ impl NodeHandovers {
         for pod in self.pods.values() {
             if let Some(owner) = pod.own_controller() {
                 let incident = self.incident(pod, context);
-                context.read_owner(&pod.id.namespace, owner, &incident);
+                let fresh = Fresh::Within {
+                    age: ANSWER_VALID,
+                    of: context.now,
+                };
+                PodOwner::of(&pod.id.namespace, owner, |read| {
+                    context.read(read, fresh, Reader::Handovers, &incident);
+                    last_outcome(read, context)
+                });
             }
         }
     }
@@ -270,7 +290,8 @@ impl NodeHandovers {
         let state = self.state.0;
         // None: the owner is not known now, so the last step stays.
         let next = |pod: &Pod| -> Option<Option<(NextStep, Duration)>> {
-            let owner = |owner: &Owner| context.owners.get(&pod.id.namespace, owner, context.now);
+            let owner =
+                |owner: &Owner| PodOwner::of(&pod.id.namespace, owner, |read| last_outcome(read, context));
             let Some(handover) = &pod.handover else {
                 // It has returned, and is only kept.
                 let set = pod.owner.as_ref()?;

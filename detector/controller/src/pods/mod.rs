@@ -20,15 +20,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::{RequestId, RequiredVerdict};
-use crate::context::Context;
+use crate::context::{Context, Incident};
 use crate::decide::action::{DeleteWait, PodAction, StayReason};
-use crate::decide::policy;
+use crate::decide::{moves, policy};
 use crate::incident::Step;
 use crate::node::failed_node::FailedNode;
 use crate::pods::facts::{LIST_VALID, PodFacts};
 use crate::pods::summary::Summary;
 use crate::pods::work::{PodWork, Write};
-use crate::purpose::{FactCall, PodWrite};
+use crate::purpose::PodWrite;
 use crate::schedule::{self, BUDGET_KEPT};
 use crate::stores::webhooks::NeededWebhook;
 use crate::suspects;
@@ -198,11 +198,12 @@ impl NodePods {
         }
         for work in &mut self.pods {
             if work.is_undecided()
-                && let Some(action) = self.facts.decide(
+                && let Some(candidates) = context.candidates(node.incident.subject)
+                && let Some(action) = moves::action(
                     &work.pod,
                     !work.is_handover_refused,
-                    node.incident.subject,
-                    context,
+                    &self.facts.survey,
+                    candidates,
                 )
             {
                 work.decide(action);
@@ -271,7 +272,7 @@ impl NodePods {
 
     /// Whether the replacement of this pod must pass one of these webhooks. Their own backends wait for none.
     fn waits_for(&self, webhooks: &[NeededWebhook<'_>], work: &PodWork) -> bool {
-        let namespace = self.facts.labels_of(&work.pod.id.namespace);
+        let namespace = self.facts.survey.labels_of(&work.pod.id.namespace);
         let matches = |needed: &NeededWebhook<'_>| {
             needed
                 .webhook
@@ -504,15 +505,25 @@ impl NodePods {
             && !self.has_replacements_due(node, context)
     }
 
-    /// Handles the answer to a read.
-    pub(crate) fn handle_fact(
-        &mut self,
-        call: FactCall,
-        outcome: Outcome,
-        node: &FailedNode,
-        context: &mut Context,
-    ) {
-        if !self.facts.handle_answer(call, outcome, &node.incident, context) {
+    /// Handles the answer to the list. Returns false if it has failed.
+    pub(crate) fn handle_list(&mut self, outcome: Outcome, now: Instant) -> bool {
+        let is_listed = self.facts.handle_list(outcome, now);
+        if is_listed {
+            self.opted_out.extend(self.facts.opted_out());
+        } else {
+            self.retry_later(now);
+        }
+        is_listed
+    }
+
+    /// Reads what is still missing about the listed pods. The next list repeats a read that has failed.
+    pub(crate) fn read(&mut self, incident: &Incident, context: &mut Context) {
+        if self.facts.survey.is_over() {
+            return;
+        }
+        let had_failed = self.facts.survey.has_failed();
+        self.facts.read(incident, context);
+        if self.facts.survey.has_failed() && !had_failed {
             self.retry_later(context.now);
         }
         self.opted_out.extend(self.facts.opted_out());

@@ -11,9 +11,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::{Context, Incident};
+use crate::decide::owner::PodOwner;
+use crate::pods::handover_steps::last_outcome;
 use crate::purpose::{HandoverCall, Purpose};
 use crate::schedule::{self, RETRY};
-use crate::stores::owners::PodOwner;
 use detector_core::time::Instant;
 use detector_k8s::call::Call;
 use detector_k8s::change::{CostChange, PodChange};
@@ -102,7 +103,9 @@ impl Siblings {
         context: &mut Context,
     ) -> Option<CostChange> {
         let set = pod.own_controller()?;
-        let PodOwner::Known(wishes, _) = context.owners.get(&pod.id.namespace, set, context.now)? else {
+        let PodOwner::Known(wishes, _) =
+            PodOwner::of(&pod.id.namespace, set, |read| last_outcome(read, context))?
+        else {
             return None;
         };
         // A pod whose handover failed has no label, but our restore has made it the youngest.

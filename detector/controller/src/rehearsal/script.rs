@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::may_change;
 use super::report::Write;
-use crate::api::Request;
+use crate::cache::Cache;
+use crate::decide::owner::PodOwner;
 use crate::plan::{NodePlan, PlannedAction};
 use detector_core::identity::{BootId, IncidentId};
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;
-use detector_k8s::objects::{EndpointSlice, Handover, Node, OwnTaint, Owner, Pod};
-use detector_k8s::read::Answer;
+use detector_k8s::objects::{EndpointSlice, Handover, Node, OwnTaint, Pod};
+use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
 /// One write to rehearse.
@@ -28,61 +29,47 @@ pub(super) struct Trial {
 
 /// The reads about one node, and what they have found.
 pub(super) struct Script {
-    plan: NodePlan,
-    /// Reads without an answer. The first one is sent next.
-    reads: VecDeque<Request>,
-    node: Option<Node>,
-    pods: Vec<Pod>,
-    /// The controller of each ReplicaSet, by the UID of the ReplicaSet.
-    controllers: BTreeMap<String, Owner>,
+    node: String,
+    cache: Cache,
+    /// The plan, or the next read for it.
+    plan: Result<NodePlan, Call>,
 }
 
 impl Script {
     pub(super) fn new(node: &str) -> Self {
-        let mut plan = NodePlan::new(node);
         Self {
-            reads: plan.take_requests().into(),
-            plan,
-            node: None,
-            pods: Vec::new(),
-            controllers: BTreeMap::new(),
+            node: node.to_owned(),
+            cache: Cache::default(),
+            plan: Err(Call::Read(Read::node(node))),
         }
     }
 
     /// The next read. None: all facts are there.
     pub(super) fn next_read(&self) -> Option<&Call> {
-        self.reads.front().map(|request| &request.call)
+        self.plan.as_ref().err()
     }
 
     /// Handles the outcome of [`Self::next_read`].
     pub(super) fn handle_outcome(&mut self, outcome: Outcome) {
-        let Some(request) = self.reads.pop_front() else {
-            return;
-        };
-        if let Outcome::Done(answer) = &outcome {
-            if let Answer::Node(node) = answer {
-                self.node = Some(Node::clone(node));
-            } else if let Answer::Pods(pods) = answer {
-                self.pods.clone_from(pods);
-            } else if let Answer::ReplicaSet(set) = answer {
-                let owner = set.owner.clone();
-                self.controllers
-                    .extend(owner.map(|owner| (set.uid.clone(), owner)));
-            }
+        if let Err(Call::Read(read)) = &self.plan {
+            self.cache.insert(read.clone(), outcome);
+            let plan = NodePlan::new(&self.node, None, &self.cache);
+            self.plan = plan.map_err(|mut missing| Call::Read(missing.swap_remove(0)));
         }
-        self.plan.handle_answer(request.id, outcome);
-        self.reads.extend(self.plan.take_requests());
     }
 
     /// The writes, in the order of a remediation. There are none if stewards would leave the node alone.
     pub(super) fn trials(&self, slices: &[EndpointSlice], wall_ms: u64) -> VecDeque<Trial> {
-        let Some(node) = self.node.as_ref().filter(|node| may_change(node)) else {
+        let plan = self.plan.as_ref().ok();
+        let Some((plan, node)) =
+            plan.and_then(|plan| Some((plan, plan.node().filter(|node| may_change(node))?)))
+        else {
             return VecDeque::new();
         };
-        let planned = self.plan.pods().unwrap_or_default().into_iter();
+        let planned = plan.pods().unwrap_or_default().into_iter();
         let actions: BTreeMap<String, PlannedAction> = planned.map(|row| (row.pod, row.action)).collect();
         let action = |pod: &Pod| actions.get(&pod.id.to_string()).copied();
-        let marked: Vec<&Pod> = (self.pods.iter())
+        let marked: Vec<&Pod> = (plan.listed().iter())
             .filter(|pod| action(pod).is_some_and(|action| action != PlannedAction::Ignore))
             .collect();
         let uids: BTreeSet<&str> = marked.iter().map(|pod| pod.id.uid.as_str()).collect();
@@ -103,7 +90,11 @@ impl Script {
     /// Policies often refuse the pods of one workload only, so each ReplicaSet is a group of its own.
     fn handover(&self, pod: &Pod) -> Option<Trial> {
         let owner = pod.owner.clone()?;
-        let deployment = self.controllers.get(&owner.uid)?.clone();
+        let outcome_of = |read: &Read| self.cache.last(read).cloned();
+        let PodOwner::Known(set, _) = PodOwner::of(&pod.id.namespace, &owner, outcome_of)? else {
+            return None;
+        };
+        let deployment = set.owner?;
         Some(Trial {
             write: Write::Handover,
             namespace: pod.id.namespace.clone(),

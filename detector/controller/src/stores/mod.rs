@@ -1,7 +1,6 @@
-//! What this steward knows from its watches, its reads and its judge. A store decides nothing.
+//! What this steward knows from its watches and its judge. A store decides nothing.
 
 pub(super) mod nodes;
-pub(super) mod owners;
 pub(super) mod slices;
 pub mod verdicts;
 pub(super) mod webhooks;

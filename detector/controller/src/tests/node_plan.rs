@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::world::{RemediationHarness, ms};
+use crate::cache::Cache;
 use crate::plan::{DecidingKind, NodePlan, PlannedAction};
 use detector_core::mode::Mode;
 use detector_k8s::call::Call;
@@ -47,22 +48,24 @@ fn cluster(surges: bool) -> RemediationHarness {
 
 /// Makes the plan for `n0`. The reads that `refuses` names get no answer.
 fn plan(harness: &mut RemediationHarness, refuses: Choice) -> NodePlan {
-    let mut plan = NodePlan::new("n0");
+    let mut cache = Cache::default();
     loop {
-        let requests = plan.take_requests();
-        if requests.is_empty() {
-            plan.set_nodes(harness.api.nodes.values().cloned().collect());
-            return plan;
-        }
-        assert_eq!(plan.pods(), None, "answers are missing");
-        for request in requests {
-            assert!(!request.call.is_write(), "{request:?}");
-            let outcome = if refuses(&request.call) {
+        let missing = match NodePlan::new("n0", None, &cache) {
+            Ok(mut plan) => {
+                plan.set_nodes(harness.api.nodes.values().cloned().collect());
+                return plan;
+            }
+            Err(missing) => missing,
+        };
+        for read in missing {
+            assert_eq!(cache.last(&read), None, "{read:?} is read twice");
+            let call = Call::Read(read.clone());
+            let outcome = if refuses(&call) {
                 Outcome::Refused("403".into())
             } else {
-                harness.carry_out(0, &request.call)
+                harness.carry_out(0, &call)
             };
-            plan.handle_answer(request.id, outcome);
+            cache.insert(read, outcome);
         }
     }
 }

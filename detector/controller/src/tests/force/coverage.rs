@@ -1,6 +1,8 @@
 //! Which pods wait, and which block the proof Storage.
 
 use super::{DISKS, SHARES, cluster, objects, options, out_of_service};
+use crate::cache::Cache;
+use detector_k8s::call::Call;
 use crate::plan::NodePlan;
 use crate::tests::world::{RemediationHarness, ms, uid};
 use detector_core::mode::Mode;
@@ -288,12 +290,17 @@ fn annotation_that_is_set_later_completes_the_proof() {
 #[test]
 fn plan_names_the_proof_of_each_pod_and_the_pods_that_block() {
     let plan = |harness: &mut RemediationHarness| {
-        let mut plan = NodePlan::new("n0").with_force(options());
-        while let requests @ [_, ..] = plan.take_requests().as_slice() {
-            for request in requests {
-                plan.handle_answer(request.id, harness.api.execute(&request.call));
+        let mut cache = Cache::default();
+        let plan = loop {
+            match NodePlan::new("n0", Some(&options()), &cache) {
+                Ok(plan) => break plan,
+                Err(missing) => {
+                    for read in missing {
+                        cache.insert(read.clone(), harness.api.execute(&Call::Read(read)));
+                    }
+                }
             }
-        }
+        };
         let pods = plan.pods().unwrap().into_iter();
         let forced = pods.filter_map(|pod| {
             pod.force

@@ -7,8 +7,8 @@ use thiserror::Error;
 
 use crate::decide::action::StayReason;
 use crate::decide::candidates::Candidates;
-use crate::decide::policy::{self, VolumeAccess};
-use crate::force::survey::Survey;
+use crate::decide::policy::{self, NamespacePolicy, VolumeAccess};
+use crate::decide::survey::Survey;
 use crate::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::fence::Proof;
@@ -16,7 +16,7 @@ use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, Volume, Volum
 
 /// Why a pod is not forced, or not covered. The texts follow the name of the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub(crate) enum Gap {
+pub(crate) enum Blocker {
     #[error("{}", .0.text())]
     Stays(StayReason),
     #[error(
@@ -64,7 +64,7 @@ pub(crate) enum Role {
     /// It has a replacement, which it may keep from running by a quota or an anti-affinity. It causes no commit.
     Replaced,
     /// It would wait, but no proof moves it.
-    Held(Gap),
+    Held(Blocker),
     /// It needs no forced delete.
     Other,
 }
@@ -79,7 +79,7 @@ pub(crate) enum Cover {
     /// It cannot run elsewhere, or has neither a unique name nor a network volume to write to.
     Harmless,
     /// It blocks the proof.
-    Missing(Gap),
+    Missing(Blocker),
 }
 
 /// One pod that may still run on the node.
@@ -89,9 +89,9 @@ pub(crate) struct AssessedPod {
     pub(crate) role: Role,
     pub(crate) cover: Cover,
     /// Whether stewards may write to it.
-    pub(super) is_open: bool,
+    pub(crate) is_open: bool,
     /// How it could write while the gate is shut.
-    past_gate: Option<Gap>,
+    past_gate: Option<Blocker>,
     /// Whether it loses its data if the Node is fenced, although stewards do not force it.
     pub(crate) starts_empty: bool,
 }
@@ -103,12 +103,12 @@ impl AssessedPod {
     }
 
     /// Why it blocks the proof Gate. The reboot that follows would also hit a pod that has opted out.
-    pub(crate) fn gate_gap(&self) -> Option<Gap> {
+    pub(crate) fn gate_blocker(&self) -> Option<Blocker> {
         let could_move =
             self.role == Role::Waits || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
         match &self.cover {
-            Cover::Missing(gap) if !self.is_open => Some(gap.clone()),
-            _ if self.starts_empty => Some(Gap::StartsEmpty),
+            Cover::Missing(blocker) if !self.is_open => Some(blocker.clone()),
+            _ if self.starts_empty => Some(Blocker::StartsEmpty),
             _ => self.past_gate.clone().filter(|_| could_move),
         }
     }
@@ -147,13 +147,13 @@ impl Coverage {
     }
 
     /// The pods that wait for a proof.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = &AssessedPod> {
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &AssessedPod> {
         self.0.iter().filter(|assessed| assessed.role == Role::Waits)
     }
 
     /// Whether a pod waits, and none blocks the proof Gate.
     pub(crate) fn allows_gate(&self) -> bool {
-        self.waiting().next().is_some() && self.0.iter().all(|assessed| assessed.gate_gap().is_none())
+        self.waiting().next().is_some() && self.0.iter().all(|assessed| assessed.gate_blocker().is_none())
     }
 
     /// Whether no pod blocks the proof Storage, and one waits because of a volume that a detach revokes.
@@ -191,7 +191,7 @@ const fn has_volume(pod: &Pod) -> bool {
 }
 
 /// Whether a pod has neither a volume nor a name that only a proof could move. No gate is worth its price for such a pod.
-pub(super) fn is_stateless(pod: &Pod) -> bool {
+pub(crate) fn is_stateless(pod: &Pod) -> bool {
     !has_volume(pod) && !is_unique(pod)
 }
 
@@ -210,13 +210,14 @@ struct PodSurvey<'a> {
 impl PodSurvey<'_> {
     fn assess(&self, candidates: Candidates<'_>) -> AssessedPod {
         let pod = self.pod;
-        let closed = policy::closed_reason(pod, self.survey.namespace(pod));
+        let namespace = self.survey.policy_of(&pod.id.namespace);
+        let closed = policy::closed_reason(pod, namespace.unwrap_or(NamespacePolicy::Unreadable));
         let (role, cover) = match (closed, policy::belongs_to_node(pod)) {
             // In a cluster that is enforced only in part, each node has such pods.
             (None | Some(StayReason::NamespaceObserved), true) => (Role::Other, Cover::Harmless),
-            (Some(reason), _) => (Role::Other, Cover::Missing(Gap::Stays(reason))),
+            (Some(reason), _) => (Role::Other, Cover::Missing(Blocker::Stays(reason))),
             (None, false) => match (self.role(), self.bound_reason(candidates)) {
-                (Role::Waits, Some(reason)) => (Role::Held(Gap::Stays(reason)), self.cover_of_bound()),
+                (Role::Waits, Some(reason)) => (Role::Held(Blocker::Stays(reason)), self.cover_of_bound()),
                 (role, Some(_)) => (role, Cover::Harmless),
                 (Role::Waits, None) => (self.hindrance().map_or(Role::Waits, Role::Held), self.cover()),
                 (role, None) => (role, self.cover()),
@@ -236,14 +237,14 @@ impl PodSurvey<'_> {
 
     /// A hypervisor's disk for one node is detached before its next use. One for several nodes is not, and only the pod's
     /// owner knows whether such a device is reached over the network.
-    fn past_gate(&self) -> Option<Gap> {
+    fn past_gate(&self) -> Option<Blocker> {
         if self.pod.host_network {
-            return Some(Gap::HostNetwork);
+            return Some(Blocker::HostNetwork);
         }
         self.written()
             .find(|(_, volume)| volume.is_some_and(|(_, volume)| is_shared_disk(volume)))
             .filter(|_| self.pod.force_consent < ForceConsent::Gate)
-            .map(|(claim, _)| Gap::SharedDisk(claim.clone()))
+            .map(|(claim, _)| Blocker::SharedDisk(claim.clone()))
     }
 
     /// Whether Kubernetes would take a database from its data by forcing this pod. The `hostPath` of an operator's pod does
@@ -343,19 +344,19 @@ impl PodSurvey<'_> {
     }
 
     /// Why no proof moves a pod that waits and could run elsewhere.
-    fn hindrance(&self) -> Option<Gap> {
+    fn hindrance(&self) -> Option<Blocker> {
         let pod = self.pod;
         let mut claims = pod.claims.iter().chain(self.lent_claims());
         if let Some(claim) = claims.find(|claim| self.survey.volume(pod, claim).is_none()) {
-            Some(Gap::Unreadable(claim.clone()))
+            Some(Blocker::Unreadable(claim.clone()))
         } else if pod.tolerations.iter().any(policy::tolerates_our_taint) {
-            Some(Gap::Stays(StayReason::ToleratesTaint))
+            Some(Blocker::Stays(StayReason::ToleratesTaint))
         } else if self.is_allowed() {
             None
         } else if placement::tolerates_unreachable(pod) {
-            Some(Gap::Stays(StayReason::ToleratesUnreachable))
+            Some(Blocker::Stays(StayReason::ToleratesUnreachable))
         } else {
-            self.data_on_host().map(Gap::HostPath)
+            self.data_on_host().map(Blocker::HostPath)
         }
     }
 
@@ -373,13 +374,13 @@ impl PodSurvey<'_> {
     fn cover(&self) -> Cover {
         match (self.count_revoked(), self.pod.force_consent) {
             (Ok(1..), _) => Cover::Revoked,
-            (Err(gap), ForceConsent::True) if self.has_other_use_for_annotation() => {
-                Cover::Missing(Gap::NotWaived(Box::new(gap)))
+            (Err(blocker), ForceConsent::True) if self.has_other_use_for_annotation() => {
+                Cover::Missing(Blocker::NotWaived(Box::new(blocker)))
             }
             _ if self.is_allowed() => Cover::Allowed,
-            (Ok(0), _) if is_unique(self.pod) => Cover::Missing(Gap::NoVolume),
+            (Ok(0), _) if is_unique(self.pod) => Cover::Missing(Blocker::NoVolume),
             (Ok(0), _) => Cover::Harmless,
-            (Err(gap), _) => Cover::Missing(gap),
+            (Err(blocker), _) => Cover::Missing(blocker),
         }
     }
 
@@ -393,16 +394,16 @@ impl PodSurvey<'_> {
     }
 
     /// Number of network volumes that the pod can write to, if a detach revokes each that its node can write to.
-    fn count_revoked(&self) -> Result<usize, Gap> {
+    fn count_revoked(&self) -> Result<usize, Blocker> {
         let pod = self.pod;
         if pod.shared_volume || pod.writes_inline_volume {
-            return Err(Gap::NoClaim);
+            return Err(Blocker::NoClaim);
         }
         if let Some(place) = self
             .data_on_host()
             .filter(|_| is_unique(pod) && !self.is_allowed())
         {
-            return Err(Gap::HostPath(place));
+            return Err(Blocker::HostPath(place));
         }
         let mut revoked = 0;
         for (claim, _) in self.written() {
@@ -416,26 +417,26 @@ impl PodSurvey<'_> {
     }
 
     /// Whether a detach revokes the volume of this claim. False: it is on the host, and needs none.
-    fn is_revoked(&self, claim: &str) -> Result<bool, Gap> {
+    fn is_revoked(&self, claim: &str) -> Result<bool, Blocker> {
         let found = self.survey.volume(self.pod, claim);
         let claim = claim.to_owned();
         let Some((name, volume)) = found else {
-            return Err(Gap::Unreadable(claim));
+            return Err(Blocker::Unreadable(claim));
         };
         let driver = match &volume.source {
             VolumeSource::Csi(driver) => driver.clone(),
             VolumeSource::Local | VolumeSource::HostPath => return Ok(false),
-            VolumeSource::Other => return Err(Gap::NoDriver(claim)),
+            VolumeSource::Other => return Err(Blocker::NoDriver(claim)),
         };
         if !volume.is_for_one_node {
             // Kubernetes attaches such a volume without waiting for the detach, so listing its driver would not help.
-            Err(Gap::ManyNodes(claim))
+            Err(Blocker::ManyNodes(claim))
         } else if !self.force.lists(&driver) {
-            Err(Gap::Unlisted { claim, driver })
+            Err(Blocker::Unlisted { claim, driver })
         } else if !self.survey.is_installed(&driver) {
-            Err(Gap::NotInstalled(driver))
+            Err(Blocker::NotInstalled(driver))
         } else if !self.survey.is_attached(name) {
-            Err(Gap::NotAttached(claim))
+            Err(Blocker::NotAttached(claim))
         } else {
             Ok(true)
         }
