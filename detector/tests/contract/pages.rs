@@ -3,6 +3,7 @@
 //! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 
 mod figures;
+mod keys;
 mod reference;
 
 use std::fs;
@@ -24,6 +25,13 @@ const PAGES: &[(&str, &[Part])] = &[
         &[("metrics", || Ok(reference::metrics()))],
     ),
     (
+        "deploy/reference/objects.md",
+        &[
+            ("set keys", || Ok(keys::set_by_users())),
+            ("written keys", || Ok(keys::written())),
+        ],
+    ),
+    (
         "deploy/reference/options.md",
         &[("options", || Ok(reference::options()))],
     ),
@@ -33,6 +41,7 @@ const PAGES: &[(&str, &[Part])] = &[
             ("holds", reference::holds),
             ("causes", reference::causes),
             ("pods", reference::pods),
+            ("gates", reference::gates),
         ],
     ),
     ("tests/lab/measured/README.md", figures::PARTS),

@@ -6,6 +6,7 @@ use detector::cli::raw::Role;
 use detector::metrics::table::TABLE as METRICS;
 use detector_client::cluster::advice::{Advice, explain_hold, explain_spared};
 use detector_controller::decide::action::StayReason;
+use detector_core::gate::Obstacle;
 use detector_core::verdict::{Cause, Hold};
 use serde::Serialize;
 
@@ -121,4 +122,15 @@ pub(super) fn pods() -> Result<String> {
         }
     }
     Ok(table(&["Action", "Reason", "Fix"], rows))
+}
+
+pub(super) fn gates() -> Result<String> {
+    let rows = Obstacle::KNOWN.into_iter().map(|obstacle| {
+        let (why, fix) = obstacle.describe();
+        Ok(vec![name(obstacle)?, why.to_owned(), fix.to_owned()])
+    });
+    Ok(table(
+        &["Obstacle", "The gate is off because", "Fix"],
+        rows.collect::<Result<Vec<_>>>()?,
+    ))
 }

@@ -1,0 +1,156 @@
+//! The tables of labels, annotations, taints and conditions, with the keys that the program uses.
+
+use detector::host::rules::HostPart;
+use detector_core::names;
+
+use super::table;
+
+/// A key, its kind, the objects that have it, and its meaning.
+type Row = [&'static str; 4];
+
+fn keys(last_column: &str, rows: impl IntoIterator<Item = Row>) -> String {
+    let rows = rows.into_iter().map(|[key, kind, on, meaning]| {
+        let key = format!("`{}`", key.trim_start_matches(names::PREFIX));
+        vec![key, kind.to_owned(), on.to_owned(), meaning.to_owned()]
+    });
+    table(&["Key", "Kind", "On", last_column], rows)
+}
+
+pub(super) fn set_by_users() -> String {
+    let rows = [
+        [
+            names::REMEDIATION,
+            "Annotation",
+            "Node, namespace, pod",
+            "`off` [protects it](../enforce.md#opt-out) from the stewards.",
+        ],
+        [
+            names::MOVE_EARLY,
+            "Annotation",
+            "Pod, Deployment",
+            "`\"true\"` lets a [delete](remediation.md#which-pods-move) wait only for the confirmation.",
+        ],
+        [
+            names::MOVE_WITH_VOLUMES,
+            "Annotation",
+            "Pod, ReplicaSet, Deployment",
+            "`\"true\"` or `\"false\"` decides whether a pod with a [shared volume](remediation.md#which-pods-move) or a `hostPath` moves.",
+        ],
+        [
+            names::SUSPECT,
+            "Annotation",
+            "Pod",
+            "`never` exempts it from the rule for [pods that kill their hosts](../remediation.md#pods-that-kill-their-hosts).",
+        ],
+        [
+            names::FORCE,
+            "Annotation",
+            "Pod",
+            "`gate`, `\"true\"` or `always` says [what you accept](forced-move.md#the-annotation-force) in a forced move.",
+        ],
+        [
+            names::GATE,
+            "Label",
+            "Node",
+            "`on`, or the machine's longest pause, [opts in](../databases.md#longhorn-ceph-nfs-and-iscsi) to the gate.",
+        ],
+        [
+            "topology.kubernetes.io/zone",
+            "Label",
+            "Node",
+            "Spreads observers and guards over zones, and gives each zone a [budget](remediation.md#budget).",
+        ],
+        [
+            "node.kubernetes.io/exclude-disruption",
+            "Label",
+            "Node",
+            "[Protects it](../enforce.md#opt-out) from the stewards.",
+        ],
+    ];
+    keys("Value and effect", rows)
+}
+
+pub(super) fn written() -> String {
+    let rows = [
+        [
+            names::PUBLIC_KEY,
+            "Annotation",
+            "Node",
+            "The key of its agent. Without it, the node is not observed.",
+        ],
+        [
+            names::ALIVE,
+            "Annotation",
+            "Node",
+            "Its agent gets no probes, but the node lives.",
+        ],
+        [
+            names::GATE,
+            "Annotation",
+            "Node",
+            "The agent's record of the gate and its guards",
+        ],
+        [
+            names::FENCED,
+            "Annotation",
+            "Node",
+            "`BOOT/PROOF`: the node gets no pods until it is [reset](../databases.md#bring-the-node-back).",
+        ],
+        [
+            names::DRILL,
+            "Annotation",
+            "Node",
+            "The request of `kubectl detector drill`",
+        ],
+        [
+            names::HANDED_OVER,
+            "Label and annotation",
+            "Pod",
+            "The pod belongs to its Deployment [for a while](remediation.md#after-a-handover).",
+        ],
+        [
+            names::DELETION_COST,
+            "Annotation",
+            "Pod",
+            "Keeps the pod of a node that was only paused, so that its replacement is deleted.",
+        ],
+        [
+            names::SUBCHART,
+            "Annotation",
+            "The agents' ClusterRole",
+            "The chart is part of another one, so `uninstall` keeps the release.",
+        ],
+        [
+            names::DEAD_TAINT,
+            "Taint",
+            "Node",
+            "It is [dead or recovering](remediation.md#taints). Stewards also remove the older key `dead`.",
+        ],
+        [
+            names::DEGRADED_TAINT,
+            "Taint",
+            "Node",
+            "It has no kubelet or runtime. Stewards also remove the older key `degraded`.",
+        ],
+        [
+            names::OUT_OF_SERVICE,
+            "Taint",
+            "Node",
+            "It is [fenced](forced-move.md#steps-of-a-forced-move).",
+        ],
+        [
+            names::REACHABLE,
+            "Condition",
+            "Node",
+            "The [verdict](../../detector/verdicts.md#all-verdicts)",
+        ],
+        [
+            names::FENCE_WANTED,
+            "Condition",
+            "Node",
+            "Pods wait for a [proof](forced-move.md#proof-off), or a fenced node needs a reset.",
+        ],
+    ];
+    let health = HostPart::ALL.map(|part| [part.condition(), "Condition", "Node", "Its [health](health.md)"]);
+    keys("Meaning", rows.into_iter().chain(health))
+}
