@@ -57,6 +57,7 @@ const RULES: &[(Sign, &str)] = &[
     (Event(KernelTableFull), r"TCP: out of memory -- consider tuning (tcp_mem)"),
     (Event(KernelTableFull), r"(TCP): too many (?:of )?orphaned sockets"),
     (Event(KernelTableFull), r"(?:IPv[46]: )?(?:Route cache is full|dst cache overflow)|nf_conntrack: expectation table full"),
+    (Event(KernelTableFull), r"Set (\S+) is full, maxelem \d+ reached"),
     // The name of a kernel worker has a colon, too. Newer kernels insert what the task waits for.
     (Event(TaskHung), r"(?:INFO: )?task (.+):\d+ blocked .*for more than "),
 
@@ -83,6 +84,7 @@ const RULES: &[(Sign, &str)] = &[
     // These devices have left the bus. A slot that reports "Link Down" is no fault, as clouds detach volumes that way.
     (Event(HardwareError), r"\S+ ([0-9a-f]{4}:\S+): (?:Unable to|can't) change power state from \w+ to D0.* inaccessible"),
     (Event(HardwareError), r"\S+ ([0-9a-f]{4}:\S+): (?:DPC: containment event|not ready \d+ms after .*; giving up)"),
+    (Event(HardwareError), r"\S+ ([0-9a-f]{4}:\S+): Device config space inaccessible"),
     (Sequel(HardwareError), r"\S+ ([0-9a-f]{4}:\S+): (?:AER: [Dd]evice recovery failed|HC died|xHCI host .*assume dead)"),
 
     (Event(InterfaceHung), r"NETDEV WATCHDOG: (\S+) \(\S*\): transmit queue \d+ timed out"),
@@ -90,9 +92,11 @@ const RULES: &[(Sign, &str)] = &[
     (Event(InterfaceHung), r"\S+ \S*\d\S* (\S+): (?:NETDEV WATCHDOG: |Detected (?:Hardware|Tx) Unit Hang)"),
     (Event(InterfaceHung), r"\S+ ([0-9a-f]{4}:\S+): Detected (?:Hardware|Tx) Unit Hang"),
     (Sequel(InterfaceHung), r"\S+ \S*\d\S* (\S+): (?:(?i:tx[ _](?:timeout|hang))|Keep alive watchdog timeout)"),
+    (Sequel(InterfaceHung), r"\S+ \S*\d\S* (\S+): (?:transmit timed out|Detected firmware fatal condition)"),
     (Event(InterfaceHung), r"\S+ \S*\d\S* (\S+): (?:PCIe link lost|Adapter removed)"),
     (Event(InterfaceHung), r"\S+ ([0-9a-f]{4}:\S+?):? (?:\(.*\): )?(?:PCIe link lost|Adapter removed)"),
-    (Sequel(InterfaceHung), r"mlx5_core (\S+): (?:\S+ \d+\): )?(?:Fatal error \d+ detected|device's health compromised)"),
+    (Sequel(InterfaceHung), r"mlx5_core (\S+): (?:\S+ \d+\): )?(?:Fatal error \d+ detected|device's health compromised|PCI slot is unavailable)"),
+    (Sequel(InterfaceHung), r"mlx4_core (\S+): device is going to be reset"),
 
     // A program causes these errors, and the GPU goes on working. An Event about one would hide a real fault that follows.
     (Harmless, r"NVRM: Xid \([^)]*\): (?:13|31|43|45|68)\b"),
@@ -106,7 +110,9 @@ const RULES: &[(Sign, &str)] = &[
 
     (Event(NfsServerNotResponding), r"(?:nfs|lockd): server (\S+) not responding"),
     (Event(FilesystemError), r"CIFS:? VFS: (?:Server |\\\\)(\S+) has not responded in "),
-    (Event(FilesystemError), r"ceph: (?:\[[^\]]*\]:? )?(mds\d+) (?:hung|caps stale|reconnect denied|rejected session)"),
+    (Event(FilesystemError), r"ceph: (?:\[[^\]]*\]:? )?(mds\d+) (?:hung|caps (?:still )?stale|reconnect denied|rejected session)"),
+    (Sequel(FilesystemError), r"ceph: (?:\[[^\]]*\]:? )?(mds\d+) (?:session blocklisted|closed our session)"),
+    (Sequel(FilesystemError), r"libceph: (mds\d+) \S+ connect error"),
     (Event(FilesystemError), r"Lustre: \S+ Connection to (\S+) \(at \S+\) was lost"),
     (Event(FilesystemError), r"WARNING: Pool '([^']+)' has encountered an uncorrectable I/O failure"),
     (Event(FilesystemError), r"WARNING: MMP writes to pool '([^']+)' have not succeeded"),
@@ -114,6 +120,8 @@ const RULES: &[(Sign, &str)] = &[
     (FileSystem(Failed), r"EXT[234]-fs \((\S+)\): (?:error: r|R)emounting filesystem read-only"),
     (FileSystem(Mounted), r"EXT[234]-fs \((\S+)\): (?:re-mounted|mounted filesystem)"),
     (Event(FilesystemError), r"EXT[234]-fs error \(device ([^\s)]+)"),
+    // The number after the device is the inode of the journal.
+    (Sequel(FilesystemError), r"Aborting journal on device (\S+)-\d+\.$"),
     (FileSystem(Failed), r"XFS \((\S+)\): .*(?:Shutting down filesystem|has been shut down)"),
     (FileSystem(Mounted), r"XFS \((\S+)\): Mounting V"),
     (Event(FilesystemError), r"XFS \((\S+)\): .*(?:[Cc]orruption (?:detected|warning)|(?i:metadata I/O error))"),
@@ -136,17 +144,26 @@ const RULES: &[(Sign, &str)] = &[
     (Sequel(DiskError), r"nvme (nvme\d+): (?:Device not ready; abort|Removing after probe failure|Disabling device after)"),
     (Event(DiskError), r"sd (\S+): (?:\[\w+\] )?(?:rejecting I/O to (?:offline|dead) device|Device offlined)"),
     (Event(DiskError), r"(ata\d+)(?:\.\d+)?: failed command: (?:READ|WRITE|FLUSH)"),
-    (Event(DiskError), r"md/raid\d*:\w+: Disk failure on ([^\s,]+)"),
+    (Event(DiskError), r"md/(?:raid\d*|linear):?\w+: Disk failure on ([^\s,]+)"),
+    (Event(DiskError), r"md/raid:(\w+): Cannot continue operation"),
+    // A full thin pool blocks the writes to all its volumes.
+    (Event(DiskError), r"device-mapper: thin: (\d+:\d+): switching pool to (?:out-of-data-space|read-only|fail)"),
     (Event(DiskError), r"zio pool=\S+ vdev=(\S+) error=(?:5|6|52) "),
 
     // A command or a controller hangs.
     (Event(DiskError), r"sd (\S+): (?:\[\w+\] )?(?:tag#\d+ )?(?:timing out command|attempting task abort|task abort on host)"),
-    (Sequel(DiskError), r"(ata\d+)(?:\.\d+)?: (?:COMRESET failed|reset failed, giving up)"),
+    (Sequel(DiskError), r"(ata\d+)(?:\.\d+)?: (?:(?:COMRESET|SRST) failed|reset failed, giving up)"),
     (Sequel(DiskError), r"megaraid_sas (\S+): (?:resetting fusion adapter|(?:Found )?FW in FAULT state|Reset failed|\[ *\d+\]waiting for \d+ commands)"),
     (Sequel(DiskError), r"(megasas|megaraid_sas): (?:resetting fusion adapter|(?:Found )?FW in FAULT state|Reset failed)"),
     (Sequel(DiskError), r"(mpt[23]sas\w*): (?:fault_state\(|SAS host is non-operational)"),
     (Sequel(DiskError), r"(?:hpsa|smartpqi) (\S+): (?:Controller lockup detected|controller (?:is )?offline|no heartbeat detected|(?:scsi \S+ )?resetting (?:logical|physical|scsi))"),
     (Sequel(DiskError), r"(aacraid)(?: \S+)?: Host (?:adapter|bus) (?:abort|reset) request"),
+    (Sequel(DiskError), r"megaraid_sas (\S+): (?:\d+ \(\S+/(?:FATAL|DEAD)\) - |pending commands remain|Reset not supported)"),
+    (Sequel(DiskError), r"(mpt[23]sas\w*): attempting host reset"),
+    (Sequel(DiskError), r"(mpi3mr\d+): (?:fault code\(|controller is unrecoverable)"),
+    (Sequel(DiskError), r"(arcmsr\d+): (?:abort device command|executing hw bus reset)"),
+    (Event(DiskError), r"sd (\S+): (?:\[\w+\] )?(?:tag#\d+ uas_eh_abort_handler|WARNING: \S+ Command \S+ timed out)"),
+    (Event(DiskError), r"(mmc\d+): Timeout waiting for hardware (?:cmd )?interrupt"),
 
     // The server of a disk does not answer.
     (Event(DiskError), r" ?(connection\d+:\d+): ping timeout of "),
@@ -156,7 +173,9 @@ const RULES: &[(Sign, &str)] = &[
     (Event(DiskError), r" ?(rport-\S+): blocked FC remote port time out"),
     (Sequel(DiskError), r"nvme (nvme\d+): (?:starting error recovery|Failed reconnect attempt|queue \d+: timeout |failed nvme_keep_alive)"),
     (Event(DiskError), r"block (nvme\w+): no (?:usable|available) path"),
-    (Event(DiskError), r"block (nbd\d+): (?:Connection timed out|Possible stuck request)"),
+    (Sequel(DiskError), r"nvme (nvme\d+): (?:I/O .*QID \d+ timeout$|Removing controller\.)"),
+    (Event(DiskError), r"device-mapper: multipath: (?:(\d+:\d+): )?Failing path "),
+    (Event(DiskError), r"block (nbd\d+): (?:Connection timed out|Possible stuck request|Dead connection)"),
     // A storage daemon that goes down, or closes a socket, is routine: others take over.
     (Event(DiskError), r"libceph: (mon\d+) \S+ session lost"),
     (Sequel(DiskError), r"libceph: ((?:mon|osd)\d+) \S+ connect error"),
