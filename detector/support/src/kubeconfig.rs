@@ -6,6 +6,9 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
+use kube::Config;
+use kube::client::middleware::AuthLayer;
+use kube::client::{AuthError, ConfigExt as _};
 use kube::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
 use secrecy::{ExposeSecret as _, SecretString};
 
@@ -79,11 +82,47 @@ pub fn read_file(path: &Path) -> anyhow::Result<Option<Kubeconfig>> {
     Ok(Some(file))
 }
 
+/// The layer that adds the user's token to each request. It runs the credential plugin, if there is one.
+///
+/// # Errors
+/// There is no token. kube's own message about a plugin would quote its environment and its output, which hold secrets.
+pub fn auth_layer(config: &Config) -> anyhow::Result<Option<AuthLayer>> {
+    config.auth_layer().map_err(|error| {
+        let Some(exec) = &config.auth_info.exec else {
+            return error.into();
+        };
+        let (problem, advice) = match error {
+            kube::Error::Auth(AuthError::AuthExecStart(error)) => (
+                format!("cannot start: {error}"),
+                exec.install_hint.clone().unwrap_or_default(),
+            ),
+            kube::Error::Auth(AuthError::AuthExecRun { out, .. }) => (
+                format!("failed ({})", out.status),
+                String::from_utf8_lossy(&out.stderr).into_owned(),
+            ),
+            kube::Error::Auth(AuthError::AuthExecParse(_)) => {
+                ("printed no valid ExecCredential".to_owned(), String::new())
+            }
+            other => return other.into(),
+        };
+        let command = exec.command.as_deref().unwrap_or_default();
+        let text = format!("the credential plugin {command:?} {problem}\n{advice}");
+        anyhow::Error::msg(text.trim_end().to_owned())
+    })
+}
+
 fn mend_cluster(cluster: &mut Cluster, directory: &Path) {
     drop_empty(&mut cluster.tls_server_name);
     drop_empty(&mut cluster.proxy_url);
     drop_empty_path(&mut cluster.certificate_authority, directory);
     cluster.certificate_authority_data = cluster.certificate_authority_data.as_deref().and_then(unwrapped);
+    // kube panics without a scheme. kubectl chooses plain HTTP, which API servers do not serve.
+    if let Some(server) = &mut cluster.server
+        && !server.is_empty()
+        && !server.contains("://")
+    {
+        server.insert_str(0, "https://");
+    }
 }
 
 fn mend_user(user: &mut AuthInfo, directory: &Path) {
@@ -102,12 +141,19 @@ fn mend_user(user: &mut AuthInfo, directory: &Path) {
             .and_then(|secret| unwrapped(secret.expose_secret()));
         *secret = text.map(SecretString::from);
     }
+    // kubectl runs no plugin for a user who has a certificate. The plugin's token could be that of another user.
+    if (user.client_certificate.is_some() || user.client_certificate_data.is_some())
+        && (user.client_key.is_some() || user.client_key_data.is_some())
+    {
+        user.exec = None;
+    }
     // Somebody renews the token in the file, so it wins. kube reads the file again every minute, but fails on a line end.
     // Such a file is therefore read only once.
     if let Some(text) = user
         .token_file
         .as_ref()
         .and_then(|file| fs::read_to_string(file).ok())
+        .filter(|text| !text.trim().is_empty())
     {
         user.token = unwrapped(&text)
             .filter(|token| *token != text)

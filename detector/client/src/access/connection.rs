@@ -16,7 +16,7 @@ use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, ServiceExt, service_fn};
 
 use super::proxy::{INVALID, Protocol, Proxy, port};
-use detector_support::tls;
+use detector_support::{kubeconfig, tls};
 
 /// Time limit of a connection and of a pause in an answer. The server may be far away.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -79,7 +79,7 @@ pub(super) fn client(config: &Config, proxy: Option<Proxy>) -> anyhow::Result<Cl
     let stack = ServiceBuilder::new()
         .layer(config.base_uri_layer())
         .layer(RetryLayer::new(RetryPolicy::server_retry()))
-        .option_layer(config.auth_layer()?)
+        .option_layer(kubeconfig::auth_layer(config)?)
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(client);

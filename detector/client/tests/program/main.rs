@@ -7,6 +7,7 @@
 )]
 
 mod completion;
+mod credentials;
 mod impersonation;
 mod oidc;
 mod plan;
