@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::api::{ClusterApi, NamedIncident};
 use super::incident_list::{IncidentList, from};
 use super::paragraph::{hang, wrap};
+use super::status::is_stale;
 use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
 use super::{host_reports, output, print, taints};
 use detector_controller::node_incident::API_VERSION;
@@ -44,26 +45,26 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
         .filter(|_| !matches.contains_id("from"))
         .cloned();
     let list = IncidentList::read(api, matches).await?;
-    let incident = match (find(&list, subject), &cluster) {
-        (Err(error), Some(api)) => {
-            // The first error is the one to report if the state of the mesh cannot be read.
-            let mesh = api.mesh_status().await.ok().flatten();
-            return Err(mesh
-                .and_then(|mesh| why_none(&mesh, subject))
-                .map_or(error, anyhow::Error::msg));
-        }
-        (found, _) => found?,
+    let mesh = match &cluster {
+        Some(api) => current_mesh(api).await,
+        None => None,
     };
+    let incident = find(&list, subject).map_err(|error| {
+        let why = mesh.as_ref().and_then(|mesh| why_none(mesh, subject));
+        why.map_or(error, anyhow::Error::msg)
+    })?;
     let text = if is_json(matches) {
         to_json(incident)?
     } else if let Some(api) = cluster {
-        let taints = taints::read_one(&api, &incident.report.node, &list.incidents).await;
-        let taints: String = taints
-            .iter()
-            .map(|taint| hang("- ", &taint.to_string()))
-            .collect();
-        let title = if taints.is_empty() { "" } else { "\nTHE NODE NOW\n" };
-        explain(incident) + &host_reports::read(&api, &aligned(incident).report).await + title + &taints
+        let node = &incident.report.node;
+        // A silence during a storm has no incident, so this one may be about an earlier death.
+        let state = mesh.as_ref().and_then(|mesh| present_problem(mesh, node));
+        let state = state.map(|state| format!("{node} is {state}"));
+        let taints = taints::read_one(&api, node, &list.incidents).await;
+        let lines = state.into_iter().chain(taints.iter().map(ToString::to_string));
+        let now: String = lines.map(|line| hang("- ", &line)).collect();
+        let title = if now.is_empty() { "" } else { "\nTHE NODE NOW\n" };
+        explain(incident) + &host_reports::read(&api, &aligned(incident).report).await + title + &now
     } else {
         explain(incident)
     };
@@ -82,7 +83,8 @@ fn find<'a>(list: &'a IncidentList, subject: &str) -> anyhow::Result<&'a NamedIn
         unreadable.map_or_else(
             || {
                 format!(
-                    "no incident of {:?}: no steward has suspected this node, or the object is gone. \
+                    "no incident of {:?}: the stewards have recorded none, or the object is gone. \
+                     A short suspicion, or one during a storm, is only in their logs. \
                      `kubectl get nodeincidents` lists all nodes with incidents",
                     printable(subject)
                 )
@@ -92,8 +94,22 @@ fn find<'a>(list: &'a IncidentList, subject: &str) -> anyhow::Result<&'a NamedIn
     })
 }
 
+/// The state of the mesh, unless it is old or cannot be read. It only adds to an answer.
+async fn current_mesh(api: &ClusterApi) -> Option<MeshStatus> {
+    let (mesh, now_ms) = tokio::try_join!(api.mesh_status(), api.time_ms()).ok()?;
+    mesh.filter(|mesh| !is_stale(mesh, now_ms))
+}
+
 /// Why a node that has a problem now has no incident. None: it has no problem.
 fn why_none(mesh: &MeshStatus, node: &str) -> Option<String> {
+    let problem = present_problem(mesh, node)?;
+    Some(format!(
+        "no incident of {node:?} yet, but it is {problem}. See `kubectl detector status`"
+    ))
+}
+
+/// The verdict of a node with its grounds, to follow "it is". None: it is `Alive`, or not listed.
+fn present_problem(mesh: &MeshStatus, node: &str) -> Option<String> {
     let member = mesh
         .nodes
         .get(node)
@@ -101,7 +117,7 @@ fn why_none(mesh: &MeshStatus, node: &str) -> Option<String> {
     let hold = mesh.hold.or(member.hold);
     let hold = hold.map(|hold| format!(", and no node is declared dead while {}", explain_hold(hold)));
     Some(format!(
-        "no incident of {node:?} yet, but it is {:?}: {} of {} observers hear it{}. See `kubectl detector status`",
+        "{:?}: {} of {} observers hear it{}",
         member.verdict,
         member.heard_by,
         member.observers,

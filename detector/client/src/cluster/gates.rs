@@ -77,7 +77,7 @@ pub(super) fn lapses(gates: &Gates) -> Vec<String> {
     if all.len() > MAX_NAMED {
         lines.push(format!("--output json lists {} more.", all.len() - MAX_NAMED));
     } else if all.is_empty() {
-        lines.push("No gate has been without its lease.".to_owned());
+        lines.push("No gate was shut, or would have been.".to_owned());
     }
     lines
 }
@@ -97,7 +97,7 @@ mod tests {
             ("a".to_owned(), gate(GateState::Off, Some(Obstacle::NoTcx))),
             ("b".to_owned(), gate(GateState::Off, Some(Obstacle::NoTcx))),
         ]);
-        assert_eq!(lapses(&gates), ["No gate has been without its lease."]);
+        assert_eq!(lapses(&gates), ["No gate was shut, or would have been."]);
         let observed = LapseStatus {
             times: 2,
             total_ms: 31_000,

@@ -60,15 +60,46 @@ pub(super) fn show((output, errors): &(String, String)) -> anyhow::Result<ExitCo
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use crate::cluster::manual::assert_shown;
+    use detector_core::identity::BootId;
+    use detector_core::names;
+
+    const SHOP: &str = include_str!("testdata/shop.yaml");
+
+    /// The output of `plan` for these saved objects.
+    fn plan(objects: &str, flags: &str) -> anyhow::Result<String> {
+        let file = tempfile::NamedTempFile::with_suffix(".yaml")?;
+        std::fs::write(&file, objects)?;
+        let saved = format!("--from={}", file.path().display());
+        let options =
+            super::command().try_get_matches_from(["plan", &saved].into_iter().chain(flags.split(' ')))?;
+        let (output, _) = super::from_files(&options)?.ok_or(anyhow::anyhow!("no files"))?;
+        Ok(output)
+    }
+
+    #[test]
+    fn manual_shows_the_plan_for_longhorn_behind_a_gate() -> anyhow::Result<()> {
+        let guards = [1, 3].map(|member| format!("{member:016x}/0000000000000001"));
+        let record = json!({"boot": BootId::of("boot"), "epoch": 5, "mode": "enforce", "pauseMs": 0, "guards": guards});
+        let gate = format!(
+            "labels: {{{0}: 'on'}}, annotations: {{{0}: '{record}', ",
+            names::GATE
+        );
+        let objects = SHOP
+            .replace("ebs.csi.aws.com", "driver.longhorn.io")
+            .replace("annotations: {", &gate)
+            .replace(
+                "status: {conditions:",
+                "status: {nodeInfo: {bootID: boot}, conditions:",
+            );
+        assert_shown("plan with Gate", &plan(&objects, "node-2 --force=on")?);
+        Ok(())
+    }
 
     #[test]
     fn manual_shows_the_plans_for_a_shop() -> anyhow::Result<()> {
-        let saved = concat!(
-            "--from=",
-            env!("CARGO_MANIFEST_DIR"),
-            "/src/cluster/testdata/shop.yaml"
-        );
         for (name, flags) in [
             ("plan", "node-2"),
             ("plan without a proof", "node-2 --force=on"),
@@ -78,10 +109,7 @@ mod tests {
             ),
             ("plan of all nodes", "--all-nodes --force=on"),
         ] {
-            let options =
-                super::command().try_get_matches_from(["plan", saved].into_iter().chain(flags.split(' ')))?;
-            let (output, _) = super::from_files(&options)?.ok_or(anyhow::anyhow!("no files"))?;
-            assert_shown(name, &output);
+            assert_shown(name, &plan(SHOP, flags)?);
         }
         Ok(())
     }

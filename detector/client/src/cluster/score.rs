@@ -587,4 +587,13 @@ mod tests {
     fn manual_shows_the_score_of_observed_incidents() {
         assert_shown("score", &render(&Score::new(&observed())));
     }
+
+    #[test]
+    fn manual_shows_a_gate_that_would_have_been_shut() -> serde_json::Result<()> {
+        let lapses = json!({"times": 2, "total_ms": 31_000, "longest_ms": 28_000, "packets": 900});
+        let mut score = score(Vec::new());
+        score.gates = serde_json::from_value(json!({"n0": {"state": "observing", "observed": lapses}}))?;
+        assert_shown("score with gates", &render(&score));
+        Ok(())
+    }
 }

@@ -148,9 +148,11 @@ async fn waiting_pods(api: &ClusterApi, component: Component) -> anyhow::Result<
 
 /// Whether the death of their nodes explains all of these pods. The table shows that death, and nothing is wrong with the pods.
 fn are_on_dead_nodes(waiting: &[String], mesh: Option<&MeshStatus>) -> bool {
+    // During a hold, a dead node gets no verdict.
+    let is_held = mesh.is_some_and(|mesh| mesh.hold.is_some());
     let is_dead = |name| {
         mesh.and_then(|mesh| mesh.nodes.get(name))
-            .is_some_and(|node| node.verdict == Verdict::Dead)
+            .is_some_and(|node| node.verdict == Verdict::Dead || (is_held && node.heard_by == 0))
     };
     !waiting.is_empty() && waiting.iter().all(is_dead)
 }
@@ -201,7 +203,7 @@ fn installation_problems(installation: &Installation) -> Vec<String> {
     problems
 }
 
-fn age(mesh: &MeshStatus, now_ms: u64) -> Duration {
+pub(super) fn age(mesh: &MeshStatus, now_ms: u64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(mesh.written_ms))
 }
 

@@ -121,12 +121,12 @@ fn or_warn(result: anyhow::Result<Vec<StayingTaint>>) -> Vec<StayingTaint> {
 }
 
 impl Situation<'_> {
-    fn decode(&self, nodes: &[NodeView]) -> Vec<Node> {
+    pub(super) fn decode(&self, nodes: &[NodeView]) -> Vec<Node> {
         let scope = self.installation.settings().unwrap_or_default().scope;
         nodes.iter().map(|view| view.node(&scope)).collect()
     }
 
-    fn explain(&self, nodes: &[Node], incidents: &[NamedIncident]) -> Vec<StayingTaint> {
+    pub(super) fn explain(&self, nodes: &[Node], incidents: &[NamedIncident]) -> Vec<StayingTaint> {
         let kinds = [(OwnTaint::Dead, "dead"), (OwnTaint::Degraded, "degraded")];
         let all = nodes.iter().flat_map(|node| kinds.map(|kind| (node, kind)));
         let present = all.filter(|(node, (own, _))| node.own_taint(*own).is_some());

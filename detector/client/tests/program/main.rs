@@ -10,6 +10,7 @@ mod completion;
 mod credentials;
 mod impersonation;
 mod oidc;
+mod old_state;
 mod plan;
 mod proxy;
 mod servers;

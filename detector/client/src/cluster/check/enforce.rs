@@ -25,6 +25,9 @@ pub(super) fn finding(facts: &Facts, others: &[Finding]) -> Option<Finding> {
     if !open.is_empty() {
         missing.push(format!("not passed: {}", list(&open)));
     }
+    if facts.installation.paused.is_some() {
+        missing.push("the pause switch is on".to_owned());
+    }
     if facts
         .rehearsal
         .iter()

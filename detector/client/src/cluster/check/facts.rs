@@ -30,6 +30,8 @@ pub(super) struct Facts {
     pub(super) policies: Option<BTreeSet<String>>,
     /// The state of the mesh. None: no steward has written it.
     pub(super) mesh: Option<MeshStatus>,
+    /// The time of the API server, in ms since the epoch.
+    pub(super) now_ms: u64,
     /// Time in ms that the clock of each Node is ahead of the API server's. Negative if it is behind. None: the user may
     /// not read the Leases.
     pub(super) clocks: Option<BTreeMap<String, i64>>,

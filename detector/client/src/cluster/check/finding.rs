@@ -66,7 +66,7 @@ pub(super) fn render(findings: &[Finding]) -> String {
     for finding in findings {
         let found = finding.found.replace('\n', " ");
         let word = if finding.level > Level::Fine {
-            "cure"
+            "fix"
         } else {
             "advice"
         };

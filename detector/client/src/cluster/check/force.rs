@@ -113,7 +113,7 @@ fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
     if options.drivers.is_empty() {
         return Some(Finding::fine(
             CHECK,
-            "none is listed, so pods wait for the proof Off",
+            "none is listed, so pods need an armed gate or a fence",
             DOCS,
         ));
     }
@@ -168,10 +168,10 @@ fn attachers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
         .collect();
     unlisted.dedup();
     let release = if unlisted.is_empty() {
-        "Stewards release it only after the proof Off".to_owned()
+        "Stewards release it only after the proof Off or Gate".to_owned()
     } else {
         format!(
-            "With {} in force-lease-namespaces, stewards release it after the proof Off",
+            "With {} in force-lease-namespaces, stewards release it after the proof Off or Gate",
             list(&unlisted)
         )
     };

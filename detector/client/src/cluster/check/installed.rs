@@ -6,7 +6,7 @@ use super::facts::Facts;
 use super::finding::Finding;
 use super::nodes::platform_without_agent;
 use crate::cluster::installation::Workload;
-use crate::cluster::status::partial_refusals;
+use crate::cluster::status::{age, is_stale, partial_refusals};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
@@ -58,6 +58,16 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.extend(facts.lacks_evictions.then(no_evictions));
     findings.push(keys(facts));
     match &facts.mesh {
+        Some(mesh) if is_stale(mesh, facts.now_ms) => findings.push(Finding::new(
+            "state of the mesh",
+            Level::Degraded,
+            format!(
+                "it is {} s old, so ports and profiles are not checked",
+                age(mesh, facts.now_ms).as_secs()
+            ),
+            "look at the logs of the stewards",
+            "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
+        )),
         Some(mesh) => findings.extend([ports(mesh), profiles(mesh)].into_iter().chain(refusals(mesh))),
         None => findings.push(Finding::new(
             "state of the mesh",
@@ -87,6 +97,20 @@ fn workloads(facts: &Facts) -> Finding {
     let found = texts.join(", ");
     if are_ready.iter().all(|is_ready| *is_ready) {
         return Finding::fine("installation", found, DOCS);
+    }
+    let mesh = facts.mesh.iter().filter(|mesh| !is_stale(mesh, facts.now_ms));
+    let dead = mesh
+        .flat_map(|mesh| &mesh.nodes)
+        .filter(|(_, node)| node.verdict == Verdict::Dead);
+    let dead: Vec<&String> = dead.map(|(name, _)| name).collect();
+    if !dead.is_empty() {
+        return Finding::new(
+            "installation",
+            Level::Degraded,
+            format!("dead nodes: {}; {found}", list(&dead)),
+            "repair these nodes, or delete their Nodes. `kubectl detector status` names pods that are not ready elsewhere",
+            DOCS,
+        );
     }
     Finding::new(
         "installation",

@@ -133,7 +133,8 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
         rehearsal(api),
     )?;
-    let (lacks_evictions, force, gate_webhooks) = tokio::try_join!(
+    let (now_ms, lacks_evictions, force, gate_webhooks) = tokio::try_join!(
+        api.time_ms(),
         lacks_evictions(api, &installation),
         force_facts(api, &installation),
         gate_webhooks(api, &nodes),
@@ -146,6 +147,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         installation,
         policies,
         mesh,
+        now_ms,
         clocks,
         leases: leases.iter().flatten().map(LeaseView::lease).collect(),
         lacks_evictions,

@@ -4,6 +4,7 @@ mod enforce;
 mod force;
 mod gate;
 mod leaders;
+mod manual;
 mod rehearsal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use super::facts::{Facts, NodeFacts};
 use super::finding::{Finding, render, worst};
 use super::{diagnose, installed};
-use crate::cluster::fixture::mesh;
+use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::installation::{Installation, Workload};
 use crate::cluster::manual::assert_shown;
 use detector_controller::rehearsal::report::{Fault, Write};
@@ -54,6 +55,7 @@ fn healthy() -> Facts {
         },
         policies: Some(installed::POLICIES.map(str::to_owned).into()),
         mesh: Some(mesh(3)),
+        now_ms: WRITTEN_MS,
         clocks: Some(BTreeMap::from([
             ("n0".to_owned(), -9_000),
             ("n1".to_owned(), 900),
@@ -299,7 +301,7 @@ fn each_finding_names_a_heading_that_exists() {
 }
 
 #[test]
-fn problem_has_lines_with_cure_and_page() {
+fn problem_has_lines_with_fix_and_page() {
     let finding = Finding::new(
         "clocks",
         Level::Degraded,
@@ -310,12 +312,39 @@ fn problem_has_lines_with_cure_and_page() {
     assert_eq!(
         render(&[finding]),
         "clocks  DEGRADED    wrong: n1 (60 s)\n\
-         \x20                   cure: run chrony\n\
+         \x20                   fix: run chrony\n\
          \x20                   see deploy/cluster.md#clocks\n"
     );
 }
 
 #[test]
-fn manual_shows_a_healthy_cluster() {
-    assert_shown("check", &render(&diagnose(&healthy())));
+fn dead_node_explains_the_pods_that_are_not_ready() {
+    let found = |verdict| {
+        let mut found = problems(|facts| {
+            let status = json!({"desiredNumberScheduled": 3, "numberReady": 2});
+            facts.installation.agents = Some(serde_json::from_value(json!({"status": status})).unwrap());
+            facts.mesh.as_mut().unwrap().nodes.get_mut("n2").unwrap().verdict = verdict;
+        });
+        assert_eq!(found.len(), 1, "{found:#?}");
+        found.pop().unwrap()
+    };
+    let dead = found(Verdict::Dead);
+    assert!(
+        dead.found.starts_with("dead nodes: n2; 2 of 3 agents"),
+        "{dead:#?}"
+    );
+    assert!(!dead.cure.contains("describe"), "{dead:#?}");
+    assert!(found(Verdict::Degraded).cure.contains("kubectl describe"));
+}
+
+#[test]
+fn old_state_of_the_mesh_passes_no_check() {
+    let mut facts = healthy();
+    facts.now_ms = WRITTEN_MS + 236_000;
+    let text = render(&diagnose(&facts));
+    assert!(!text.contains("open between all observed pairs"), "{text}");
+    assert_problem("state of the mesh", Level::Degraded, "236 s old", |facts| {
+        facts.now_ms = WRITTEN_MS + 236_000;
+    });
+    assert_eq!(problems(|facts| facts.now_ms = WRITTEN_MS + 25_000), []);
 }

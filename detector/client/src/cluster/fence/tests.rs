@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::fixture::{WRITTEN_MS, mesh, stewards};
 use crate::cluster::incident_list::tests::incident;
+use crate::cluster::manual::assert_shown;
 use crate::kube::answers::Answers;
 use detector_core::verdict::Hold;
 use detector_k8s::scope::Labels;
@@ -246,4 +247,9 @@ fn result_is_what_came_of_the_forced_pods() {
     );
     assert!(told("starting", &["shop/db-0"]).contains("detector explain n1"));
     assert!(told("ready", &["shop/db-0", "shop/db-1"]).contains("recorded for shop/db-1.\n"));
+}
+
+#[test]
+fn manual_shows_what_a_fence_would_force() {
+    assert_shown("fence", &announce(&["shop/postgres-0"], &[]).unwrap());
 }

@@ -1,11 +1,12 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod manual;
+
 use serde_json::json;
 
 use super::{StatusReport, are_on_dead_nodes, installation_problems, mesh_problems, missing_pods};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::installation::{Component, Installation, Workload};
-use crate::cluster::manual::assert_shown;
 use detector_core::long_window::{LongWindow, WindowReason};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};
@@ -175,17 +176,17 @@ fn problems_of_the_mesh_are_found() {
 }
 
 #[test]
-fn manual_shows_a_healthy_cluster() {
-    let mut mesh = mesh(3);
-    mesh.stewards = (1..=3).map(|number| format!("node-{number}")).collect();
-    mesh.nodes = mesh
-        .stewards
-        .iter()
-        .cloned()
-        .zip(mesh.nodes.into_values())
-        .collect();
-    for node in mesh.nodes.values_mut() {
-        env!("CARGO_PKG_VERSION").clone_into(&mut node.version);
+fn silent_node_of_a_storm_explains_its_own_pods() {
+    for (hold, heard_by, expected) in [
+        (Some(Hold::Storm), 0, true),
+        (Some(Hold::Storm), 1, false),
+        (None, 0, false),
+    ] {
+        let mut mesh = mesh(5);
+        mesh.hold = hold;
+        let node = mesh.nodes.get_mut("n2").unwrap();
+        (node.verdict, node.heard_by) = (Verdict::Partial, heard_by);
+        let is_explained = are_on_dead_nodes(&["n2".to_owned()], Some(&mesh));
+        assert_eq!(is_explained, expected, "{hold:?} {heard_by}");
     }
-    assert_shown("status", &report(mesh).text());
 }

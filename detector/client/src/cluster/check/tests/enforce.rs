@@ -55,7 +55,12 @@ fn cluster_is_ready_only_if_nothing_is_missing() {
         facts.window_advice.as_mut().unwrap()
     }
     type Change = fn(&mut Facts);
-    let table: [(Change, &str); 7] = [
+    let table: [(Change, &str); 9] = [
+        (|facts| facts.now_ms += 60_000, "not passed: state of the mesh"),
+        (
+            |facts| facts.installation.paused = Some("upgrade".to_owned()),
+            "the pause switch is on",
+        ),
         (|facts| facts.rehearsal = None, "not passed: rehearsal"),
         (
             |facts| facts.policies = Some(BTreeSet::new()),

@@ -131,3 +131,18 @@ fn long_leases_of_attachers_get_advice() {
     );
     assert_eq!(worst(&findings), Level::Fine);
 }
+
+#[test]
+fn advice_counts_the_gate_as_a_proof() {
+    let mut facts = healthy();
+    facts.installation.stewards = Some(stewards(&[("force", "on")]));
+    let (namespace, name) = ("ceph".to_owned(), "external-attacher-leader-rbd".to_owned());
+    facts.force.leases.push((LeaseName { namespace, name }, 137));
+    let text = render(&diagnose(&facts));
+    for part in [
+        "none is listed, so pods need an armed gate or a fence",
+        "stewards release it after the proof Off or Gate",
+    ] {
+        assert!(text.contains(part), "{part} is not in\n{text}");
+    }
+}
