@@ -17,7 +17,7 @@ use detector::memory;
 use detector::realtime::mailbox::{AsyncInbox, Inbox, Outbox, mailbox};
 use detector::realtime::socket::MeshSocket;
 use detector::thread::{self, Scheduling};
-use detector_support::text::clean;
+use detector_support::text::{self, clean};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::level_filters::LevelFilter;
@@ -92,6 +92,20 @@ fn bind_mesh_socket(option: &str, port: u16, advice: &str) -> anyhow::Result<Mes
     })
 }
 
+/// Writes log lines in JSON, with the characters that change a terminal as escapes. Each write is one whole line.
+struct JsonLog<W>(W);
+
+impl<W: Write> Write for JsonLog<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let escaped = text::json(&String::from_utf8_lossy(line));
+        self.0.write_all(escaped.as_bytes()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Starts the log and locks the memory, so that page faults do not delay the real-time thread.
 fn prepare(common: &Common) -> anyhow::Result<()> {
     let filter = common.log_filter.clone();
@@ -100,7 +114,8 @@ fn prepare(common: &Common) -> anyhow::Result<()> {
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr);
     if common.log_json {
-        logs.json().finish().with(filter).init();
+        let logs = logs.json().with_writer(|| JsonLog(io::stderr()));
+        logs.finish().with(filter).init();
     } else {
         logs.finish().with(filter).init();
     }
@@ -174,5 +189,20 @@ impl<In: Send + 'static, Out: Send + 'static> WorkerThread<In, Out> {
             Err(error) => error,
             Ok(()) => anyhow::anyhow!("a worker thread ended without a request"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Write as _};
+
+    use super::JsonLog;
+
+    #[test]
+    fn json_log_escapes_what_changes_a_terminal() -> io::Result<()> {
+        let mut log = JsonLog(Vec::new());
+        log.write_all("{\"task\":\"ä\u{9b}\u{202e}\"}\n".as_bytes())?;
+        assert_eq!(log.0, "{\"task\":\"ä\\u009b\\u202e\"}\n".as_bytes());
+        Ok(())
     }
 }

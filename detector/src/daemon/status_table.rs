@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use anyhow::Context;
 use detector_core::gossip::MemberState;
+use detector_support::text::printable;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -21,11 +22,11 @@ pub(crate) fn render(json: &str) -> anyhow::Result<String> {
     let names = fields.remove("names").unwrap_or_default();
     let members = fields.remove("cluster_members");
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_array()) {
-        writeln!(text, "{name:<14} {}", cell(value, &Value::Null))?;
+        writeln!(text, "{:<14} {}", printable(name), cell(value, &Value::Null))?;
     }
     for (name, value) in fields {
         if let Value::Array(rows) = value {
-            writeln!(text, "\n{name} ({})", rows.len())?;
+            writeln!(text, "\n{} ({})", printable(name), rows.len())?;
             table(&mut text, rows, &names)?;
         }
     }
@@ -84,7 +85,7 @@ fn table(text: &mut String, rows: &[Value], names: &Value) -> std::fmt::Result {
         }
         writeln!(text)
     };
-    line(&columns.iter().map(|name| (*name).clone()).collect::<Vec<_>>())?;
+    line(&columns.iter().map(|name| printable(name)).collect::<Vec<_>>())?;
     cells.iter().try_for_each(|row| line(row))
 }
 
@@ -92,7 +93,7 @@ fn table(text: &mut String, rows: &[Value], names: &Value) -> std::fmt::Result {
 fn cell(value: &Value, names: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
-        Value::String(text) => names.get(text).and_then(Value::as_str).unwrap_or(text).to_owned(),
+        Value::String(text) => printable(names.get(text).and_then(Value::as_str).unwrap_or(text)),
         Value::Number(number) => number
             .as_f64()
             .filter(|_| number.is_f64())
@@ -104,7 +105,7 @@ fn cell(value: &Value, names: &Value) -> String {
         Value::Object(fields) => {
             let fields = fields.iter();
             let fields: Vec<_> = fields
-                .map(|(name, value)| format!("{name}={}", cell(value, names)))
+                .map(|(name, value)| format!("{}={}", printable(name), cell(value, names)))
                 .collect();
             fields.join(" ")
         }
@@ -145,6 +146,13 @@ mod tests {
         let many = render_members(&vec![member("unhealthy"); 60]);
         assert_eq!(many.matches("unhealthy").count(), 50);
         assert!(many.ends_with("  and 10 more, which --json lists\n"));
+    }
+
+    #[test]
+    fn value_stays_in_its_row() {
+        let json = r#"{"a\nb":"c\nd","lost":["e\nf"],"subjects":[{"g\nh":{"i\nj":"k\nl"}}]}"#;
+        let expected = render(&json.replace("\\n", "\u{fffd}")).unwrap();
+        assert_eq!(render(json).unwrap(), expected);
     }
 
     #[test]

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use detector_core::long_window::WindowReason;
 
+use crate::text::printable;
+
 /// The oldest supported kernel. Older kernels are not tested, and their verifiers refuse the kernel program.
 pub const OLDEST_KERNEL: (u32, u32) = (5, 10);
 
@@ -46,8 +48,11 @@ pub fn format_finding(
     found: &str,
     below: impl IntoIterator<Item = String>,
 ) -> String {
+    // The messages of an API server or of the verifier may have several lines.
+    let in_one_line = |text: &str| printable(&text.replace('\n', " "));
+    let found = in_one_line(found);
     let mut text = format!("{name:<width$}  {mark:<10}  {found}\n");
-    for line in below {
+    for line in below.into_iter().map(|line| in_one_line(&line)) {
         text.push_str(&format!("{:width$}  {:10}  {line}\n", "", ""));
     }
     text
@@ -66,5 +71,18 @@ pub const fn window_level(reason: WindowReason) -> Level {
     match reason {
         WindowReason::MayStall => Level::Degraded,
         WindowReason::Stalled | WindowReason::Unreported => Level::Fine,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::format_finding;
+
+    #[test]
+    fn text_of_a_finding_starts_no_row() {
+        assert_eq!(
+            format_finding("dns", 3, "ok", "a\nb", ["c\n\u{1b}d".to_owned()]),
+            "dns  ok          a b\n                 c \u{fffd}d\n"
+        );
     }
 }

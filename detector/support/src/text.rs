@@ -85,7 +85,11 @@ pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
 /// The first names, and the number of the others.
 #[must_use]
 pub fn list<T: AsRef<str>>(names: &[T]) -> String {
-    let shown: Vec<&str> = names.iter().take(MAX_NAMES).map(AsRef::as_ref).collect();
+    let shown: Vec<String> = names
+        .iter()
+        .take(MAX_NAMES)
+        .map(|name| printable(name.as_ref()))
+        .collect();
     match names.len() - shown.len() {
         0 => shown.join(", "),
         others => format!("{} and {others} more", shown.join(", ")),
@@ -146,6 +150,11 @@ mod tests {
     fn columns_are_aligned_and_cells_stay_in_their_row() {
         let rows = [["NODE", "STATE"], ["zürich-1", "ok"], ["b\nc", ""]].map(|row| row.map(str::to_owned));
         assert_eq!(table(&rows), "NODE      STATE\nzürich-1  ok\nb\u{fffd}c\n");
+    }
+
+    #[test]
+    fn names_of_a_list_stay_in_their_line() {
+        assert_eq!(list(&["a\nb", "c"]), "a\u{fffd}b, c");
     }
 
     #[test]

@@ -27,6 +27,7 @@ use super::connection::{self, TIMEOUT};
 use super::proxy::Proxy;
 use super::stored_tokens::{StoredTokens, Tokens};
 use detector_options::environment;
+use detector_support::text::{error_with_causes, printable};
 
 /// A token is refreshed so many seconds before its end, because it must still be valid at the API server.
 const MARGIN: f64 = 10.0;
@@ -116,7 +117,8 @@ impl Oidc {
                 Ok(stored) => state.stored = stored,
                 Err(error) => {
                     let warning = "warning: the new tokens are not saved, so you may have to log in again";
-                    let _nowhere_to_report = writeln!(io::stderr(), "{warning}: {error:#}");
+                    let error = printable(&error_with_causes(error.as_ref()));
+                    let _nowhere_to_report = writeln!(io::stderr(), "{warning}: {error}");
                 }
             }
         }

@@ -64,7 +64,6 @@ pub(super) fn render(findings: &[Finding]) -> String {
     let width = width.unwrap_or_default();
     let mut text = String::new();
     for finding in findings {
-        let found = finding.found.replace('\n', " ");
         let word = if finding.level > Level::Fine {
             "fix"
         } else {
@@ -83,7 +82,7 @@ pub(super) fn render(findings: &[Finding]) -> String {
             } else {
                 finding.level.mark()
             },
-            &found,
+            &finding.found,
             below,
         ));
     }
