@@ -40,7 +40,7 @@ pub struct Request {
     /// The incident that the call belongs to; 0: none.
     pub incident: IncidentId,
     /// Checked again before each try, and during a long one. None: the call is always valid.
-    pub guard: Option<Precondition>,
+    pub precondition: Option<Precondition>,
     /// The call to execute.
     pub call: Call,
 }
@@ -54,7 +54,7 @@ pub struct Precondition {
     /// The boot that the request is about.
     pub boot: BootId,
     /// The verdict that is required.
-    pub standing: RequiredVerdict,
+    pub required: RequiredVerdict,
     /// No try starts after this time.
     pub not_after: Instant,
 }

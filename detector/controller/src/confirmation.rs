@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::purpose::Purpose;
+use crate::cache::Fresh;
+use crate::context::Context;
 use crate::schedule;
+use crate::task::{Incident, Moment};
 use detector_core::identity::MemberId;
-use detector_core::judge::JudgeRequest;
+use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::profile::{CONFIRMATION_VALID, WRITE_TIMEOUT};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::WriteKind;
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// A read of the Node is valid for this time after its start. This is longer than a confirmation is valid. A
 /// slow API server may need a whole try for the answer, and then another confirmation follows.
@@ -39,8 +39,8 @@ enum State {
 enum NodeCheck {
     /// There is no valid read.
     No,
-    /// The read started at this time, and its answer has not arrived yet.
-    Asked(Instant),
+    /// The read started at this moment, and its answer has not arrived yet.
+    Asked(Moment),
     /// The read started at this time and was answered. The known state of the Node is at least as new.
     Seen(Instant),
 }
@@ -50,19 +50,22 @@ enum NodeCheck {
 pub(super) struct Confirmation {
     state: State,
     node_check: NodeCheck,
+    /// The kind of write that waits for it.
+    write: WriteKind,
 }
 
 impl Confirmation {
-    /// Creates a confirmation that starts at this time.
-    pub(super) const fn at(start: Instant) -> Self {
+    /// Creates a confirmation for this kind of write. It starts with its first step.
+    pub(super) const fn new(write: WriteKind) -> Self {
         Self {
-            state: State::Waiting(start),
+            write,
+            state: State::Waiting(Instant(0)),
             node_check: NodeCheck::No,
         }
     }
 
     /// Whether it has not started yet.
-    pub(super) const fn is_waiting(&self) -> bool {
+    const fn is_waiting(&self) -> bool {
         matches!(self.state, State::Waiting(_))
     }
 
@@ -71,20 +74,12 @@ impl Confirmation {
         matches!(self.state, State::Dead(until) if now <= until)
     }
 
-    /// When the next step is due.
-    pub(super) const fn deadline(&self) -> Instant {
-        match self.state {
-            State::Waiting(at) | State::Asked { overdue: at, .. } | State::Dead(at) => at,
-        }
-    }
-
     /// Does the next step. Returns until when deletes are allowed, if they are allowed now. `may_start`: a
-    /// confirmation that is due may start. `purpose` is that of the read of the Node.
+    /// confirmation that is due may start.
     pub(super) fn step(
         &mut self,
         may_start: bool,
         incident: &Incident,
-        purpose: Purpose,
         context: &mut Context,
     ) -> Option<Instant> {
         if let (State::Dead(until), NodeCheck::Seen(asked)) = (self.state, self.node_check)
@@ -93,28 +88,28 @@ impl Confirmation {
         {
             return Some(until);
         }
-        if context.now >= self.deadline() && (may_start || !self.is_waiting()) {
-            self.start(incident, purpose, context);
+        let (State::Waiting(due) | State::Asked { overdue: due, .. } | State::Dead(due)) = self.state;
+        if context.reached(due) && (may_start || !self.is_waiting()) {
+            self.start(incident, context);
         }
         None
     }
 
     /// Asks the observers, as this steward's clock alone must never allow a delete.
-    fn start(&mut self, incident: &Incident, purpose: Purpose, context: &mut Context) {
+    fn start(&mut self, incident: &Incident, context: &mut Context) {
         let nonce = context.nonce();
-        self.state = State::Asked {
-            nonce,
-            overdue: context.now + schedule::confirmation_timeout(&context.config.profile),
-        };
+        let overdue = context
+            .after(schedule::confirmation_timeout(&context.config.profile))
+            .at;
+        self.state = State::Asked { nonce, overdue };
         let needs_read = match self.node_check {
             NodeCheck::No => true,
             NodeCheck::Asked(_) => false,
             NodeCheck::Seen(asked) => context.now.since(asked) > NODE_CHECK_VALID / 2,
         };
         if needs_read {
-            self.node_check = NodeCheck::Asked(context.now);
-            let name = incident.node.clone();
-            context.send(incident, None, Call::Read(Read::Node { name }), purpose);
+            self.node_check = NodeCheck::Asked(context.moment());
+            self.check_node(incident, context);
         }
         context.ask(JudgeRequest::Confirm {
             subject: incident.subject,
@@ -123,32 +118,46 @@ impl Confirmation {
         });
     }
 
-    /// Handles a result that the observers gave at `at`. Returns false if it belongs to another confirmation.
-    pub(super) fn handle_result(&mut self, asked: u64, is_dead: bool, at: Instant, now: Instant) -> bool {
-        let is_own = matches!(self.state, State::Asked { nonce, .. } if nonce == asked);
-        if is_own {
-            let until = schedule::confirmation_valid_until(at);
-            self.state = if is_dead && now <= until {
-                State::Dead(until)
-            } else {
-                State::Waiting(now + CONFIRMATION_VALID)
-            };
+    /// Takes in what has arrived, so each step of its rule begins with this. Returns whether the observers find the node dead,
+    /// if they have just answered.
+    pub(super) fn observe(&mut self, incident: &Incident, context: &mut Context) -> Option<bool> {
+        self.check_node(incident, context);
+        let Some(JudgeEvent::ConfirmationResult { nonce, dead, at, .. }) = context.judge_event else {
+            return None;
+        };
+        if !matches!(self.state, State::Asked { nonce: asked, .. } if nonce == asked) {
+            return None;
         }
-        is_own
+        let until = schedule::confirmation_valid_until(at);
+        self.state = if dead && context.now <= until {
+            State::Dead(until)
+        } else {
+            State::Waiting(context.now + CONFIRMATION_VALID)
+        };
+        Some(dead)
     }
 
-    /// Handles the answer to the read of the Node. The new state of the Node is already stored.
-    pub(super) fn handle_node_check(&mut self, subject: MemberId, outcome: &Outcome, now: Instant) {
-        let is_this_node = match outcome {
-            Outcome::Done(Answer::Node(node)) => MemberId::of_node(&node.uid) == subject,
-            _ => false,
+    /// Continues the read of the Node. When it has ended, the new state of the Node is already stored.
+    fn check_node(&mut self, incident: &Incident, context: &mut Context) {
+        let NodeCheck::Asked(asked) = self.node_check else {
+            return;
         };
-        self.node_check = match self.node_check {
-            NodeCheck::Asked(asked) if is_this_node => NodeCheck::Seen(asked),
+        let Some(reading) = context.read(
+            &Read::node(&incident.node),
+            Fresh::After(asked),
+            Some(self.write),
+            incident,
+        ) else {
+            return;
+        };
+        self.node_check = match reading.outcome.answer() {
+            Some(Answer::Node(node)) if MemberId::of_node(&node.uid) == incident.subject => {
+                NodeCheck::Seen(reading.sent.at)
+            }
             _ => NodeCheck::No,
         };
         if self.node_check == NodeCheck::No && !self.is_waiting() {
-            self.state = State::Waiting(now + CONFIRMATION_VALID);
+            self.state = State::Waiting(context.now + CONFIRMATION_VALID);
         }
     }
 }

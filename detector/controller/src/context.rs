@@ -1,100 +1,55 @@
-//! `Context` holds everything that the parts of the remediation share: settings, the roster, stores of API
-//! objects, calls in flight, and the output. Each part gets it with each call. No part keeps a copy.
-//!
-//! In a dry run, a write is only recorded and counts as done at once, so the remediation continues as if it were real.
+//! `Context` holds everything that the rules share: settings, the roster, stores of API objects, the cache of reads and the
+//! queue of writes. Each rule gets it with each step, and keeps no copy.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
 
-use crate::api::{Command, Precondition, Request, RequestId, RequiredVerdict};
-use crate::cache::{Cache, Fresh, Reader};
+use crate::api::Command;
+use crate::cache::{Cache, Fresh, Reading};
 use crate::decide::candidates::Candidates;
 use crate::decide::policy::hold_of_node;
-use crate::incident::{CANCELLED, IncidentRecord, SCHEMA, Step};
-use crate::ledger::budget::ClusterSize;
-use crate::ledger::store::LedgerStore;
-use crate::purpose::{NodeCall, Purpose, TaintChange};
+use crate::incident::Step;
+use crate::ledger::budget::{ClusterSize, DegradedLimit};
+use crate::ledger::store::{LedgerCall, LedgerStore};
+use crate::queue::{Event, Level, Purpose, Queue, Write};
 use crate::schedule;
 use crate::settings::Config;
-use crate::stalls::{CallEnd, STALL_AFTER, StallChange, Stalls};
 use crate::stores::nodes::Nodes;
 use crate::stores::slices::{LastEndpoints, SliceIndex};
 use crate::stores::verdicts::Verdicts;
 use crate::stores::webhooks::Webhooks;
+use crate::task::{Incident, Moment, RuleId, Task};
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::judge::JudgeRequest;
+use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
-use detector_core::profile::{OBSERVERS, WRITE_TIMEOUT};
+use detector_core::profile::OBSERVERS;
 use detector_core::roster::{Member, Roster, StewardEntry};
 use detector_core::time::{Instant, Wall};
 use detector_core::verdict::Hold;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::reachable_condition;
-use detector_k8s::http;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{EventObject, Node, OwnTaint, Taint};
+use detector_k8s::objects::{EventObject, OwnTaint};
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
-/// Why a call has failed whose precondition ended while a try had no answer.
-const NO_ANSWER: &str = "no answer in time";
-
-/// One suspicion and all that follows, and the node that it is about. Each call and each record belongs to
-/// one.
-#[derive(Clone, Debug, PartialEq)]
-pub(super) struct Incident {
-    /// 0: a call or record without an incident.
-    pub(super) id: IncidentId,
-    pub(super) subject: MemberId,
-    pub(super) boot: BootId,
-    /// Name of the Node.
-    pub(super) node: String,
-}
-
-impl Incident {
-    /// For calls and records that concern no single node.
-    pub(super) const fn none() -> Self {
-        Self {
-            id: IncidentId(0),
-            subject: MemberId(0),
-            boot: BootId(0),
-            node: String::new(),
-        }
-    }
-
-    /// Creates a precondition: this node must have the given verdict.
-    pub(super) const fn guard(&self, standing: RequiredVerdict, not_after: Instant) -> Precondition {
-        Precondition {
-            subject: self.subject,
-            boot: self.boot,
-            standing,
-            not_after,
-        }
-    }
-}
-
-/// A call that has not ended yet.
-#[derive(Debug)]
-pub(super) struct PendingCall {
-    pub(super) id: RequestId,
-    pub(super) incident: Incident,
-    pub(super) purpose: Purpose,
-    /// Name of the object, for logs.
-    object: String,
-    sent_at: Instant,
-    /// Whether the part that asked has cancelled it, and expects no answer.
-    pub(super) is_cancelled: bool,
-}
-
-/// Everything that the parts share.
+/// Everything that the rules share.
 pub(super) struct Context {
     pub(super) config: Config,
     /// Time of the current input.
     pub(super) now: Instant,
     /// Until then, verdicts may date from before a pause of this steward.
     pub(super) stale_until: Instant,
-    wall: Wall,
+    /// The rule that runs now.
+    rule: RuleId,
+    /// The earliest time that a rule has waited for since [`Self::take_timer`].
+    timer: Cell<Instant>,
+    /// The event of the judge, if that is the current input.
+    pub(super) judge_event: Option<JudgeEvent>,
+    /// The degraded nodes, if they were counted in this turn.
+    pub(super) degraded: Option<DegradedLimit>,
     pub(super) members: BTreeMap<MemberId, Member>,
     /// Addresses of all Nodes.
     pub(super) node_addresses: BTreeSet<IpAddr>,
@@ -110,23 +65,21 @@ pub(super) struct Context {
     pub(super) cache: Cache,
     pub(super) webhooks: Webhooks,
     pub(super) ledger: LedgerStore,
-    pub(super) stalls: Stalls,
-    last_call: RequestId,
-    /// The last call that has been found without an answer for [`STALL_AFTER`].
-    last_overdue: RequestId,
-    pub(super) pending: BTreeMap<RequestId, PendingCall>,
-    pub(super) dry_run_writes: Vec<(RequestId, Call)>,
+    pub(super) queue: Queue,
     draws: u64,
-    commands: VecDeque<Command>,
 }
 
 impl Context {
     pub(super) fn new(config: Config, wall: Wall) -> Self {
         Self {
+            queue: Queue::new(config.own_node.clone(), wall),
             config,
             now: wall.at,
             stale_until: Instant(0),
-            wall,
+            rule: RuleId::Remediation,
+            timer: Cell::new(Instant::NEVER),
+            judge_event: None,
+            degraded: None,
             members: BTreeMap::new(),
             node_addresses: BTreeSet::new(),
             size: ClusterSize::default(),
@@ -139,24 +92,13 @@ impl Context {
             cache: Cache::default(),
             webhooks: Webhooks::default(),
             ledger: LedgerStore::default(),
-            stalls: Stalls::default(),
-            last_call: RequestId(0),
-            last_overdue: RequestId(0),
-            pending: BTreeMap::new(),
-            dry_run_writes: Vec::new(),
             draws: 0,
-            commands: VecDeque::new(),
         }
-    }
-
-    /// Takes a new reading of both clocks.
-    pub(super) const fn set_wall(&mut self, wall: Wall) {
-        self.wall = wall;
     }
 
     /// The date and time at `at`, in ms since the epoch.
     pub(super) fn wall_ms(&self, at: Instant) -> u64 {
-        self.wall.ms_of(at)
+        self.queue.wall.ms_of(at)
     }
 
     /// Handles a change of members or stewards.
@@ -198,18 +140,41 @@ impl Context {
         self.slices.last_on(node, &doubtful)
     }
 
-    /// The time for a timer. Times up to now need none, as this turn does what is due.
-    pub(super) fn timer(&self, at: Instant) -> Instant {
-        if at > self.now { at } else { Instant::NEVER }
+    /// Runs a step of this rule.
+    pub(super) fn run<T>(&mut self, rule: RuleId, step: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.rule, rule);
+        let result = step(self);
+        self.rule = outer;
+        result
     }
 
-    /// The earliest [`Self::timer`] for these times.
-    pub(super) fn first_timer(&self, times: impl IntoIterator<Item = Instant>) -> Instant {
-        times
-            .into_iter()
-            .map(|at| self.timer(at))
-            .min()
-            .unwrap_or(Instant::NEVER)
+    /// The work of the present rule on the node of this incident.
+    pub(super) const fn task(&self, incident: &Incident) -> Task {
+        let (subject, rule) = (incident.subject, self.rule);
+        Task { subject, rule }
+    }
+
+    /// Whether this time has come. If it has not, the rule runs again when it does.
+    pub(super) fn reached(&self, at: Instant) -> bool {
+        self.wake_at(at);
+        self.now >= at
+    }
+
+    /// Lets the rule run again at this time, if that is in the future.
+    pub(super) fn wake_at(&self, at: Instant) {
+        if at > self.now {
+            self.timer.set(self.timer.get().min(at));
+        }
+    }
+
+    /// When the steps since the last call must run again.
+    pub(super) fn take_timer(&self) -> Instant {
+        self.timer.replace(Instant::NEVER)
+    }
+
+    /// Now, and after all calls so far.
+    pub(super) const fn moment(&self) -> Moment {
+        self.queue.moment(self.now)
     }
 
     /// Whether the Node is deleted, and the roster does not contain it any more. Then nothing can recover.
@@ -287,89 +252,34 @@ impl Context {
         }
     }
 
-    /// Sends a call. In a dry run, a write is only recorded.
-    pub(super) fn send(
-        &mut self,
-        incident: &Incident,
-        guard: Option<Precondition>,
-        call: Call,
-        purpose: impl Into<Purpose>,
-    ) {
-        let purpose = purpose.into();
-        self.last_call.0 += 1;
-        let id = self.last_call;
-        let is_dry_run = match purpose {
-            _ if !call.is_write() => false,
+    /// Sends a write, unless the same one is in flight or waits for its retry. Returns whether it does.
+    pub(super) fn ensure(&mut self, incident: &Incident, write: Write) -> bool {
+        let is_dry_run = match self.rule {
             // These pods were handed over for real.
-            Purpose::EndHandover(_) => self.is_dry_run(),
+            RuleId::Handovers => self.is_dry_run(),
             _ => self.is_dry_run_on(incident.subject),
         };
-        let object = call.object_name();
-        if let Some(write) = purpose.write_kind() {
-            let step = Step::Decided {
-                write,
-                object: object.clone(),
-                enforced: !is_dry_run,
-            };
-            self.record(incident, step, self.now);
-        }
-        if is_dry_run {
-            self.dry_run_writes.push((id, call.clone()));
-        }
-        if let Call::Read(Read::Node { .. }) = call {
-            self.nodes.start_reading(incident.subject);
-        }
-        let request = Request {
-            id,
-            incident: incident.id,
-            guard,
-            call,
-        };
-        self.commands.push_back(if is_dry_run {
-            Command::DryRun(request)
-        } else {
-            Command::Call(request)
-        });
-        let pending = PendingCall {
-            id,
-            incident: incident.clone(),
-            purpose,
-            object,
-            sent_at: self.now,
-            is_cancelled: false,
-        };
-        self.pending.insert(id, pending);
+        let later = self
+            .queue
+            .ensure(self.task(incident), incident, write, is_dry_run, self.now);
+        later.inspect(|&at| self.wake_at(at)).is_none()
     }
 
-    /// Cancels those calls of the remediation of a node that `selects` chooses. Their end is still recorded.
-    pub(super) fn cancel(&mut self, subject: MemberId, selects: impl Fn(&NodeCall) -> bool) {
-        for (&id, pending) in &mut self.pending {
-            if pending.incident.subject == subject
-                && matches!(&pending.purpose, Purpose::Node(call) if selects(call))
-                && !std::mem::replace(&mut pending.is_cancelled, true)
-            {
-                self.commands.push_back(Command::Cancel(id));
-            }
-        }
+    /// Whether [`Self::ensure`] would send such a write now.
+    pub(super) fn is_due(&self, incident: &Incident, kind: WriteKind, object: &str) -> bool {
+        self.reached(self.queue.due_at(self.task(incident), kind, object))
     }
 
-    /// Cancels this call of the remediation of a node, if it has had no answer for long. Returns whether it does.
-    pub(super) fn cancel_hanging(&mut self, subject: MemberId, call: &NodeCall) -> bool {
-        let hangs = self.pending.values().any(|pending| {
-            pending.incident.subject == subject
-                && matches!(&pending.purpose, Purpose::Node(sent) if sent == call)
-                && !pending.is_cancelled
-                && self.now >= pending.sent_at + WRITE_TIMEOUT
-        });
-        if hangs {
-            self.cancel(subject, |sent| sent == call);
-        }
-        hangs
+    /// Sends a call of the ledger.
+    pub(super) fn call_ledger(&mut self, call: Call, purpose: LedgerCall) {
+        let (purpose, is_dry_run) = (Purpose::Ledger(purpose), call.is_write() && self.is_dry_run());
+        self.queue
+            .send(&Incident::default(), (call, None), purpose, is_dry_run, self.now);
     }
 
     /// Whether Kubernetes has noticed this death of a node, too.
     pub(super) fn has_kubernetes_noticed(&self, subject: MemberId, dead_since: Instant) -> bool {
-        self.now >= dead_since + schedule::KUBERNETES_NOTICES_AFTER
+        self.reached(dead_since + schedule::KUBERNETES_NOTICES_AFTER)
             && self.nodes.get(subject).is_some_and(|node| node.is_lost)
     }
 
@@ -380,51 +290,74 @@ impl Context {
         self.ledger.read_again();
     }
 
-    /// The last call so far.
-    pub(super) const fn last_call(&self) -> RequestId {
-        self.last_call
-    }
-
-    /// The outcome of a read, if the cache has one that is fresh enough. Otherwise a request is on its way, and the reader
-    /// runs again when it has ended.
+    /// A reading that is fresh enough, if the cache has one. Otherwise the rule runs again when it has. `write` is the kind of
+    /// write that stalls while the read fails.
     pub(super) fn read(
         &mut self,
         read: &Read,
         fresh: Fresh,
-        reader: Reader,
+        write: Option<WriteKind>,
         incident: &Incident,
-    ) -> Option<Outcome> {
-        if let Some(outcome) = self.cache.get(read, fresh) {
-            return Some(outcome.clone());
+    ) -> Option<Arc<Reading>> {
+        if let Some(reading) = self.cache.get(read, fresh) {
+            return Some(Arc::clone(reading));
         }
-        let waiter = (incident.subject, reader);
-        if !self.cache.join(read, fresh, waiter) {
-            self.send(
-                incident,
-                None,
-                Call::Read(read.clone()),
-                Purpose::Cached(read.clone(), reader),
-            );
-            self.cache.start(read.clone(), self.last_call, waiter);
+        let reader = (self.task(incident), write);
+        let is_early = matches!(fresh, Fresh::After(moment) if !self.reached(moment.at));
+        if !is_early && !self.cache.join(read, fresh, reader) {
+            if let Read::Node { .. } = read {
+                self.nodes.start_reading(incident.subject);
+            }
+            let (call, purpose) = (Call::Read(read.clone()), Purpose::Read(read.clone(), write));
+            self.queue.send(incident, (call, None), purpose, false, self.now);
+            self.cache.start(read.clone(), self.moment(), reader);
         }
         None
     }
 
-    /// Cancels the reads for which only this reader waits.
-    pub(super) fn stop_reading(&mut self, subject: MemberId, reader: Reader) {
-        for id in self.cache.leave((subject, reader)) {
-            if let Some(pending) = self.pending.get_mut(&id) {
-                pending.is_cancelled = true;
-                self.commands.push_back(Command::Cancel(id));
-            }
-        }
+    /// Reads once after the moment `due`, if there is one. It clears `due` when it returns the reading.
+    pub(super) fn poll(
+        &mut self,
+        due: &mut Option<Moment>,
+        read: &Read,
+        write: Option<WriteKind>,
+        incident: &Incident,
+    ) -> Option<Arc<Reading>> {
+        let reading = self.read(read, Fresh::After((*due)?), write, incident)?;
+        *due = None;
+        Some(reading)
     }
 
-    /// Cancels all calls and reads of the remediation of a node.
-    pub(super) fn cancel_all(&mut self, subject: MemberId) {
-        self.cancel(subject, |_| true);
-        self.stop_reading(subject, Reader::Pods);
-        self.stop_reading(subject, Reader::Force);
+    /// The moment after this pause, at which the rule runs again.
+    pub(super) fn after(&self, pause: Duration) -> Moment {
+        let moment = self.moment() + pause;
+        // Also without a pause, as the present step may be over.
+        self.timer.set(self.timer.get().min(moment.at));
+        moment
+    }
+
+    /// Whether the rule waits for this read.
+    pub(super) fn is_reading(&self, incident: &Incident, read: &Read, write: Option<WriteKind>) -> bool {
+        self.cache.is_awaited(read, (self.task(incident), write))
+    }
+
+    /// Ends those waits of the rule that `selects` chooses. A request that nobody waits for any more is cancelled.
+    pub(super) fn stop_reading(
+        &mut self,
+        incident: &Incident,
+        selects: impl Fn(&Read, Option<WriteKind>) -> bool,
+    ) {
+        let task = self.task(incident);
+        let unwanted = self
+            .cache
+            .leave(|read, (of, write)| of == task && selects(read, write));
+        self.queue.cancel_calls(unwanted);
+    }
+
+    /// Cancels and forgets all reads and writes of the rule about this node.
+    pub(super) fn stop(&mut self, incident: &Incident) {
+        self.queue.cancel(self.task(incident), |_, _| true);
+        self.stop_reading(incident, |_, _| true);
     }
 
     /// The Nodes on which replacements for the pods of this one could run. None: its own Node is not known.
@@ -432,225 +365,66 @@ impl Context {
         Candidates::new(subject, &self.nodes, &self.verdicts)
     }
 
-    /// Takes a call that has ended, and records how a write ended.
-    pub(super) fn end_call(&mut self, id: RequestId, tries: u32, outcome: &Outcome) -> Option<PendingCall> {
-        let pending = self.pending.remove(&id)?;
-        let end = match outcome {
-            Outcome::Done(_) | Outcome::Missing => Some(CallEnd::Over),
-            _ if pending.is_cancelled => None,
-            Outcome::Conflict => Some(CallEnd::Conflict),
-            Outcome::Refused(reason) | Outcome::GaveUp(reason) => Some(CallEnd::Failed(reason.clone())),
-            Outcome::Stale => (tries > 0).then(|| CallEnd::Failed(NO_ANSWER.to_owned())),
-        };
-        let is_repetition = pending.purpose.blocks().zip(end).is_some_and(|(write, end)| {
-            self.stalls.note(
-                &pending.incident,
-                (write, &pending.object),
-                end,
-                (pending.sent_at, self.now),
-            )
-        });
-        if let Some(write) = pending.purpose.write_kind() {
-            let object = pending.object.clone();
-            let step = match outcome {
-                Outcome::Done(_) => Step::Written { write, object, tries },
-                other => Step::Failed {
-                    write,
-                    object,
-                    reason: match other {
-                        _ if pending.is_cancelled => CANCELLED.to_owned(),
-                        // The API server may have executed a try, so the record must not say that there was none.
-                        Outcome::Stale if tries > 0 => NO_ANSWER.to_owned(),
-                        _ => other.describe(),
-                    },
-                },
-            };
-            self.record(&pending.incident, step, self.now);
-            if let Outcome::GaveUp(reason) | Outcome::Refused(reason) = outcome
-                && !is_repetition
-            {
-                self.alarm(format!("{write:?} of {} failed: {reason}", pending.object));
-            }
-        }
-        Some(pending)
-    }
-
-    /// Records that a write has arrived, although this steward has no answer that says so.
-    pub(super) fn record_unanswered(&mut self, incident: &Incident, write: WriteKind, object: String) {
-        self.stalls
-            .note(incident, (write, &object), CallEnd::Over, (self.now, self.now));
-        self.record(
-            incident,
-            Step::Written {
-                write,
-                object,
-                tries: 1,
-            },
-            self.now,
-        );
-    }
-
-    /// When [`Self::report_stalls`] has something to do.
-    pub(super) fn stalls_due(&self) -> Instant {
-        let oldest = self
-            .pending
-            .range((Excluded(self.last_overdue), Unbounded))
-            .next();
-        let overdue_at = oldest.map_or(Instant::NEVER, |(_, call)| call.sent_at + STALL_AFTER);
-        overdue_at.min(self.stalls.deadline())
-    }
-
     /// Records the start and the end of each stall. The start also gets an alarm and an Event.
     pub(super) fn report_stalls(&mut self) {
-        let unseen = self.pending.range((Excluded(self.last_overdue), Unbounded));
-        for (&id, call) in unseen.take_while(|(_, call)| self.now >= call.sent_at + STALL_AFTER) {
-            self.last_overdue = id;
-            if let Some(write) = call.purpose.blocks().filter(|_| !call.is_cancelled) {
-                self.stalls.note(
-                    &call.incident,
-                    (write, &call.object),
-                    CallEnd::Overdue,
-                    (call.sent_at, self.now),
-                );
-            }
-        }
-        for StallChange {
-            incident,
-            write,
-            reason,
-        } in self.stalls.take_changes(self.now)
-        {
+        let (changes, next_at) = self.queue.take_stalls(self.now);
+        self.wake_at(next_at);
+        for change in changes {
+            let (incident, write, reason) = (change.incident, change.write, change.reason);
             if let Some(reason) = &reason {
                 let note = format!("the step {write:?} makes no progress: {reason}");
-                self.alarm(format!("{}: {note}", incident.node));
-                self.create_event(&incident, true, "RemediationStalled", note);
+                self.create_event(&incident, Event::alarm("RemediationStalled", note));
             }
-            self.record(&incident, Step::Stalled { write, reason }, self.now);
+            self.record(&incident, Step::Stalled { write, reason });
         }
     }
 
-    /// Adds this taint of ours to the Node, or writes it anew. Returns false if the Node is not known.
-    pub(super) fn add_taint(&mut self, incident: &Incident, own: OwnTaint) -> bool {
-        let Some(node) = self.nodes.get(incident.subject) else {
-            return false;
-        };
-        let standing = match own {
-            OwnTaint::Dead => RequiredVerdict::NeedsRemediation,
-            OwnTaint::Degraded => RequiredVerdict::StartsNoPod,
-        };
-        let mut taints = own.add_to(&node.taints, incident.id);
-        // Only a write that changes the Node gives it a new version, and so stops a removal that is still on its way.
-        if taints == node.taints
-            && let Some(taint) = taints.last_mut()
-        {
-            taint.time_added = Some(http::time(self.wall_ms(self.now)));
+    /// Creates an Event.
+    pub(super) fn create_event(&mut self, incident: &Incident, event: Event) {
+        if event.level == Level::Alarm {
+            self.alarm(format!("{}: {}", incident.node, event.note));
         }
-        let call = write_taints(node, taints);
-        let guard = incident.guard(standing, Instant::NEVER);
-        self.send(incident, Some(guard), call, taint_purpose(own, TaintChange::Add));
-        true
-    }
-
-    /// Removes this taint of ours from the Node. Returns false if the Node is not known.
-    pub(super) fn remove_taint(&mut self, incident: &Incident, own: OwnTaint) -> bool {
-        let Some(node) = self.nodes.get(incident.subject) else {
-            return false;
+        let node = || {
+            self.nodes
+                .get(incident.subject)
+                .map(|node| EventObject::node(&node.name, &node.uid))
         };
-        let standing = match own {
-            OwnTaint::Dead => RequiredVerdict::Back,
-            OwnTaint::Degraded => RequiredVerdict::StartsPods,
+        let Some(object) = event.object.or_else(node) else {
+            return;
         };
-        let call = write_taints(node, own.remove_from(&node.taints));
-        if let Some(taint) = node
-            .own_taint(own)
-            .filter(|_| self.is_dry_run_on(incident.subject))
-        {
-            // The mode has changed from `enforce` to `observe`, or there is a pause. Without this alarm,
-            // nobody would notice that the node never gets new pods.
-            let (name, key) = (&node.name, &taint.key);
-            let alarm = format!(
-                "{name} is back and still has our taint; this steward writes nothing, so remove it: kubectl taint node {name} {key}-"
-            );
-            self.alarm(alarm);
-        }
-        let guard = incident.guard(standing, Instant::NEVER);
-        self.send(
-            incident,
-            Some(guard),
-            call,
-            taint_purpose(own, TaintChange::Remove),
-        );
-        true
-    }
-
-    /// Creates an Event about the Node.
-    pub(super) fn create_event(
-        &mut self,
-        incident: &Incident,
-        warning: bool,
-        reason: &'static str,
-        note: String,
-    ) {
-        if let Some(node) = self.nodes.get(incident.subject) {
-            let object = EventObject::node(&node.name, &node.uid);
-            self.create_event_about(object, incident, warning, reason, note);
-        }
-    }
-
-    /// Creates an Event about this object.
-    pub(super) fn create_event_about(
-        &mut self,
-        object: EventObject,
-        incident: &Incident,
-        warning: bool,
-        reason: &'static str,
-        note: String,
-    ) {
         let call = Call::Event {
             object,
-            warning,
-            reason,
-            note,
+            warning: event.level != Level::Normal,
+            reason: event.reason,
+            note: event.note,
             at_ms: self.wall_ms(self.now),
         };
-        self.send(incident, None, call, Purpose::Event);
+        let is_dry_run = self.is_dry_run_on(incident.subject);
+        self.queue
+            .send(incident, (call, None), Purpose::Event, is_dry_run, self.now);
     }
 
     /// Records why nothing is done about a node. The first steward also creates an Event with this note.
     pub(super) fn report_hold(&mut self, incident: &Incident, hold: Hold, note: String) {
-        self.record(incident, Step::Held { hold }, self.now);
+        self.record(incident, Step::Held { hold });
         if self.rank == 0 {
-            self.create_event(incident, true, "RemediationHeld", note);
+            self.create_event(incident, Event::warning("RemediationHeld", note));
         }
     }
 
-    /// Writes a record to the incident log.
-    pub(super) fn record(&mut self, incident: &Incident, step: Step, at: Instant) {
-        self.commands.push_back(Command::Record(IncidentRecord {
-            v: SCHEMA,
-            incident: incident.id,
-            node: incident.node.clone(),
-            boot: incident.boot,
-            steward: self.config.own_node.clone(),
-            at_us: at.0 / 1_000,
-            wall_ms: self.wall_ms(at),
-            step,
-        }));
+    /// Writes a record of this moment to the incident log.
+    pub(super) fn record(&mut self, incident: &Incident, step: Step) {
+        self.queue.record(incident, step, self.now);
     }
 
     /// Tells the operator that something is broken.
     pub(super) fn alarm(&mut self, text: String) {
-        self.commands.push_back(Command::Alarm(text));
+        self.queue.commands.push_back(Command::Alarm(text));
     }
 
     /// Sends a request to the judge.
     pub(super) fn ask(&mut self, request: JudgeRequest) {
-        self.commands.push_back(Command::Ask(request));
-    }
-
-    /// Takes the next command.
-    pub(super) fn take_command(&mut self) -> Option<Command> {
-        self.commands.pop_front()
+        self.queue.commands.push_back(Command::Ask(request));
     }
 
     /// Returns a random number. It is never 0 and never repeats.
@@ -694,23 +468,14 @@ impl Context {
         members.filter(|&subject| !self.is_dry_run_on(subject)).collect()
     }
 
-    /// Takes the writes that a dry run has only recorded.
-    pub(super) fn take_dry_run_writes(&mut self) -> Vec<(RequestId, Call)> {
-        std::mem::take(&mut self.dry_run_writes)
-    }
-
-    /// Ends a write of a dry run, as if the API server had done it. From now on, the stores show its result.
-    /// The ledger has its own method for this: [`crate::ledger::store::LedgerStore::handle_dry_run`].
-    pub(super) fn end_dry_run_write(&mut self, id: RequestId, call: &Call) -> Option<PendingCall> {
-        let pending = self.pending.remove(&id)?;
-        let subject = pending.incident.subject;
+    /// Lets the stores show the result of a write that a dry run has only recorded. The ledger has its own method for this:
+    /// [`LedgerStore::handle_dry_run`].
+    pub(super) fn apply_dry_run(&mut self, subject: MemberId, kind: WriteKind, call: &Call) {
         match call {
             Call::Taints { taints, .. } => {
-                let is_degraded = matches!(pending.purpose, Purpose::DegradedTaint(_));
-                let own = if is_degraded {
-                    OwnTaint::Degraded
-                } else {
-                    OwnTaint::Dead
+                let own = match kind {
+                    WriteKind::DegradedTaint | WriteKind::DegradedUntaint => OwnTaint::Degraded,
+                    _ => OwnTaint::Dead,
                 };
                 self.nodes
                     .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
@@ -731,7 +496,6 @@ impl Context {
             // No store shows the result of the others.
             _ => {}
         }
-        Some(pending)
     }
 
     /// Drops the results of a dry run about one node. The labels of the node, or the options, have changed.
@@ -746,22 +510,5 @@ impl Context {
         self.nodes.forget_dry_run();
         self.slices.forget_dry_run();
         self.ledger.forget_dry_run();
-    }
-}
-
-const fn taint_purpose(own: OwnTaint, change: TaintChange) -> Purpose {
-    match own {
-        OwnTaint::Dead => Purpose::Node(NodeCall::Taint(change)),
-        OwnTaint::Degraded => Purpose::DegradedTaint(change),
-    }
-}
-
-/// A write of the whole list of taints. The API server refuses it if the Node has changed since it was read.
-fn write_taints(node: &Node, taints: Vec<Taint>) -> Call {
-    Call::Taints {
-        node: node.name.clone(),
-        uid: node.uid.clone(),
-        resource_version: node.resource_version.clone(),
-        taints,
     }
 }

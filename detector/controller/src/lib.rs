@@ -54,13 +54,17 @@
 
 mod confirmation;
 mod context;
+mod failure;
 mod force;
 mod node;
 mod pods;
-mod purpose;
+mod queue;
 mod remediator;
+mod rule;
+mod rules;
 mod settings;
-mod stalls;
+mod taints;
+mod task;
 
 pub mod api;
 pub mod cache;

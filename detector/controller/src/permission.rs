@@ -8,22 +8,22 @@ use detector_k8s::call::Call;
 /// Whether a try of this request may start now. The pause switch stops each write, also one without a precondition.
 #[must_use]
 pub fn may_start(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
-    is_allowed(&request.call, request.guard, verdicts, now)
+    is_allowed(&request.call, request.precondition, verdicts, now)
 }
 
 /// Whether a running try may go on. The time limit of a precondition is only for its start.
 #[must_use]
 pub fn may_go_on(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
-    let guard = request.guard.map(|guard| Precondition {
+    let precondition = request.precondition.map(|precondition| Precondition {
         not_after: Instant::NEVER,
-        ..guard
+        ..precondition
     });
-    is_allowed(&request.call, guard, verdicts, now)
+    is_allowed(&request.call, precondition, verdicts, now)
 }
 
-fn is_allowed(call: &Call, guard: Option<Precondition>, verdicts: &Verdicts, now: Instant) -> bool {
-    match guard {
-        Some(guard) => verdicts.allow(&guard, now),
+fn is_allowed(call: &Call, precondition: Option<Precondition>, verdicts: &Verdicts, now: Instant) -> bool {
+    match precondition {
+        Some(precondition) => verdicts.allow(&precondition, now),
         None => !(call.is_write() && verdicts.is_paused()),
     }
 }

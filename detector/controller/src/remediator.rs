@@ -1,25 +1,24 @@
 //! The state machine of the remediation.
 
-use crate::api::{ApiEvent, Command};
-use crate::cache::Reader;
-use crate::context::{Context, Incident, PendingCall};
+use crate::api::{ApiEvent, Command, RequestId};
+use crate::cache::LONGEST_AGE;
+use crate::context::Context;
 use crate::force;
 use crate::force::gate_notices::GateNotices;
 use crate::incident::Step;
 use crate::ledger::budget;
 use crate::ledger::history::Suspect;
 use crate::ledger::store::{LedgerCall, LedgerNews};
-use crate::node::conditions::Conditions;
-use crate::node::degraded::DegradedNodes;
 use crate::node::remediations::Remediations;
 use crate::node::reported_members::ReportedMembers;
 use crate::pods::handovers::Handovers;
 use crate::pods::rebalance::Rebalancer;
 use crate::pods::stuck::StuckPods;
-use crate::purpose::Purpose;
+use crate::queue::stalls::CallEnd;
+use crate::queue::{Pending, Purpose};
 use crate::settings::Config;
-use crate::stalls::CallEnd;
 use crate::stores::verdicts::{self, Verdicts};
+use crate::task::{Incident, RuleId, Task};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -35,17 +34,18 @@ use detector_k8s::reply::Outcome;
 /// Maximum number of turns of a loop that gets no new input.
 const MAX_TURNS: usize = 32;
 
-/// The state machine of the remediation. It routes events and answers to its parts.
+/// The state machine of the remediation. It stores each input, and runs the rules that it concerns.
 pub struct Remediator {
     context: Context,
     pub(crate) remediations: Remediations,
-    conditions: Conditions,
-    pub(crate) degraded: DegradedNodes,
     handovers: Handovers,
     rebalancer: Rebalancer,
     stuck_pods: StuckPods,
     gate_notices: GateNotices,
     reported_members: ReportedMembers,
+    /// When the rules about the whole cluster must run again.
+    timer: Instant,
+    swept_at: Instant,
 }
 
 impl Remediator {
@@ -55,19 +55,19 @@ impl Remediator {
         Self {
             context: Context::new(config, wall),
             remediations: Remediations::default(),
-            conditions: Conditions::default(),
-            degraded: DegradedNodes::default(),
             handovers: Handovers::default(),
             rebalancer: Rebalancer::default(),
             stuck_pods: StuckPods::default(),
             gate_notices: GateNotices::default(),
             reported_members: ReportedMembers::default(),
+            timer: Instant(0),
+            swept_at: wall.at,
         }
     }
 
     /// Takes a new reading of both clocks, as the wall clock may have been set.
     pub const fn set_wall(&mut self, wall: Wall) {
-        self.context.set_wall(wall);
+        self.context.queue.wall = wall;
     }
 
     /// The current verdicts. The writer checks the precondition of each call against them.
@@ -129,12 +129,10 @@ impl Remediator {
     pub fn set_roster(&mut self, roster: &Roster, now: Instant) {
         self.set_now(now);
         self.context.set_roster(roster);
-        let is_known = |subject: MemberId| roster.members.contains_key(&subject);
-        self.remediations.keep_deaths(is_known);
-        self.conditions.keep(is_known);
-        self.degraded.keep(is_known);
+        self.remediations
+            .keep_deaths(|subject| roster.members.contains_key(&subject));
         for subject in self.context.nodes.members() {
-            self.degraded.check(subject, &mut self.context);
+            self.remediations.touch(subject);
         }
         self.touch_all();
         self.run_until_idle();
@@ -158,50 +156,37 @@ impl Remediator {
             } => self
                 .remediations
                 .handle_suspected(*incident, *subject, *boot, *at, &mut self.context),
-            JudgeEvent::Changed { subject, .. } => {
-                if self.context.members.contains_key(subject) {
-                    self.conditions.check(*subject, &self.context);
-                }
-                self.remediations.handle_verdict(event, before, &mut self.context);
-                self.degraded.handle_verdict(*subject, event, &mut self.context);
-            }
+            JudgeEvent::Changed { .. } => self.remediations.handle_verdict(event, before, &mut self.context),
             JudgeEvent::Held { subject, hold, at } => {
                 if let Some(hold) = *hold {
-                    let incident = subject.map_or_else(Incident::none, |subject| self.incident_of(subject));
-                    self.context.record(&incident, Step::Held { hold }, *at);
+                    let incident =
+                        subject.map_or_else(Incident::default, |subject| self.incident_of(subject));
+                    self.context.queue.record(&incident, Step::Held { hold }, *at);
                 }
             }
             JudgeEvent::ConfirmationResult {
                 subject,
-                boot,
-                nonce,
                 dead,
                 evidence,
                 at,
+                ..
             } => {
                 let step = Step::Looked {
                     dead: *dead,
                     evidence: evidence.clone(),
                 };
-                self.context.record(&self.incident_of(*subject), step, *at);
-                self.handovers.handle_confirmation(*nonce, *dead, *at, now);
-                if let Some(remediation) = self.remediations.touch(*subject) {
-                    remediation.handle_confirmation(*boot, *nonce, *dead, *at, &mut self.context);
-                }
+                self.context.queue.record(&self.incident_of(*subject), step, *at);
+                self.handovers.touch(*subject);
+                self.remediations.touch(*subject);
             }
-            JudgeEvent::GateProven {
-                subject,
-                resource_version,
-            } => {
-                if let Some(remediation) = self.remediations.touch(*subject) {
-                    remediation.handle_gate_proof(resource_version);
-                }
-            }
+            JudgeEvent::GateProven { subject, .. } => drop(self.remediations.touch(*subject)),
             JudgeEvent::HealthyRounds {
                 subject, rounds, at, ..
             } => self.remediations.handle_healthy_rounds(*subject, *rounds, *at),
         }
+        self.context.judge_event = Some(event.clone());
         self.run_until_idle();
+        self.context.judge_event = None;
     }
 
     /// Handles an event from a watch, or the answer to a call.
@@ -237,8 +222,9 @@ impl Remediator {
             ApiEvent::Restored => self.context.handle_restored_api(),
             ApiEvent::Paused(value) => self.handle_pause_switch(value.as_deref()),
             ApiEvent::Answered { id, tries, outcome } => {
-                if let Some(call) = self.context.end_call(id, tries, &outcome) {
-                    self.route(call, tries, outcome);
+                if let Some(call) = self.context.queue.end(id, &outcome, now) {
+                    self.context.queue.report_end(&call, tries, &outcome, now);
+                    self.store_answer(id, call, tries, outcome);
                 }
             }
         }
@@ -248,7 +234,11 @@ impl Remediator {
     /// Does what is due at `now`.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.set_now(now);
-        self.context.cache.sweep(now);
+        if now.since(self.swept_at) >= LONGEST_AGE {
+            self.swept_at = now;
+            self.context.cache.sweep(now);
+            self.context.queue.sweep(now);
+        }
         self.remediations.touch_due(now);
         self.run_until_idle();
     }
@@ -256,22 +246,13 @@ impl Remediator {
     /// Time at which [`Self::handle_timeout`] must be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Instant {
-        let rank = self.context.rank;
-        self.remediations
-            .deadline()
-            .min(self.conditions.deadline(rank))
-            .min(self.degraded.deadline(rank))
-            .min(self.handovers.deadline())
-            .min(self.rebalancer.deadline())
-            .min(self.stuck_pods.due())
-            .min(self.gate_notices.due())
-            .min(self.context.ledger.deadline(self.context.is_dry_run()))
-            .min(self.context.stalls_due())
+        let ledger = self.context.ledger.deadline(self.context.is_dry_run());
+        self.timer.min(self.remediations.deadline()).min(ledger)
     }
 
     /// Returns the next command.
     pub fn poll_command(&mut self) -> Option<Command> {
-        self.context.take_command()
+        self.context.queue.commands.pop_front()
     }
 
     /// Takes the time of an input. A timer that is long overdue shows that this steward was paused.
@@ -284,18 +265,25 @@ impl Remediator {
 
     /// Continues all work until nothing more can happen without new input.
     fn run_until_idle(&mut self) {
+        let rank = self.context.rank;
         self.context.set_suspected(self.remediations.suspected());
+        if self.context.rank != rank {
+            self.remediations.touch_rules();
+        }
         for _ in 0..MAX_TURNS {
+            self.context.degraded = None;
             self.read_ledger();
             self.remediations.advance(&mut self.context);
-            self.write_conditions();
-            self.degraded.write_taints(&mut self.context);
-            self.handovers.advance(&mut self.context);
-            self.rebalancer.advance(&mut self.context);
-            self.stuck_pods.search(&mut self.context);
-            self.gate_notices.send(&mut self.context);
+            self.context
+                .run(RuleId::Handovers, |context| self.handovers.advance(context));
+            self.context.run(RuleId::Cluster, |context| {
+                self.rebalancer.step(context);
+                self.stuck_pods.step(context);
+                self.gate_notices.step(context);
+            });
             self.write_ledger();
             self.context.report_stalls();
+            self.timer = self.context.take_timer();
             if !self.answer_dry_run() && self.remediations.is_idle() {
                 break;
             }
@@ -342,7 +330,6 @@ impl Remediator {
         if let Some(annotation) = annotation {
             self.handle_alive_annotation(subject, &annotation);
         }
-        self.remediations.touch(subject);
         if self.context.nodes.has_taint(subject, OwnTaint::Dead) != was_tainted {
             self.reported_members.check_again();
         }
@@ -377,13 +364,11 @@ impl Remediator {
             self.context.forget_dry_run_on(subject);
         }
         self.gate_notices.remove(subject);
-        self.conditions.remove(subject);
-        self.degraded.remove(subject);
         self.remediations.touch(subject);
         self.reported_members.check_again();
     }
 
-    /// Compares our taints and the condition of a Node with the current verdict. Our taint for `Dead` may be
+    /// Schedules the rules of a Node, and adopts what other stewards have left on it. Our taint for `Dead` may be
     /// from an earlier steward. A dry run may have removed it. It then stays on the Node and is ignored.
     fn check_node(&mut self, subject: MemberId) {
         let nodes = &self.context.nodes;
@@ -397,8 +382,7 @@ impl Remediator {
             self.remediations
                 .adopt(IncidentId(0), subject, BootId(0), &mut self.context);
         }
-        self.conditions.check(subject, &self.context);
-        self.degraded.check(subject, &mut self.context);
+        self.remediations.touch(subject);
     }
 
     fn handle_pause_switch(&mut self, value: Option<&str>) {
@@ -419,21 +403,10 @@ impl Remediator {
         }
     }
 
-    fn write_conditions(&mut self) {
-        for subject in self.conditions.due(&self.context) {
-            let incident = self.incident_of(subject);
-            self.conditions.write(&incident, &mut self.context);
-        }
-    }
-
-    /// Hands an answer to the part that asked.
-    fn route(&mut self, call: PendingCall, tries: u32, outcome: Outcome) {
-        let PendingCall {
-            id,
-            incident,
-            purpose,
-            is_cancelled,
-            ..
+    /// Stores the answer to a call, and schedules the tasks that have waited for it.
+    fn store_answer(&mut self, id: RequestId, call: Pending, tries: u32, outcome: Outcome) {
+        let Pending {
+            incident, purpose, ..
         } = call;
         if let Outcome::Done(Answer::Node(node)) = &outcome {
             self.context.nodes.end_reading(incident.subject);
@@ -451,41 +424,33 @@ impl Remediator {
                     .handle_answer(call, tries, outcome, is_optional, context.now);
                 self.handle_ledger_news(news);
             }
-            Purpose::Node(call) => {
-                if let Some(remediation) = self
-                    .remediations
-                    .touch(incident.subject)
-                    .filter(|_| !is_cancelled)
-                {
-                    remediation.handle_answer(call, outcome, context);
+            Purpose::Read(read, _) => {
+                for (task, _) in context.cache.end(read, id, outcome, context.now) {
+                    self.wake(task);
                 }
             }
-            // Nothing waits for an Event.
+            Purpose::Write { task, event, .. } => {
+                if let Some(event) = event {
+                    context.create_event(&incident, event);
+                }
+                self.wake(task);
+            }
             Purpose::Event => {}
-            Purpose::Condition(verdict) => self
-                .conditions
-                .handle_answer(&incident, verdict, &outcome, context),
-            Purpose::DegradedTaint(_) => self.degraded.handle_answer(&incident, &outcome, context),
-            Purpose::Cached(read, _) => {
-                for (subject, reader) in context.cache.end(read, id, outcome, context.now) {
-                    match reader {
-                        Reader::Pods | Reader::Force => drop(self.remediations.touch(subject)),
-                        Reader::Handovers => self.handovers.touch(subject),
-                        Reader::Gate => self.gate_notices.handle_ended_read(context.now),
-                    }
-                }
-            }
-            Purpose::EndHandover(call) => self.handovers.handle_answer(&incident, call, &outcome, context),
-            Purpose::Rebalance | Purpose::Evict => self.rebalancer.handle_answer(&outcome, context),
-            Purpose::FindStuckPods => self.stuck_pods.handle_list(&incident, outcome, context),
+        }
+    }
+
+    fn wake(&mut self, Task { subject, rule }: Task) {
+        match rule {
+            RuleId::Remediation | RuleId::InTable(_) => drop(self.remediations.touch(subject)),
+            RuleId::Handovers => self.handovers.touch(subject),
+            RuleId::Cluster => {}
         }
     }
 
     fn read_ledger(&mut self) {
         if self.context.ledger.start_reading(self.context.now) {
-            let purpose = Purpose::Ledger(LedgerCall::Read);
             self.context
-                .send(&Incident::none(), None, Call::Read(Read::Ledger), purpose);
+                .call_ledger(Call::Read(Read::Ledger), LedgerCall::Read);
         }
     }
 
@@ -506,8 +471,7 @@ impl Remediator {
         for subject in self.context.ledger.members_in_flight() {
             self.record_entry(subject, !is_dry_run);
         }
-        let purpose = Purpose::Ledger(LedgerCall::Write);
-        self.context.send(&Incident::none(), None, call, purpose);
+        self.context.call_ledger(call, LedgerCall::Write);
     }
 
     /// Handles the entries of nodes that are only observed, while others are written.
@@ -531,7 +495,7 @@ impl Remediator {
             enforced,
         };
         let incident = self.incident_of(subject);
-        self.context.record(&incident, step, self.context.now);
+        self.context.record(&incident, step);
     }
 
     fn handle_ledger_news(&mut self, news: LedgerNews) {
@@ -545,9 +509,10 @@ impl Remediator {
                 _ => CallEnd::Over,
             };
             self.context
+                .queue
                 .stalls
                 .note(&incident, (WriteKind::Ledger, "ledger"), end, (now, now));
-            self.context.record(&incident, step, now);
+            self.context.queue.record(&incident, step, now);
         }
         if news.is_new {
             for subject in self.context.ended_dry_runs() {
@@ -572,20 +537,24 @@ impl Remediator {
 
     /// Answers each write of a dry run as if it had succeeded. Returns whether there was one.
     fn answer_dry_run(&mut self) -> bool {
-        let writes = self.context.take_dry_run_writes();
+        let writes = std::mem::take(&mut self.context.queue.dry_run);
         let has_written = !writes.is_empty();
         if has_written {
             self.reported_members.check_again();
         }
         for (id, call) in writes {
-            let Some(pending) = self.context.end_dry_run_write(id, &call) else {
+            let outcome = Outcome::Done(Answer::Nothing);
+            let Some(pending) = self.context.queue.end(id, &outcome, self.context.now) else {
                 continue;
             };
+            if let Purpose::Write { task, kind, .. } = pending.purpose {
+                self.context.apply_dry_run(task.subject, kind, &call);
+            }
             if let Purpose::Ledger(_) = pending.purpose {
                 let news = self.context.ledger.handle_dry_run();
                 self.handle_ledger_news(news);
             } else {
-                self.route(pending, 1, Outcome::Done(Answer::Nothing));
+                self.store_answer(id, pending, 1, outcome);
             }
         }
         has_written

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use detector_core::backoff::Backoff;
 use detector_core::identity::MemberId;
 use detector_core::message::GoodbyeReason;
 use detector_core::profile::{
@@ -23,12 +24,7 @@ pub const RETRY: Duration = Duration::from_millis(1_000);
 /// normal. More of them would load the API server without end.
 #[must_use]
 pub fn conflict_wait(conflicts: u32) -> Duration {
-    let factor = conflicts
-        .checked_sub(2)
-        .map(|doublings| 1_u32.checked_shl(doublings));
-    factor.map_or(Duration::ZERO, |factor| {
-        TAKEOVER.saturating_mul(factor.unwrap_or(u32::MAX)).min(RETRY)
-    })
+    Backoff::new(TAKEOVER, RETRY).pause(conflicts.saturating_sub(1))
 }
 
 /// Longest pause between two attempts at a write that fails.
@@ -37,10 +33,7 @@ const MAX_RETRY: Duration = Duration::from_secs(10);
 /// Pause after so many failed attempts in a row. The second one follows at once, as the writer has made its own pauses.
 #[must_use]
 pub fn retry_pause(failures: u32) -> Duration {
-    match failures.checked_sub(2) {
-        None => Duration::ZERO,
-        Some(doublings) => (WRITE_TIMEOUT * (1 << doublings.min(8))).min(MAX_RETRY),
-    }
+    Backoff::new(WRITE_TIMEOUT, MAX_RETRY).pause(failures.saturating_sub(1))
 }
 
 /// A node keeps its place in the budget for this time after its work has begun, and after each of its pods has a result.

@@ -32,7 +32,7 @@ pub enum NodeChange {
         at_ms: u64,
     },
     /// Set the condition `Ready` to `Unknown`.
-    Lose {
+    SetReadyUnknown {
         /// Transition time.
         at_ms: u64,
     },
@@ -273,7 +273,7 @@ pub(crate) fn change_node(name: &str, uid: &str, resource_version: &str, change:
             )
         }
         // The kubelet's `lastHeartbeatTime` stays, or Kubernetes would take this write for a sign of life.
-        NodeChange::Lose { at_ms } => {
+        NodeChange::SetReadyUnknown { at_ms } => {
             let message = String::from("a quorum of observers found this node dead, and it is fenced");
             condition("Ready", "Unknown", (names::REASON, message), *at_ms)
         }

@@ -103,7 +103,9 @@ impl<'a> Access<'a> {
             Call::Read(Read::KubeletLease { node }) => new(Verb::Read, R::Leases, NODE_LEASES, node),
             Call::ChangeNode { node, change, .. } => match change {
                 NodeChange::Fence { .. } | NodeChange::Untaint { .. } => new(Update, R::Nodes, "", node),
-                NodeChange::Request { .. } | NodeChange::Lose { .. } => new(Update, R::NodeStatus, "", node),
+                NodeChange::Request { .. } | NodeChange::SetReadyUnknown { .. } => {
+                    new(Update, R::NodeStatus, "", node)
+                }
             },
             Call::Read(Read::ReplicationController { namespace, name }) => {
                 new(Verb::Read, R::ReplicationControllers, namespace, name)

@@ -368,7 +368,7 @@ impl ApiServer {
             NodeChange::Fence { fence, .. } => fence.is_none() || is_dead,
             NodeChange::Untaint { .. } => true,
             NodeChange::Request { request, .. } => request.is_none() || is_dead || node.fence.is_some(),
-            NodeChange::Lose { .. } => node.fence.is_some(),
+            NodeChange::SetReadyUnknown { .. } => node.fence.is_some(),
         };
         require(
             is_admitted,
@@ -378,7 +378,7 @@ impl ApiServer {
             NodeChange::Fence { taints, fence } => (node.taints, node.fence) = (taints.clone(), *fence),
             NodeChange::Untaint { taints } => node.taints.clone_from(taints),
             NodeChange::Request { request, .. } => node.fence_wanted = *request,
-            NodeChange::Lose { .. } => node.is_lost = true,
+            NodeChange::SetReadyUnknown { .. } => node.is_lost = true,
         });
         node.cloned().map(answer_with).ok_or(Rejection::Missing)
     }

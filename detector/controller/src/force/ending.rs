@@ -5,9 +5,12 @@
 //! time. So the phase becomes `Failed` first, as in Kubernetes' own garbage collector. That is one transaction, and each
 //! state after it is safe: a new kubelet neither starts a failed pod nor mounts its volumes, and their detach begins.
 
-use crate::purpose::ForceWrite;
-use detector_k8s::call::Call;
+use crate::queue::Write;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::{Node, Pod, placement};
+
+/// The kinds of these writes.
+pub(super) const KINDS: [WriteKind; 2] = [WriteKind::FailPod, WriteKind::Force];
 
 /// Whether a steward has begun to end this pod, and a write is still missing.
 pub(super) fn has_begun(pod: &Pod) -> bool {
@@ -17,7 +20,7 @@ pub(super) fn has_begun(pod: &Pod) -> bool {
 }
 
 /// The next write. None: the pod has ended, or Kubernetes is about to delete it by its name and would hit its successor.
-pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<(ForceWrite, Call)> {
+pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<Write> {
     let is_kept = pod.is_forced && pod.has_finalizer;
     if (is_kept && pod.finished) || (!pod.terminating && placement::is_evicted(pod, node)) {
         return None;
@@ -25,16 +28,16 @@ pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<(F
     let (id, resource_version) = (pod.id.clone(), pod.resource_version.clone());
     // An object that a finalizer keeps also keeps its volumes attached, until it has failed.
     Some(if is_kept || (fails_first && !pod.is_forced) {
-        (
-            ForceWrite::Fail(id.clone()),
+        Write::new(
+            WriteKind::FailPod,
             Call::FailPod {
                 pod: id,
                 resource_version,
             },
         )
     } else {
-        (
-            ForceWrite::Delete(id.clone()),
+        Write::new(
+            WriteKind::Force,
             Call::Force {
                 pod: id,
                 resource_version,

@@ -6,33 +6,35 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::api::{RequestId, RequiredVerdict};
-use crate::cache::{Fresh, Reader};
+use crate::api::RequiredVerdict;
+use crate::cache::Fresh;
 use crate::confirmation::Confirmation;
-use crate::context::{Context, Incident};
+use crate::context::Context;
 use crate::decide::action::StayReason;
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
 use crate::decide::survey::Survey;
 use crate::decide::volumes::LeftVolumes;
-use crate::force::ending;
+use crate::failure::off::{self, OffTaint};
+use crate::failure::{DRILL_OVER, FailedNode};
 use crate::force::gate_proof::{GateProof, Poll};
-use crate::force::heartbeat::Heartbeat;
-use crate::force::off::{self, OffTaint};
+use crate::force::kubelet_lease::KubeletLease;
+use crate::force::{ending, release_lease};
 use crate::incident::Step;
-use crate::node::failed_node::{DRILL_OVER, FailedNode};
 use crate::pods::writes::{self, MarkForm};
-use crate::purpose::{ForceCall, ForceWrite, NodeCall};
+use crate::queue::retry::End;
+use crate::queue::{Ended, Event, Write};
+use crate::rule::{Rule, Subject};
 use crate::schedule::{self, SLOW_TURN};
 use crate::suspects;
+use crate::task::{Incident, Moment};
 use detector_core::names;
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::WriteKind;
 use detector_k8s::change::NodeChange;
 use detector_k8s::objects::fence::{BootTaint, Fence, FenceRequest, Proof};
 use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::{Node, Pod, PodRef};
-use detector_k8s::read::Answer;
-use detector_k8s::reply::Outcome;
+use detector_k8s::read::Read;
 
 /// The first survey starts this long before the first write may follow.
 const SURVEY_LEAD: Duration = Duration::from_millis(400);
@@ -95,8 +97,8 @@ struct Round {
 enum Stage {
     /// The next round starts at this time.
     Resting(Instant),
-    /// The survey was started at this time, and takes only answers that were requested after this call.
-    Surveying(Survey, Instant, RequestId),
+    /// The survey takes only answers that were requested after this moment, at which it was started.
+    Surveying(Survey, Moment),
     /// The round waits for its marks, its confirmation and its commit.
     Writing(Round),
     /// The round waits for its last answers.
@@ -111,89 +113,115 @@ impl Default for Stage {
 
 /// The facts whose change calls for a new round at once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Standing {
+struct Situation {
     off_since: Option<Instant>,
     has_off_taint: bool,
     obstacle: Option<Obstacle>,
     is_first: bool,
 }
 
-/// The forced move of one dead boot.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ForcedMove {
+/// The rule for the forced move of one dead boot.
+#[derive(Debug, Default)]
+pub(crate) struct ForcedMove {
     stage: Stage,
-    standing: Standing,
-    heartbeat: Heartbeat,
-    pub(super) gate: GateProof,
+    situation: Situation,
+    kubelet: KubeletLease,
+    gate: GateProof,
     /// When this steward may write first.
     due: Instant,
-    /// Number of writes in flight.
-    open: usize,
     /// Number of rounds since the last one that found nothing to do.
     rounds: u32,
-    /// The writes to the Node that the API server has accepted. In a dry run, the Node does not show them.
-    written: BTreeSet<ForceWrite>,
+    /// The writes that the API server has accepted, each with its pod. In a dry run, the Node does not show them.
+    written: BTreeSet<(WriteKind, Option<PodRef>)>,
+    /// The proof in the last commit.
+    committed: Option<Proof>,
     /// UID of each forced pod by its name. A successor with this name on this node is not forced again.
     forced: BTreeMap<String, String>,
     /// The pods that the API server does not let fail before their delete, as an older admission policy does.
     must_not_fail: BTreeSet<PodRef>,
-    /// Whether a survey has shown a pod that has failed and is not deleted, and the leftovers do not know it yet.
-    pub(super) has_seen_leftover: bool,
     recorded: Option<Step>,
 }
 
+impl Rule for ForcedMove {
+    fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+        if let Some(node) = &mut subject.failure {
+            self.observe(node, context);
+            self.advance(node, context);
+        }
+        false
+    }
+}
+
+/// Whether a write of a forced move is in flight.
+fn is_writing(incident: &Incident, context: &Context) -> bool {
+    context.queue.is_writing(context.task(incident), &WriteKind::ALL)
+}
+
 impl ForcedMove {
-    /// Does all that is due.
-    pub(super) fn step(&mut self, off: &mut OffTaint, node: &FailedNode, context: &mut Context) {
+    /// Takes in what has ended. A change of the situation ends the round.
+    fn observe(&mut self, node: &mut FailedNode, context: &mut Context) {
         let incident = &node.incident;
-        self.heartbeat.start(incident, context);
-        if let Some(at) = self.heartbeat.renewed_after() {
-            off.handle_life_after(at);
+        for write in context.queue.take_ended(context.task(incident), &WriteKind::ALL) {
+            match write.kind {
+                WriteKind::Mark => self.observe_mark(&write, incident, context),
+                _ => self.observe_write(write, incident, context),
+            }
+        }
+        if let Stage::Writing(round) = &mut self.stage {
+            round.confirmation.observe(incident, context);
+        }
+        self.kubelet.observe(incident, context);
+        if let Some(at) = self.kubelet.renewed_after() {
+            node.off_taint.handle_life_after(at);
         }
         self.gate.note(node, context);
-        let standing = self.standing_now(*off, incident, context);
-        if std::mem::replace(&mut self.standing, standing) != standing {
+        let situation = self.situation_now(node.off_taint, incident, context);
+        if std::mem::replace(&mut self.situation, situation) != situation {
             self.rounds = 0;
             self.end_round(incident, context);
         }
-        self.due = due(standing.off_since, node, context);
+        self.due = due(situation.off_since, node, context);
         self.read(incident, context);
-        if self.open > 0 {
+    }
+
+    /// Goes to the next stage, if that is due and no write is in flight.
+    fn advance(&mut self, node: &mut FailedNode, context: &mut Context) {
+        if is_writing(&node.incident, context) {
             return;
         }
         if matches!(self.stage, Stage::Ending) {
-            self.rest(context.now);
+            self.rest(context);
         }
         match &self.stage {
-            Stage::Resting(at) if context.now >= self.due.before(SURVEY_LEAD).max(*at) => {
-                self.start_round(incident, context);
+            Stage::Resting(at) if context.reached(self.due.before(SURVEY_LEAD).max(*at)) => {
+                self.start_round(&node.incident, context);
             }
-            Stage::Surveying(survey, ..) if survey.is_over() && context.now >= self.due => {
-                self.decide(node, context);
+            Stage::Surveying(survey, _) if survey.is_over() && context.reached(self.due) => {
+                self.decide(node, context)
             }
             Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
         }
-        if self.open == 0 {
+        if !is_writing(&node.incident, context) {
             self.write(node, context);
         }
-        if standing.obstacle == Some(Obstacle::KubeletRuns) {
-            self.heartbeat.check(incident, context);
+        if self.situation.obstacle == Some(Obstacle::KubeletRuns) {
+            self.kubelet.check(&node.incident, context);
         }
     }
 
-    fn standing_now(&self, off: OffTaint, incident: &Incident, context: &Context) -> Standing {
+    fn situation_now(&self, off: OffTaint, incident: &Incident, context: &Context) -> Situation {
         let boot = context.nodes.get(incident.subject).and_then(|node| node.boot);
         let off_since = off.proves_since();
         let obstacles = [
             (!context.do_all_stewards_keep_fences(), Obstacle::OlderSteward),
             (boot != Some(incident.boot), Obstacle::OtherBoot),
-            (self.heartbeat.renewed_after().is_some(), Obstacle::KubeletRuns),
+            (self.kubelet.renewed_after().is_some(), Obstacle::KubeletRuns),
             (
                 off_since.is_none() && context.is_quorum_reduced(incident.subject),
                 Obstacle::ReducedQuorum,
             ),
         ];
-        Standing {
+        Situation {
             off_since,
             has_off_taint: off::taints(incident, context).next().is_some(),
             obstacle: obstacles
@@ -207,45 +235,52 @@ impl ForcedMove {
         let force = context.config.settings.force.as_ref();
         let has_namespaces = force.is_some_and(|force| !force.lease_namespaces.is_empty());
         let has_gate = self.gate.available_at() != Instant::NEVER;
-        let with_leases = has_namespaces && (self.standing.off_since.is_some() || has_gate);
+        let with_leases = has_namespaces && (self.situation.off_since.is_some() || has_gate);
         let drivers = force.map_or(&[][..], |force| &force.drivers);
         let survey = Survey::for_proof(&incident.node, drivers, with_leases);
-        self.stage = Stage::Surveying(survey, context.now, context.last_call());
+        self.stage = Stage::Surveying(survey, context.moment());
         self.rounds = self.rounds.saturating_add(1);
         self.read(incident, context);
     }
 
     /// Continues the survey. A forced delete never rests on an answer that was requested before its round began.
     fn read(&mut self, incident: &Incident, context: &mut Context) {
-        if let Stage::Surveying(survey, _, after) = &mut self.stage {
-            survey.advance(|read| context.read(read, Fresh::After(*after), Reader::Force, incident));
+        if let Stage::Surveying(survey, started) = &mut self.stage {
+            let fresh = Fresh::After(*started);
+            survey.advance(|read| {
+                Some(
+                    context
+                        .read(read, fresh, Some(WriteKind::Fence), incident)?
+                        .outcome
+                        .clone(),
+                )
+            });
         }
     }
 
-    /// Pauses until the next round. The first one after a change of the standing follows at once.
-    fn rest(&mut self, now: Instant) {
+    /// Pauses until the next round. The first one after a change of the situation follows at once.
+    fn rest(&mut self, context: &Context) {
         let pause = match self.rounds {
             0 => Duration::ZERO,
             rounds => schedule::retry_pause(rounds).max(NEXT_LOOK),
         };
-        self.stage = Stage::Resting(now + pause);
+        self.stage = Stage::Resting(context.now + pause);
+        context.wake_at(context.now + pause);
     }
 
     /// Cancels the reads of this round. Its writes go on, and their answers count.
     fn end_round(&mut self, incident: &Incident, context: &mut Context) {
         self.stage = Stage::Ending;
         self.gate.stop();
-        context.cancel(incident.subject, |call| {
-            *call == NodeCall::Force(ForceCall::CheckNode)
-        });
-        context.stop_reading(incident.subject, Reader::Force);
+        context.stop_reading(incident, |read, _| !matches!(read, Read::KubeletLease { .. }));
     }
 
     /// The proof with which this boot is fenced.
     fn fenced_by(&self, incident: &Incident, context: &Context) -> Option<Proof> {
         if context.is_dry_run_on(incident.subject) {
-            let mut proofs = Proof::KNOWN.into_iter();
-            return proofs.find(|&proof| self.written.contains(&ForceWrite::Commit(proof)));
+            return self
+                .committed
+                .filter(|_| self.is_in_dry_run(WriteKind::Fence, incident, context));
         }
         let fence = context.nodes.get(incident.subject)?.fence?;
         (fence.boot == incident.boot).then_some(fence.proof)
@@ -262,7 +297,7 @@ impl ForcedMove {
     ) -> Option<Proof> {
         if fenced_by == Some(Proof::Unknown) {
             None
-        } else if self.standing.off_since.is_some() {
+        } else if self.situation.off_since.is_some() {
             (fenced_by.is_some() || pods.waiting().next().is_some() || volumes.wait()).then_some(Proof::Off)
         } else if fenced_by == Some(Proof::Gate)
             || (fenced_by.is_none() && now >= self.gate.available_at() && volumes.allow_gate(pods))
@@ -274,23 +309,21 @@ impl ForcedMove {
     }
 
     /// Chooses the goal of a round whose survey is over, and sends its marks.
-    fn decide(&mut self, node: &FailedNode, context: &mut Context) {
+    fn decide(&mut self, node: &mut FailedNode, context: &mut Context) {
         let incident = &node.incident;
-        let Stage::Surveying(mut survey, started_at, after) =
-            std::mem::replace(&mut self.stage, Stage::Ending)
-        else {
+        let Stage::Surveying(mut survey, started) = std::mem::replace(&mut self.stage, Stage::Ending) else {
             return;
         };
-        let valid_until = started_at + SURVEY_VALID;
+        let valid_until = started.at + SURVEY_VALID;
         let candidates = context.candidates(incident.subject);
         let (Some(candidates), Some(force)) = (candidates, &context.config.settings.force) else {
             return;
         };
         if survey.has_failed() || context.now > valid_until {
-            self.rest(context.now);
+            self.rest(context);
             return;
         }
-        self.has_seen_leftover |= survey
+        node.has_leftover |= survey
             .all_pods()
             .iter()
             .any(|pod| pod.finished && ending::has_begun(pod));
@@ -303,7 +336,7 @@ impl ForcedMove {
         let volumes_decide =
             fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
         if volumes_decide && survey.need_left_volumes() {
-            self.stage = Stage::Surveying(survey, started_at, after);
+            self.stage = Stage::Surveying(survey, started);
             self.read(incident, context);
             // Another round may have read all that was missing.
             if matches!(&self.stage, Stage::Surveying(survey, ..) if survey.is_over()) {
@@ -314,28 +347,27 @@ impl ForcedMove {
         let proof = self.proof(&pods, &volumes, fenced_by, context.now);
         let leases = held_leases(&survey, proof, incident, context);
         // The proof Gate is recorded when its votes are there.
-        if fenced_by.is_none() && (proof != Some(Proof::Gate) || self.standing.obstacle.is_some()) {
+        if fenced_by.is_none() && (proof != Some(Proof::Gate) || self.situation.obstacle.is_some()) {
             self.record(proof, &pods, &volumes, incident, context);
         }
         let Some(goal) = self.goal(proof, fenced_by, &pods, &volumes, incident, context) else {
-            let looks_again = self.standing.is_first && fenced_by.is_none() && is_concerned(&pods, &volumes);
+            let looks_again = self.situation.is_first && fenced_by.is_none() && is_concerned(&pods, &volumes);
             let at = if looks_again {
-                (context.now + WAITING_LOOK).min(context.timer(self.gate.available_at()))
+                let votes_at = Some(self.gate.available_at()).filter(|&at| at > context.now);
+                votes_at.unwrap_or(Instant::NEVER).min(context.now + WAITING_LOOK)
             } else {
                 Instant::NEVER
             };
             (self.stage, self.rounds) = (Stage::Resting(at), 0);
+            context.wake_at(at);
             return;
         };
         if let Goal::Force(proof) = goal {
             for assessed in pods.0.iter().filter(|assessed| needs_mark(assessed, proof)) {
-                self.open += 1;
-                let purpose = NodeCall::Force(ForceCall::Mark(assessed.pod.id.uid.clone())).into();
                 writes::mark(
                     &assessed.pod,
                     MarkForm::Complete,
                     RequiredVerdict::Dead,
-                    purpose,
                     incident,
                     context,
                 );
@@ -347,7 +379,7 @@ impl ForcedMove {
             volumes,
             leases,
             valid_until,
-            confirmation: Confirmation::at(context.now),
+            confirmation: Confirmation::new(WriteKind::Fence),
         });
     }
 
@@ -368,31 +400,37 @@ impl ForcedMove {
         context: &Context,
     ) -> Option<Goal> {
         let node = context.nodes.get(incident.subject)?;
-        if self.standing.obstacle.is_some() {
+        if self.situation.obstacle.is_some() {
             return None;
         }
         if let Some(proof) = proof {
             let has_work = fenced_by.is_none()
                 || pods.0.iter().any(|assessed| assessed.is_forced_by(proof))
-                || self.may_lose(node, pods, incident, context);
+                || self.may_set_ready_unknown(node, pods, incident, context);
             return has_work.then_some(Goal::Force(proof));
         }
         let is_asked = node.fence_wanted == request(incident, context)
-            || self.is_in_dry_run(&ForceWrite::Ask, incident, context);
+            || self.is_in_dry_run(WriteKind::FenceWanted, incident, context);
         // The request is the record that the Node had no such taint.
-        let may_ask = fenced_by.is_none() && !self.standing.has_off_taint && !is_asked;
+        let may_ask = fenced_by.is_none() && !self.situation.has_off_taint && !is_asked;
         (may_ask && (pods.waiting().next().is_some() || volumes.wait())).then_some(Goal::Ask)
     }
 
-    fn is_in_dry_run(&self, write: &ForceWrite, incident: &Incident, context: &Context) -> bool {
-        context.is_dry_run_on(incident.subject) && self.written.contains(write)
+    fn is_in_dry_run(&self, kind: WriteKind, incident: &Incident, context: &Context) -> bool {
+        context.is_dry_run_on(incident.subject) && self.written.contains(&(kind, None))
     }
 
     /// Whether `Ready` is to become `Unknown`, for which storage drivers wait. Kubernetes then never marks the pods, so
     /// this is left to it if one of them is still ready.
-    fn may_lose(&self, node: &Node, pods: &Coverage, incident: &Incident, context: &Context) -> bool {
+    fn may_set_ready_unknown(
+        &self,
+        node: &Node,
+        pods: &Coverage,
+        incident: &Incident,
+        context: &Context,
+    ) -> bool {
         !node.is_lost
-            && !self.is_in_dry_run(&ForceWrite::Lose, incident, context)
+            && !self.is_in_dry_run(WriteKind::NodeLost, incident, context)
             && !pods.0.iter().any(|assessed| assessed.pod.ready)
     }
 
@@ -405,9 +443,9 @@ impl ForcedMove {
         incident: &Incident,
         context: &mut Context,
     ) {
-        let has_old_taint = self.standing.has_off_taint && proof.is_none();
+        let has_old_taint = self.situation.has_off_taint && proof.is_none();
         let obstacles = self
-            .standing
+            .situation
             .obstacle
             .into_iter()
             .chain(has_old_taint.then_some(Obstacle::OldTaint))
@@ -436,13 +474,13 @@ impl ForcedMove {
             .chain(blockers)
             .chain(volumes.describe().filter(|_| proof.is_none()));
         let step = Step::Proof {
-            proof: proof.filter(|_| self.standing.obstacle.is_none()),
+            proof: proof.filter(|_| self.situation.obstacle.is_none()),
             waiting: waiting.take(MAX_RECORDED).collect(),
             missing: missing.take(MAX_RECORDED).collect(),
         };
         if is_concerned(pods, volumes) && self.recorded.as_ref() != Some(&step) {
             self.recorded = Some(step.clone());
-            context.record(incident, step, context.now);
+            context.record(incident, step);
         }
     }
 
@@ -452,14 +490,13 @@ impl ForcedMove {
         let Stage::Writing(round) = &mut self.stage else {
             return;
         };
-        if context.now >= round.valid_until {
+        if context.reached(round.valid_until) {
             self.end_round(incident, context);
-            self.rest(context.now);
+            self.rest(context);
             return;
         }
-        let is_kubelet_silent = self.heartbeat.check(incident, context);
-        let purpose = NodeCall::Force(ForceCall::CheckNode).into();
-        let confirmed = round.confirmation.step(true, incident, purpose, context);
+        let is_kubelet_silent = self.kubelet.check(incident, context);
+        let confirmed = round.confirmation.step(true, incident, context);
         let node = context.nodes.get(incident.subject).cloned();
         let (Some(not_after), Some(node)) = (confirmed.filter(|_| is_kubelet_silent), node) else {
             return;
@@ -470,10 +507,14 @@ impl ForcedMove {
         match (round.goal, self.fenced_by(incident, context)) {
             (Goal::Ask, _) => {
                 let request = request(incident, context);
-                writes.push((
-                    ForceWrite::Ask,
+                let write = Write::new(
+                    WriteKind::FenceWanted,
                     node.change(NodeChange::Request { request, at_ms }),
-                ));
+                );
+                writes.push(write.then(Event::warning(
+                    "FenceWanted",
+                    "pods wait for a proof that this host is off",
+                )));
                 self.stage = Stage::Ending;
             }
             (Goal::Force(proof), None)
@@ -486,16 +527,20 @@ impl ForcedMove {
                             self.record(Some(proof), &round.pods, &round.volumes, incident, context);
                         }
                         Poll::Pending => return,
-                        Poll::Failed => return self.rest(context.now),
+                        Poll::Failed => return self.rest(context),
                     }
                 }
-                writes.push((ForceWrite::Commit(proof), commit(&node, incident, proof)));
+                self.committed = Some(proof);
+                writes.push(commit(&node, incident, proof));
             }
             // The API server has refused the marks, and so would refuse the deletes.
             (Goal::Force(_), None) => self.stage = Stage::Ending,
             (Goal::Force(proof), Some(_)) => {
-                if self.may_lose(&node, &round.pods, incident, context) {
-                    writes.push((ForceWrite::Lose, node.change(NodeChange::Lose { at_ms })));
+                if self.may_set_ready_unknown(&node, &round.pods, incident, context) {
+                    writes.push(Write::new(
+                        WriteKind::NodeLost,
+                        node.change(NodeChange::SetReadyUnknown { at_ms }),
+                    ));
                 }
                 let pods = round
                     .pods
@@ -509,28 +554,18 @@ impl ForcedMove {
                     let fails_first = self.fails_first(assessed, incident, context);
                     ending::next_write(&assessed.pod, fails_first, &node)
                 }));
-                writes.extend(round.leases.into_iter().map(|lease| {
-                    let call = Call::ReleaseLease {
-                        lease: lease.id.clone(),
-                        resource_version: lease.resource_version,
-                    };
-                    (ForceWrite::ReleaseLease(lease.id), call)
-                }));
+                writes.extend(round.leases.iter().map(release_lease));
                 self.stage = Stage::Ending;
             }
         }
-        self.open += writes.len();
-        for (write, call) in writes {
-            let guard = incident.guard(RequiredVerdict::Dead, not_after);
-            context.send(
-                incident,
-                Some(guard),
-                call,
-                NodeCall::Force(ForceCall::Write(write)),
-            );
+        if writes.is_empty() {
+            self.rest(context);
         }
-        if self.open == 0 {
-            self.rest(context.now);
+        for write in writes {
+            context.ensure(
+                incident,
+                write.only_if(incident.requires(RequiredVerdict::Dead, not_after)),
+            );
         }
     }
 
@@ -543,133 +578,51 @@ impl ForcedMove {
             && !self.must_not_fail.contains(&assessed.pod.id)
     }
 
-    /// Handles the result of a confirmation that ended at `at`.
-    pub(super) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
-        if let Stage::Writing(round) = &mut self.stage {
-            round.confirmation.handle_result(nonce, is_dead, at, now);
-        }
-    }
-
-    /// Handles the answer to a call that was not cancelled.
-    pub(super) fn handle_answer(
-        &mut self,
-        call: ForceCall,
-        outcome: Outcome,
-        incident: &Incident,
-        context: &mut Context,
-    ) {
-        match (call, &mut self.stage) {
-            (ForceCall::Heartbeat, _) => self.heartbeat.handle_answer(&outcome, incident, context),
-            (ForceCall::CheckNode, Stage::Writing(round)) => {
-                round
-                    .confirmation
-                    .handle_node_check(incident.subject, &outcome, context.now);
-            }
-            // Its round has ended.
-            (ForceCall::CheckNode, _) => {}
-            (ForceCall::Mark(uid), _) => {
-                self.open = self.open.saturating_sub(1);
-                self.handle_mark(&uid, outcome, incident, context);
-            }
-            (ForceCall::Write(write), _) => {
-                self.open = self.open.saturating_sub(1);
-                if let ForceWrite::Fail(pod) = &write {
-                    self.handle_failure(pod, &outcome, incident, context);
-                }
-                if matches!(outcome, Outcome::Done(_)) {
-                    self.handle_written(write, incident, context);
-                } else {
-                    self.end_round(incident, context);
-                }
-            }
-        }
-    }
-
-    fn handle_mark(&mut self, uid: &str, outcome: Outcome, incident: &Incident, context: &mut Context) {
+    fn observe_mark(&mut self, mark: &Ended, incident: &Incident, context: &mut Context) {
         let Stage::Writing(round) = &mut self.stage else {
             return;
         };
-        let Some(assessed) = round
-            .pods
-            .0
-            .iter_mut()
-            .find(|assessed| assessed.pod.id.uid == uid)
-        else {
+        let mut pods = round.pods.0.iter_mut().map(|assessed| &mut assessed.pod);
+        let Some(pod) = pods.find(|pod| Some(&pod.id) == mark.pod.as_ref()) else {
             return;
         };
-        match outcome {
-            Outcome::Done(Answer::Pod(pod)) => assessed.pod = *pod,
+        match (mark.end, mark.written_pod()) {
+            (End::Done, Some(written)) => pod.clone_from(written),
             // A dry run has no new state.
-            Outcome::Done(_) => (assessed.pod.marked, assessed.pod.ready) = (true, false),
+            (End::Done, None) => (pod.marked, pod.ready) = (true, false),
             // One such pod must not keep the others from moving.
-            Outcome::Refused(_) => {}
-            Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {
-                self.end_round(incident, context);
-            }
+            (End::Refused, _) => {}
+            (End::Missing | End::Conflict | End::Failed, _) => self.end_round(incident, context),
         }
     }
 
-    /// Handles the answer to a write of the phase. The delete needs no new confirmation, as the pod has ended for good.
-    fn handle_failure(&mut self, id: &PodRef, outcome: &Outcome, incident: &Incident, context: &mut Context) {
-        match outcome {
-            Outcome::Done(Answer::Pod(pod)) if pod.finished => {
+    fn observe_write(&mut self, write: Ended, incident: &Incident, context: &mut Context) {
+        let failed = write.written_pod().filter(|pod| pod.finished);
+        match (write.kind, write.end, &write.pod, failed) {
+            // The delete needs no new confirmation, as the pod has ended for good.
+            (WriteKind::FailPod, End::Done, Some(id), Some(pod)) => {
                 self.forced.insert(id.to_string(), id.uid.clone());
                 let node = context.nodes.get(incident.subject);
-                if let Some((write, call)) = node.and_then(|node| ending::next_write(pod, false, node)) {
-                    self.open += 1;
-                    let guard = incident.guard(RequiredVerdict::Dead, Instant::NEVER);
-                    let purpose = NodeCall::Force(ForceCall::Write(write));
-                    context.send(incident, Some(guard), call, purpose);
+                if let Some(delete) = node.and_then(|node| ending::next_write(pod, false, node)) {
+                    context.ensure(
+                        incident,
+                        delete.only_if(incident.requires(RequiredVerdict::Dead, Instant::NEVER)),
+                    );
                 }
             }
             // A mutating webhook can undo the write.
-            Outcome::Done(_) | Outcome::Refused(_) => drop(self.must_not_fail.insert(id.clone())),
-            Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {}
-        }
-    }
-
-    fn handle_written(&mut self, write: ForceWrite, incident: &Incident, context: &mut Context) {
-        let mut tell = |reason, note| context.create_event(incident, true, reason, note);
-        match &write {
-            ForceWrite::Ask => tell(
-                "FenceWanted",
-                String::from("pods wait for a proof that this host is off"),
-            ),
-            ForceWrite::Commit(proof) => tell(
-                "NodeFenced",
-                format!(
-                    "its pods are forced on the proof {proof:?}, and it gets new ones only after a reset without a clean shutdown"
-                ),
-            ),
-            ForceWrite::ReleaseLease(name) => {
-                tell(
-                    "LeaseReleased",
-                    format!("the Lease {name} was held on this node, and is released"),
-                );
+            (WriteKind::FailPod, End::Done | End::Refused, Some(id), _) => {
+                drop(self.must_not_fail.insert(id.clone()))
             }
-            ForceWrite::Delete(pod) => drop(self.forced.insert(pod.to_string(), pod.uid.clone())),
-            ForceWrite::Lose | ForceWrite::Fail(_) => {}
+            (WriteKind::Force, End::Done, Some(id), _) => {
+                drop(self.forced.insert(id.to_string(), id.uid.clone()))
+            }
+            _ => {}
         }
-        let is_new = self.written.insert(write);
-        if !is_new {
-            // A mutating webhook has undone the write.
+        // If the same write succeeds twice, a mutating webhook has undone the first.
+        if write.end != End::Done || !self.written.insert((write.kind, write.pod)) {
             self.end_round(incident, context);
         }
-    }
-
-    /// When the next step is due. Other steps follow an answer.
-    pub(super) fn deadline(&self, context: &Context) -> Instant {
-        let of_stage = match &self.stage {
-            Stage::Resting(at) => self.due.before(SURVEY_LEAD).max(*at),
-            Stage::Surveying(..) => self.due,
-            Stage::Writing(round) => context.first_timer([
-                round.confirmation.deadline(),
-                round.valid_until,
-                self.gate.deadline(),
-            ]),
-            Stage::Ending => Instant::NEVER,
-        };
-        context.first_timer([of_stage, self.heartbeat.next_read()])
     }
 }
 
@@ -717,7 +670,7 @@ const fn is_forcible(assessed: &AssessedPod, proof: Proof) -> bool {
 }
 
 /// The commit. It fails if anything has changed on the Node, such as its boot or the host's word that it lives.
-fn commit(node: &Node, incident: &Incident, proof: Proof) -> Call {
+fn commit(node: &Node, incident: &Incident, proof: Proof) -> Write {
     let boot = incident.boot;
     let mut taints = node.taints.clone();
     taints.retain(|taint| BootTaint::of(taint).is_none_or(|own| own.boot() == boot));
@@ -728,7 +681,11 @@ fn commit(node: &Node, incident: &Incident, proof: Proof) -> Call {
         taints.push(BootTaint::Steward(boot).taint());
     }
     let fence = Some(Fence { boot, proof });
-    node.change(NodeChange::Fence { taints, fence })
+    let note = format!(
+        "its pods are forced on the proof {proof:?}, and it gets new ones only after a reset without a clean shutdown"
+    );
+    Write::new(WriteKind::Fence, node.change(NodeChange::Fence { taints, fence }))
+        .then(Event::warning("NodeFenced", note))
 }
 
 /// The Leases to release. The name of a pod is unique only in its namespace. Behind a gate, processes in the host's network

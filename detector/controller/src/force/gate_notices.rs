@@ -80,18 +80,21 @@ impl GateNotices {
         self.due = self.due.map(|_| now);
     }
 
-    /// When [`Self::send`] has work.
-    pub(crate) fn due(&self) -> Instant {
-        self.due
-            .map_or(Instant::NEVER, |due| due.max(self.sent_at + BATCH_PAUSE))
+    /// Sends the notices and the read that are due.
+    pub(crate) fn step(&mut self, context: &mut Context) {
+        if self.is_reading && !self.check.as_ref().is_some_and(|check| check.is_reading(context)) {
+            (self.is_reading, self.due) = (false, Some(context.now));
+        }
+        while self
+            .due
+            .is_some_and(|due| context.reached(due.max(self.sent_at + BATCH_PAUSE)))
+        {
+            self.send(context);
+        }
     }
 
-    /// Sends the notices and the read that are due.
-    pub(crate) fn send(&mut self, context: &mut Context) {
+    fn send(&mut self, context: &mut Context) {
         let now = context.now;
-        if now < self.due() {
-            return;
-        }
         self.sent_at = now;
         let read_at = self.check_pods(context);
         let mut due: Vec<_> = self
@@ -165,11 +168,6 @@ impl GateNotices {
         {
             gated.notice_at = context.now;
         }
-    }
-
-    /// Handles that the read of the check has ended.
-    pub(crate) const fn handle_ended_read(&mut self, now: Instant) {
-        (self.is_reading, self.due) = (false, Some(now));
     }
 }
 

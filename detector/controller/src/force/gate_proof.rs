@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::node::failed_node::FailedNode;
+use crate::context::Context;
+use crate::failure::FailedNode;
+use crate::task::Incident;
 use detector_core::gate::silence_before_vote;
-use detector_core::judge::JudgeRequest;
+use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
 use detector_core::time::Instant;
 use detector_k8s::objects::Node;
@@ -41,9 +42,17 @@ pub(super) enum Poll {
 }
 
 impl GateProof {
-    /// Takes the present state of the Node. A dry run also accepts a gate that only counts.
+    /// Takes the present state of the Node, and the votes. A dry run also accepts a gate that only counts.
     pub(super) fn note(&mut self, node: &FailedNode, context: &Context) {
         let Incident { subject, boot, .. } = node.incident;
+        if let Some(JudgeEvent::GateProven {
+            subject: of,
+            resource_version,
+        }) = &context.judge_event
+            && *of == subject
+        {
+            self.proven_version = Some(resource_version.clone());
+        }
         let record = context.nodes.get(subject).and_then(|node| node.armed_gate(boot));
         let record =
             record.filter(|record| record.terms.mode == Mode::Enforce || context.is_dry_run_on(subject));
@@ -78,8 +87,8 @@ impl GateProof {
             (self.asking, self.given_up_at) = (None, Some(now));
             return Poll::Failed;
         }
-        if now >= *next_at {
-            *next_at = now + ASK_INTERVAL;
+        if context.reached(*next_at) {
+            *next_at = context.after(ASK_INTERVAL).at;
             let (node, boot) = (node.gate_state(), incident.boot);
             context.ask(JudgeRequest::ProveGate { node, boot });
         }
@@ -89,15 +98,5 @@ impl GateProof {
     /// Ends the requests. The next one starts a new wait.
     pub(super) const fn stop(&mut self) {
         self.asking = None;
-    }
-
-    /// Handles that all guards in this version of the Node have voted.
-    pub(super) fn handle_proof(&mut self, resource_version: &str) {
-        self.proven_version = Some(resource_version.to_owned());
-    }
-
-    /// When [`Self::poll`] is due next.
-    pub(super) fn deadline(&self) -> Instant {
-        self.asking.map_or(Instant::NEVER, |(_, next_at)| next_at)
     }
 }

@@ -5,19 +5,21 @@
 
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::purpose::{NodeCall, ReleaseCall};
+use crate::cache::Fresh;
+use crate::context::Context;
+use crate::force::leftovers::Leftovers;
+use crate::queue::{Event, Write};
+use crate::rule::{Rule, Subject};
 use crate::schedule::{self, RETRY, SLOW_TURN};
+use crate::task::{Incident, Moment};
 use detector_core::identity::{BootId, MemberId};
-use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::WriteKind;
 use detector_k8s::change::NodeChange;
 use detector_k8s::objects::fence::{BootTaint, FenceRequest};
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{Node, Taint};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// A fenced boot must be heard for this time before its reboot is asked for. The first packets after a reboot can count
 /// for the old boot.
@@ -25,7 +27,7 @@ const HEARD_FOR: Duration = Duration::from_secs(10);
 
 /// The writes, in the order in which they are done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReleaseWrite {
+enum ReleaseWrite {
     /// Remove a taint `out-of-service` that is wrong by now. Kubernetes would force pods of a living boot.
     Untaint,
     /// End the request for a fence, as somebody would cut the power of a healthy host.
@@ -36,132 +38,117 @@ pub(crate) enum ReleaseWrite {
     Unfence,
 }
 
-/// This steward's work on the records that a forced move has left on one Node.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Release {
-    /// The next write, and when it is due.
-    next: Option<(ReleaseWrite, Instant)>,
-    is_busy: bool,
-    /// Number of calls that were sent for it.
-    tries: u32,
-    /// Whether the last list has shown that no detach is under way.
-    are_volumes_gone: bool,
+/// The kinds of these writes.
+const KINDS: [WriteKind; 2] = [WriteKind::FenceWanted, WriteKind::Unfence];
+
+/// The next write.
+#[derive(Debug)]
+struct Next {
+    write: ReleaseWrite,
+    /// When it is due. The end of the fence needs a list of the attachments that is requested after this moment.
+    due: Moment,
+    /// Number of such lists.
+    lists: u32,
     has_told_of_volumes: bool,
 }
 
-impl Release {
-    /// Sends the call that is due. Without `may_unfence`, the annotation stays for now.
-    pub(super) fn step(&mut self, may_unfence: bool, incident: &Incident, context: &mut Context) {
-        if self.is_busy {
-            return;
+/// The rule that removes the records which a forced move has left on one Node.
+#[derive(Debug, Default)]
+pub(crate) struct Release {
+    leftovers: Leftovers,
+    next: Option<Next>,
+}
+
+impl Rule for Release {
+    fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+        let member = subject.incident.subject;
+        if !may_write(member, context) {
+            return false;
         }
-        let node = context
+        self.leftovers.step(subject, context);
+        let (incident, task) = (&subject.incident, context.task(&subject.incident));
+        if context.queue.is_writing(task, &KINDS) {
+            return true;
+        }
+        let write = context
             .nodes
-            .get(incident.subject)
-            .filter(|_| may_write(incident.subject, context));
-        let Some((node, write)) =
-            node.and_then(|node| Some((node, next_write(node, incident.subject, context)?)))
-        else {
-            *self = Self::default();
-            return;
+            .get(member)
+            .and_then(|node| next_write(node, member, context));
+        if self.next.take_if(|next| Some(next.write) != write).is_some() {
+            context.queue.take_ended(task, &KINDS);
+        }
+        let Some(write) = write else {
+            return false;
         };
         let wait = if write == ReleaseWrite::AskForReboot {
             HEARD_FOR
         } else {
             Duration::ZERO
         };
-        if self.next.is_none_or(|(next, _)| next != write) {
-            *self = Self {
-                next: Some((write, context.now + wait + SLOW_TURN * context.rank)),
-                ..Self::default()
+        let next = self.next.get_or_insert(Next {
+            write,
+            due: context.moment() + wait + SLOW_TURN * context.rank,
+            lists: 0,
+            has_told_of_volumes: false,
+        });
+        let is_due = match write {
+            ReleaseWrite::Unfence if self.leftovers.keeps_fence() => {
+                // The pods that are deleted now may start a detach.
+                next.due.call = context.moment().call;
+                false
+            }
+            ReleaseWrite::Unfence => next.are_volumes_gone(incident, context),
+            _ => context.reached(next.due.at),
+        };
+        if let Some(node) = context.nodes.get(member).filter(|_| is_due) {
+            let call = node.change(change(write, node, member, context));
+            let write = match write {
+                ReleaseWrite::Untaint | ReleaseWrite::Withdraw => Write::new(WriteKind::Unfence, call),
+                ReleaseWrite::Unfence => Write::new(WriteKind::Unfence, call).then(Event::normal("NodeUnfenced", "it runs a new boot")),
+                ReleaseWrite::AskForReboot => Write::new(WriteKind::FenceWanted, call).then(Event::alarm(
+                    "FencedHostIsBack",
+                    "it is heard again, but it was fenced: reset it, as a clean shutdown could write to its old volumes",
+                )),
             };
+            return context.ensure(incident, write);
         }
-        if context.now < self.due() && !self.are_volumes_gone {
-            return;
-        }
-        if write == ReleaseWrite::Unfence && !may_unfence {
-            // The pods that are deleted now may start a detach.
-            self.are_volumes_gone = false;
-            return;
-        }
-        let (call, purpose) = if write == ReleaseWrite::Unfence && !std::mem::take(&mut self.are_volumes_gone)
-        {
-            (
-                Call::Read(Read::Attachments {
-                    node: node.name.clone(),
-                }),
-                ReleaseCall::ListAttachments,
-            )
-        } else {
-            (
-                node.change(change(write, node, incident.subject, context)),
-                ReleaseCall::Write(write),
-            )
+        false
+    }
+}
+
+impl Next {
+    /// Lists the attachments if that is due. Returns whether an answer has just shown that no detach is under way.
+    fn are_volumes_gone(&mut self, incident: &Incident, context: &mut Context) -> bool {
+        let (node, fresh) = (incident.node.clone(), Fresh::After(self.due));
+        let Some(reading) = context.read(
+            &Read::Attachments { node },
+            fresh,
+            Some(WriteKind::Unfence),
+            incident,
+        ) else {
+            return false;
         };
-        (self.is_busy, self.tries) = (true, self.tries.saturating_add(1));
-        self.next = Some((write, context.now + schedule::retry_pause(self.tries).max(RETRY)));
-        context.send(incident, None, call, NodeCall::Release(purpose));
-    }
-
-    /// Handles the answer to a call. The new state of the Node is already stored.
-    pub(crate) fn handle_answer(
-        &mut self,
-        call: ReleaseCall,
-        outcome: Outcome,
-        incident: &Incident,
-        context: &mut Context,
-    ) {
-        self.is_busy = false;
-        let Outcome::Done(answer) = outcome else {
-            return;
+        self.lists = self.lists.saturating_add(1);
+        self.due = context.after(schedule::retry_pause(self.lists).max(RETRY));
+        let Some(Answer::Attachments(attachments)) = reading.outcome.answer() else {
+            return false;
         };
-        match (call, answer) {
-            (ReleaseCall::ListAttachments, Answer::Attachments(attachments)) => {
-                let ending = attachments.iter().find(|attachment| attachment.is_ending);
-                self.are_volumes_gone = ending.is_none();
-                if let Some(attachment) =
-                    ending.filter(|_| !std::mem::replace(&mut self.has_told_of_volumes, true))
-                {
-                    let note = format!(
-                        "it has rebooted, and gets pods when the volume {} is detached",
-                        attachment.volume
-                    );
-                    context.create_event(incident, true, "FenceKept", note);
-                }
-            }
-            (ReleaseCall::Write(ReleaseWrite::AskForReboot), _) => {
-                let note = "it is heard again, but it was fenced: reset it, as a clean shutdown could write to its old volumes";
-                context.alarm(format!("{}: {note}", incident.node));
-                context.create_event(incident, true, "FencedHostIsBack", note.to_owned());
-            }
-            (ReleaseCall::Write(ReleaseWrite::Unfence), _) => {
-                context.create_event(
-                    incident,
-                    false,
-                    "NodeUnfenced",
-                    String::from("it runs a new boot"),
-                );
-            }
-            (
-                ReleaseCall::Write(ReleaseWrite::Untaint | ReleaseWrite::Withdraw)
-                | ReleaseCall::ListAttachments,
-                _,
-            ) => {}
+        let Some(ending) = attachments.iter().find(|attachment| attachment.is_ending) else {
+            return true;
+        };
+        if !std::mem::replace(&mut self.has_told_of_volumes, true) {
+            let note = format!(
+                "it has rebooted, and gets pods when the volume {} is detached",
+                ending.volume
+            );
+            context.create_event(incident, Event::warning("FenceKept", note));
         }
-    }
-
-    fn due(&self) -> Instant {
-        self.next.map_or(Instant::NEVER, |(_, at)| at)
-    }
-
-    /// When the next call is due.
-    pub(super) fn deadline(&self, context: &Context) -> Instant {
-        context.timer(self.due())
+        false
     }
 }
 
 /// Without the option, the admission policies allow none of these writes.
-pub(super) fn may_write(subject: MemberId, context: &Context) -> bool {
+fn may_write(subject: MemberId, context: &Context) -> bool {
     context.config.settings.force.is_some() && !context.is_dry_run_on(subject)
 }
 

@@ -3,5 +3,4 @@
 pub mod budget;
 pub mod history;
 pub(crate) mod history_store;
-pub(crate) mod ownership;
 pub(crate) mod store;

@@ -5,48 +5,34 @@
 //!
 //! No endpoint is patched before its pod and its namespace are known not to have opted out, however long these reads take.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
-use crate::context::{Context, Incident};
+use crate::context::Context;
 use crate::pods::NodePods;
 use crate::pods::facts::PodFacts;
-use crate::purpose::NodeCall;
+use crate::queue::Write;
+use crate::queue::retry::End;
 use crate::schedule;
 use crate::stores::slices::SliceKey;
-use detector_core::profile::WRITE_TIMEOUT;
+use crate::task::Incident;
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::Endpoint;
-use detector_k8s::reply::Outcome;
 
 /// Patches go on for this time after the last mark, until the controller has seen the marks.
 const AFTER_MARKS: Duration = Duration::from_secs(2);
 
-/// Pause before the second patch of an EndpointSlice. It doubles with each further one, up to [`WRITE_TIMEOUT`].
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-
 /// Shortest pause before the pods are listed again, because their opt-outs are still unknown.
 const LIST_PAUSE: Duration = Duration::from_secs(1);
-
-/// The patches of one EndpointSlice.
-#[derive(Clone, Debug, Default)]
-struct SlicePatches {
-    /// No patch starts before this time. [`Instant::NEVER`]: one is in flight.
-    next_at: Instant,
-    answers: u32,
-    /// Number of failed patches in a row.
-    failures: u32,
-    /// Whether the API server has refused a patch with `serving`.
-    is_serving_refused: bool,
-}
 
 /// The patches for one node in remediation.
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointPatches {
     until: Instant,
-    slices: BTreeMap<SliceKey, SlicePatches>,
+    /// The EndpointSlices for which the API server has refused a patch with `serving`.
+    without_serving: BTreeSet<SliceKey>,
     /// UIDs of the pods that were found to allow remediation. They stay here while the facts are read anew.
     open_pods: BTreeSet<String>,
     /// While the opt-outs are unknown: when the next list is due, and the number of such lists so far.
@@ -58,7 +44,7 @@ impl EndpointPatches {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             until: now + AFTER_MARKS,
-            slices: BTreeMap::new(),
+            without_serving: BTreeSet::new(),
             open_pods: BTreeSet::new(),
             next_list: Some((now + LIST_PAUSE, 0)),
         }
@@ -79,10 +65,10 @@ impl EndpointPatches {
         self.prolong(context.now);
         if facts.knows_opt_outs() {
             self.next_list = None;
-        } else if must_list && context.now >= due && !facts.is_listing() {
+        } else if context.reached(due) && must_list && !facts.is_listing() {
             facts.list(incident, context);
             let pause = schedule::retry_pause(lists).max(LIST_PAUSE);
-            self.next_list = Some((context.now + pause, lists.saturating_add(1)));
+            self.next_list = Some((context.after(pause).at, lists.saturating_add(1)));
         }
     }
 
@@ -107,12 +93,20 @@ impl EndpointPatches {
         let mut calls = Vec::new();
         for slice in context.slices.on(&incident.node) {
             let key = (slice.namespace.clone(), slice.name.clone());
-            let patches = self.slices.entry(key.clone()).or_default();
-            if context.now < patches.next_at || spared.contains(&key) || (patches.answers > 0 && !may_repeat)
+            let name = format!("{}/{}", slice.namespace, slice.name);
+            let last = context
+                .queue
+                .last(context.task(incident), WriteKind::Slice, &name);
+            if last.is_some_and(|last| last.end == End::Refused) {
+                self.without_serving.insert(key.clone());
+            }
+            if !context.is_due(incident, WriteKind::Slice, &name)
+                || spared.contains(&key)
+                || (last.is_some() && !may_repeat)
             {
                 continue;
             }
-            let with_serving = !patches.is_serving_refused;
+            let with_serving = !self.without_serving.contains(&key);
             let serves = |endpoint: &Endpoint| {
                 let is_open = endpoint.pod.as_ref().map_or_else(
                     || pods.facts.survey.is_open(&slice.namespace),
@@ -122,7 +116,6 @@ impl EndpointPatches {
             };
             let positions = context.slices.positions(slice, &incident.node, serves);
             if !positions.is_empty() {
-                patches.next_at = Instant::NEVER;
                 let call = Call::Slice {
                     namespace: slice.namespace.clone(),
                     name: slice.name.clone(),
@@ -135,36 +128,8 @@ impl EndpointPatches {
         }
         for (key, call) in calls {
             context.slices.start_patching(&key);
-            let guard = incident.guard(RequiredVerdict::NeedsRemediation, Instant::NEVER);
-            context.send(incident, Some(guard), call, NodeCall::PatchSlice(key));
+            let precondition = incident.requires(RequiredVerdict::NeedsRemediation, Instant::NEVER);
+            context.ensure(incident, Write::new(WriteKind::Slice, call).only_if(precondition));
         }
-    }
-
-    /// Handles the end of a patch.
-    pub(crate) fn handle_answer(&mut self, slice: &SliceKey, outcome: &Outcome, now: Instant) {
-        let Some(patches) = self.slices.get_mut(slice) else {
-            return;
-        };
-        let pause = match outcome {
-            Outcome::Refused(_) if !patches.is_serving_refused => {
-                patches.is_serving_refused = true;
-                Duration::ZERO
-            }
-            Outcome::Done(_) | Outcome::Conflict => {
-                patches.failures = 0;
-                (FIRST_PAUSE * (1 << patches.answers.min(8))).min(WRITE_TIMEOUT)
-            }
-            Outcome::Refused(_) | Outcome::Missing | Outcome::GaveUp(_) | Outcome::Stale => {
-                patches.failures = patches.failures.saturating_add(1);
-                schedule::retry_pause(patches.failures).max(WRITE_TIMEOUT)
-            }
-        };
-        (patches.next_at, patches.answers) = (now + pause, patches.answers.saturating_add(1));
-    }
-
-    /// When the next pause ends.
-    pub(crate) fn deadline(&self, context: &Context) -> Instant {
-        let patches = self.slices.values().map(|patches| patches.next_at);
-        context.first_timer(patches.chain(self.next_list.map(|(due, _)| due)))
     }
 }

@@ -4,20 +4,22 @@
 //! A leader that was only paused works on for some seconds beside its successor. So a Lease is released only after a
 //! confirmation, and only in the version that was read after the verdict: a living holder renews it every few seconds.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
+use crate::cache::Fresh;
 use crate::context::Context;
-use crate::node::failed_node::FailedNode;
-use crate::purpose::NodeCall;
+use crate::failure::FailedNode;
+use crate::force::release_lease;
 use crate::schedule::{self, RETRY};
+use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
-use detector_k8s::objects::lease::LeaseName;
-use detector_k8s::read::Answer;
-use detector_k8s::read::Read;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
+
+const KIND: WriteKind = WriteKind::Lease;
 
 /// A Lease must be unchanged for this time. Leaders of Kubernetes renew theirs every 2 s.
 const RENEWAL_WAIT: Duration = Duration::from_millis(2_500);
@@ -25,92 +27,60 @@ const RENEWAL_WAIT: Duration = Duration::from_millis(2_500);
 /// The Leases of one dead node.
 #[derive(Clone, Debug)]
 pub(crate) enum NodeLeases {
-    /// They are listed at this time.
-    Unread(Instant),
-    /// The list is on its way.
-    Reading,
-    /// The node held these at `read_at`, and they are not released yet.
-    Held {
-        leases: BTreeMap<LeaseName, HeldLease>,
-        read_at: Instant,
-    },
-}
-
-/// A Lease that is to be released.
-#[derive(Clone, Debug)]
-pub(crate) struct HeldLease {
-    resource_version: String,
-    /// No release starts before this time. [`Instant::NEVER`]: one is in flight.
-    retry_at: Instant,
-    failures: u32,
-}
-
-impl Default for NodeLeases {
-    fn default() -> Self {
-        Self::Unread(Instant(0))
-    }
+    /// They are listed after this moment. None: after the next step.
+    Unread(Option<Moment>),
+    /// The node held these at `read_at`.
+    Held { leases: Vec<Lease>, read_at: Instant },
 }
 
 impl NodeLeases {
-    /// Lists the Leases, if that is due.
-    pub(crate) fn read(&mut self, node: &FailedNode, context: &mut Context) {
-        if !context.config.settings.release_leases.is_empty() && context.now >= self.read_at() {
-            *self = Self::Reading;
-            context.send(
-                &node.incident,
-                None,
-                Call::Read(Read::Leases),
-                NodeCall::ListLeases,
-            );
-        }
+    /// Cancels their calls, and forgets what was read.
+    pub(crate) fn restart(&mut self, incident: &Incident, context: &mut Context) {
+        context
+            .queue
+            .cancel(context.task(incident), |kind, _| kind == KIND);
+        context.stop_reading(incident, |read, _| *read == Read::Leases);
+        *self = Self::Unread(None);
     }
 
-    /// When the Leases are listed.
-    pub(crate) const fn read_at(&self) -> Instant {
-        match self {
-            Self::Unread(at) => *at,
-            Self::Reading | Self::Held { .. } => Instant::NEVER,
-        }
-    }
-
-    /// Handles the answer to the list.
-    pub(crate) fn handle_list(&mut self, outcome: Outcome, node: &FailedNode, context: &mut Context) {
-        let listed = match outcome {
-            Outcome::Done(Answer::Leases(listed)) => listed,
+    /// Finds the Leases that the node holds, unless they are known.
+    pub(crate) fn read(&mut self, incident: &Incident, context: &mut Context) {
+        let (Self::Unread(due), false) = (&mut *self, context.config.settings.release_leases.is_empty())
+        else {
+            return;
+        };
+        let fresh = Fresh::After(*due.get_or_insert(context.moment()));
+        let Some(reading) = context.read(&Read::Leases, fresh, Some(KIND), incident) else {
+            return;
+        };
+        let listed = match &reading.outcome {
+            Outcome::Done(Answer::Leases(listed)) => &listed[..],
             Outcome::Refused(reason) => {
                 context.alarm(format!("cannot list the Leases, so none is released: {reason}"));
-                Vec::new()
+                &[]
             }
             Outcome::Done(_) | Outcome::Conflict | Outcome::Missing | Outcome::GaveUp(_) | Outcome::Stale => {
-                *self = Self::Unread(context.now + RETRY);
+                *due = Some(context.after(RETRY));
                 return;
             }
         };
-        let object = context.nodes.get(node.incident.subject);
+        let object = context.nodes.get(incident.subject);
         let leases = listed
-            .into_iter()
+            .iter()
             .filter(|lease| {
                 context.config.settings.release_leases.contains(&lease.id) && !lease.is_coordinated
             })
-            .filter(|lease| object.is_some_and(|object| lease.is_held_by(object.host_names())))
-            .map(|lease| {
-                let held = HeldLease {
-                    resource_version: lease.resource_version,
-                    retry_at: Instant(0),
-                    failures: 0,
-                };
-                (lease.id, held)
-            });
+            .filter(|lease| object.is_some_and(|object| lease.is_held_by(object.host_names())));
         *self = Self::Held {
-            leases: leases.collect(),
-            read_at: context.now,
+            leases: leases.cloned().collect(),
+            read_at: reading.arrived_at,
         };
     }
 
-    /// When a confirmation is needed. An announced reboot delays nothing, as the holder does not survive it.
-    pub(crate) fn confirmation_due(&self, node: &FailedNode, context: &Context) -> Instant {
+    /// Whether a release waits only for a confirmation. An announced reboot delays nothing, as the holder does not survive it.
+    pub(crate) fn may_release(&self, node: &FailedNode, context: &Context) -> bool {
         let Self::Held { leases, read_at } = self else {
-            return Instant::NEVER;
+            return false;
         };
         let profile = &context.config.profile;
         let due = schedule::confirmation_due(
@@ -120,63 +90,19 @@ impl NodeLeases {
             node.longest_silence,
             None,
         );
-        let first = leases.values().map(|lease| lease.retry_at).min();
-        first
-            .unwrap_or(Instant::NEVER)
-            .max(due)
-            .max(*read_at + RENEWAL_WAIT)
+        leases
+            .iter()
+            .any(|lease| context.is_due(&node.incident, KIND, &lease.id.to_string()))
+            && context.reached(due.max(*read_at + RENEWAL_WAIT))
+            && !context.is_quorum_reduced(node.incident.subject)
     }
 
     /// Releases the Leases that are due. A confirmation allows this until `not_after`.
-    pub(crate) fn release(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
-        let is_due = context.now >= self.confirmation_due(node, context);
-        let Self::Held { leases, .. } = self else {
-            return;
-        };
-        for (name, lease) in leases {
-            if is_due && context.now >= lease.retry_at {
-                lease.retry_at = Instant::NEVER;
-                let call = Call::ReleaseLease {
-                    lease: name.clone(),
-                    resource_version: lease.resource_version.clone(),
-                };
-                let guard = node.incident.guard(RequiredVerdict::Dead, not_after);
-                context.send(
-                    &node.incident,
-                    Some(guard),
-                    call,
-                    NodeCall::ReleaseLease(name.clone()),
-                );
-            }
-        }
-    }
-
-    /// Handles the answer to a release.
-    pub(crate) fn handle_release(
-        &mut self,
-        name: &LeaseName,
-        outcome: &Outcome,
-        node: &FailedNode,
-        context: &mut Context,
-    ) {
-        let Self::Held { leases, .. } = self else {
-            return;
-        };
-        match outcome {
-            Outcome::Done(_) => {
-                leases.remove(name);
-                let note = format!("the Lease {name} was held on this node, and is released");
-                context.create_event(&node.incident, true, "LeaseReleased", note);
-            }
-            // After a conflict, the holder lives or has a successor.
-            Outcome::Conflict | Outcome::Missing | Outcome::Refused(_) => {
-                leases.remove(name);
-            }
-            Outcome::GaveUp(_) | Outcome::Stale => {
-                if let Some(lease) = leases.get_mut(name) {
-                    lease.failures = lease.failures.saturating_add(1);
-                    lease.retry_at = context.now + schedule::retry_pause(lease.failures);
-                }
+    pub(crate) fn release(&self, not_after: Instant, incident: &Incident, context: &mut Context) {
+        if let Self::Held { leases, .. } = self {
+            for lease in leases {
+                let precondition = incident.requires(RequiredVerdict::Dead, not_after);
+                context.ensure(incident, release_lease(lease).only_if(precondition));
             }
         }
     }

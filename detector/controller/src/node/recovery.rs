@@ -5,16 +5,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::context::Context;
+use crate::failure::FailedNode;
 use crate::force;
 use crate::incident::Step;
 use crate::ledger::store::LedgerChange;
-use crate::node::failed_node::FailedNode;
-use crate::pods::facts::PodFacts;
-use crate::schedule;
+use crate::queue::Event;
+use crate::queue::retry::End;
+use crate::schedule::{self, RETRY};
+use crate::taints::{self, TaintChange};
+use crate::task::{Incident, Moment};
 use detector_core::identity::MemberId;
 use detector_core::profile::{FLAP_MEMORY, RETURN_HOLD_MAX_FACTOR, RETURN_ROUNDS};
 use detector_core::time::Instant;
+use detector_k8s::call::WriteKind;
 use detector_k8s::objects::OwnTaint;
+use detector_k8s::read::Read;
 
 /// The endpoints are checked this long after the taint was removed. By then, a living kubelet has set its
 /// pods to ready, and the EndpointSlice controller has done the same with their endpoints.
@@ -61,7 +66,7 @@ pub(crate) struct Recovery {
     /// When the last healthy round came that the recovery needs.
     recovered_at: Option<Instant>,
     /// When the endpoints are checked. Set when the taint has been removed.
-    check_endpoints_at: Option<Instant>,
+    check_endpoints_at: Option<Moment>,
 }
 
 impl Recovery {
@@ -82,52 +87,69 @@ impl Recovery {
     }
 
     /// Does the next step: it removes the taint, then the ledger entry, and later checks the endpoints.
-    pub(crate) fn step(&mut self, node: &mut FailedNode, pods: &mut PodFacts, context: &mut Context) {
+    pub(crate) fn step(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
         let is_gone = context.is_gone(subject);
         let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at)) else {
             return;
         };
-        if context.now < schedule::turn_at(recovered_at, context.rank) {
+        if !context.reached(schedule::turn_at(recovered_at, context.rank)) {
             return;
         }
         if context.nodes.has_taint(subject, OwnTaint::Dead) && !is_gone {
-            if !node.is_busy && !force::keeps_taint(subject, context) {
-                node.is_busy = context.remove_taint(&node.incident, OwnTaint::Dead);
+            if !force::keeps_taint(subject, context) {
+                taints::write(
+                    (OwnTaint::Dead, TaintChange::Remove),
+                    None,
+                    &node.incident,
+                    context,
+                );
             }
         } else if context.ledger.get(subject).is_some() && !context.ledger.is_busy(subject) {
             context.ledger.queue(subject, LedgerChange::Remove);
-        } else if self.check_endpoints_at.is_some_and(|at| context.now >= at) {
+        } else if self.check_endpoints_at.is_some_and(|due| context.reached(due.at)) {
             if is_gone {
                 // Its pods cannot become ready again.
                 self.check_endpoints_at = None;
             } else {
-                self.check_endpoints(node, pods, context);
+                self.check_endpoints(&node.incident, context);
             }
         }
     }
 
-    /// Handles the removal of the taint.
-    pub(crate) fn handle_removed_taint(&mut self, node: &FailedNode, context: &mut Context) {
-        self.check_endpoints_at = Some(context.now + CHECK_ENDPOINTS_AFTER);
-        context.record(&node.incident, Step::Returned, context.now);
-        let note = String::from("its observers hear it again: the taint is removed");
-        context.create_event(&node.incident, false, "NodeReturned", note);
+    /// Records the return of the node, if this steward has just removed the taint.
+    pub(crate) fn observe(&mut self, incident: &Incident, context: &mut Context) {
+        let (task, kind) = (context.task(incident), WriteKind::Untaint);
+        if context
+            .queue
+            .last(task, kind, &incident.node)
+            .is_some_and(|last| last.end == End::Done)
+        {
+            context.queue.take_ended(task, &[kind]);
+            self.check_endpoints_at = Some(context.after(CHECK_ENDPOINTS_AFTER));
+            context.record(incident, Step::Returned);
+            let note = "its observers hear it again: the taint is removed";
+            context.create_event(incident, Event::normal("NodeReturned", note));
+        }
     }
 
     /// Raises an alarm if pods are ready and their endpoints are not. Stewards cannot repair this: only the
     /// EndpointSlice controller may set an endpoint to ready.
-    fn check_endpoints(&mut self, node: &FailedNode, pods: &mut PodFacts, context: &mut Context) {
-        let unready = context.slices.unready_pods(&node.incident.node);
-        let Some(listed) = pods.take_list() else {
-            if unready.is_empty() {
-                self.check_endpoints_at = None;
-            } else {
-                pods.list(&node.incident, context);
-            }
+    fn check_endpoints(&mut self, incident: &Incident, context: &mut Context) {
+        let unready = context.slices.unready_pods(&incident.node);
+        self.check_endpoints_at.take_if(|_| unready.is_empty());
+        let Some(list) = context.poll(
+            &mut self.check_endpoints_at,
+            &Read::pods_on(&incident.node),
+            None,
+            incident,
+        ) else {
             return;
         };
-        self.check_endpoints_at = None;
+        let Some(listed) = list.pods() else {
+            self.check_endpoints_at = Some(context.after(RETRY));
+            return;
+        };
         let missing: Vec<String> = listed
             .iter()
             .filter(|pod| pod.ready && !pod.terminating && unready.contains(&pod.id.uid))
@@ -138,15 +160,8 @@ impl Recovery {
                 "the node is back, but endpoints of these pods are not ready: {}",
                 missing.join(", ")
             );
-            context.alarm(format!("{}: {note}", node.incident.node));
-            context.create_event(&node.incident, true, "EndpointsMissing", note);
+            context.create_event(incident, Event::alarm("EndpointsMissing", note));
         }
-    }
-
-    /// When the recovery continues.
-    pub(crate) fn deadline(&self, context: &Context) -> Instant {
-        let turn = self.recovered_at.map(|at| schedule::turn_at(at, context.rank));
-        context.first_timer([turn, self.check_endpoints_at].into_iter().flatten())
     }
 }
 

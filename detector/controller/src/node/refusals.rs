@@ -17,11 +17,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
+use crate::context::Context;
+use crate::failure::FailedNode;
 use crate::incident::Step;
-use crate::node::failed_node::FailedNode;
 use crate::pods::NodePods;
 use crate::stores::slices::reused_in;
+use crate::task::Incident;
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{RENEWAL, RefusalScope, RefusedAddress, is_private};
 use detector_core::time::Instant;
@@ -46,7 +47,7 @@ struct DeadPod {
 #[derive(Clone, Debug)]
 struct ToldList {
     addresses: Vec<RefusedAddress>,
-    at: Instant,
+    renew_at: Instant,
     /// Whether it was sent. A dry run only records it.
     is_sent: bool,
 }
@@ -112,12 +113,11 @@ impl NodeRefusals {
         let Some(end_after) = context.config.settings.end_connections_after else {
             return;
         };
-        let silence = context.now.since(node.failed_at);
-        if !node.is_dead() || silence >= TCP_GIVES_UP {
+        if !node.is_dead() || context.reached(node.failed_at + TCP_GIVES_UP) {
             self.end(&node.incident, context);
             return;
         }
-        if context.now < context.stale_until {
+        if !context.reached(context.stale_until) {
             // The node may be back, and agents would keep this list for long if this steward died next.
             return;
         }
@@ -138,9 +138,10 @@ impl NodeRefusals {
         } else {
             context.last_endpoints(&node.incident.node).pods
         };
+        let may_end = context.reached(node.failed_at + end_after);
         let refused = self.addresses.iter().filter_map(|(&address, uid)| {
             let pod = self.pods.get(uid)?;
-            let scope = if pod.serves_webhook || (silence >= end_after && (pod.is_replaced || is_lost)) {
+            let scope = if pod.serves_webhook || (may_end && (pod.is_replaced || is_lost)) {
                 RefusalScope::All
             } else {
                 RefusalScope::New
@@ -165,7 +166,7 @@ impl NodeRefusals {
         let has_changed = told.map_or(!addresses.is_empty(), |told| {
             told.addresses != addresses || told.is_sent != sends
         });
-        let is_old = sends && told.is_some_and(|told| context.now >= told.at + RENEWAL);
+        let is_old = sends && told.is_some_and(|told| context.reached(told.renew_at));
         if !has_changed && !is_old {
             return;
         }
@@ -178,7 +179,7 @@ impl NodeRefusals {
                 ended: ended.count(),
                 enforced: sends,
             };
-            context.record(incident, step, context.now);
+            context.record(incident, step);
         }
         if sends || has_sent {
             context.ask(JudgeRequest::SendRefusalList {
@@ -188,26 +189,10 @@ impl NodeRefusals {
                 addresses: if sends { addresses.clone() } else { Vec::new() },
             });
         }
-        self.told = (!addresses.is_empty()).then_some(ToldList {
+        self.told = (!addresses.is_empty()).then(|| ToldList {
             addresses,
-            at: context.now,
+            renew_at: context.after(RENEWAL).at,
             is_sent: sends,
         });
-    }
-
-    /// When the agents must be told something next.
-    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
-        if context.now < context.stale_until {
-            return context.stale_until;
-        }
-        let (Some(told), Some(end_after)) = (&self.told, context.config.settings.end_connections_after)
-        else {
-            return Instant::NEVER;
-        };
-        context.first_timer([
-            told.at + RENEWAL,
-            node.failed_at + end_after,
-            node.failed_at + TCP_GIVES_UP,
-        ])
     }
 }

@@ -3,21 +3,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::context::{Context, Incident};
+use crate::context::Context;
 use crate::incident::{ObserverVote, Step};
 use crate::ledger::budget;
 use crate::node::NodeRemediation;
 use crate::node::recovery::Deaths;
+use crate::rule::Subject;
+use crate::rules::Rules;
+use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, ObserverReport};
 use detector_core::time::{Instant, nanos};
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
-/// The remediations of all nodes.
+/// The remediations of all nodes, and the rules that run beside them.
 #[derive(Debug, Default)]
 pub(crate) struct Remediations {
     by_member: BTreeMap<MemberId, NodeRemediation>,
+    pub(crate) rules: Rules,
+    /// When the next step of each member is due.
+    timers: BTreeMap<MemberId, Instant>,
     /// The members to check again.
     dirty: BTreeSet<MemberId>,
     deaths: Deaths,
@@ -53,11 +59,9 @@ impl Remediations {
         self.by_member.contains_key(&subject)
     }
 
-    /// When the next remediation must be checked.
+    /// When the next member must be checked.
     pub(crate) fn deadline(&self) -> Instant {
-        let deadlines = self.by_member.values();
-        let deadlines = deadlines.map(|remediation| remediation.deadline);
-        deadlines.min().unwrap_or(Instant::NEVER)
+        self.timers.values().copied().min().unwrap_or(Instant::NEVER)
     }
 
     /// Schedules the remediation of a member to be checked, and returns it for a change.
@@ -66,10 +70,9 @@ impl Remediations {
         self.by_member.get_mut(&subject)
     }
 
-    /// Schedules the remediations that are due.
+    /// Schedules the members that are due.
     pub(crate) fn touch_due(&mut self, now: Instant) {
-        let due = self.by_member.iter();
-        let due = due.filter(|(_, remediation)| remediation.deadline <= now);
+        let due = self.timers.iter().filter(|(_, at)| **at <= now);
         self.dirty.extend(due.map(|(&subject, _)| subject));
     }
 
@@ -78,24 +81,39 @@ impl Remediations {
         self.dirty.extend(self.by_member.keys());
     }
 
+    /// Schedules all members for which a rule runs.
+    pub(crate) fn touch_rules(&mut self) {
+        self.dirty.extend(self.rules.members());
+    }
+
     /// Whether no remediation is scheduled.
     pub(crate) fn is_idle(&self) -> bool {
         self.dirty.is_empty()
     }
 
-    /// Continues the scheduled remediations as far as possible.
+    /// Runs the remediation and the rules of each scheduled member.
     pub(crate) fn advance(&mut self, context: &mut Context) {
-        for subject in std::mem::take(&mut self.dirty) {
-            let Some(remediation) = self.by_member.get_mut(&subject) else {
-                continue;
-            };
-            remediation.step(context);
-            if remediation.is_over(context) {
-                context.cancel_all(subject);
-                self.by_member.remove(&subject);
-            } else {
-                remediation.update_deadline(context);
+        for member in std::mem::take(&mut self.dirty) {
+            let incident = self.incident_of(member, context);
+            let mut remediation = self.by_member.get_mut(&member);
+            if let Some(remediation) = &mut remediation {
+                remediation.step(context);
+                if std::mem::take(&mut remediation.node.has_restarted) {
+                    self.rules.end_failure(&incident, context);
+                }
             }
+            let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
+            let mut subject = Subject { incident, failure };
+            let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
+            if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
+                self.by_member.remove(&member);
+                context.stop(&incident);
+                self.rules.end_failure(&incident, context);
+            }
+            match context.take_timer() {
+                Instant::NEVER => self.timers.remove(&member),
+                at => self.timers.insert(member, at),
+            };
         }
     }
 
@@ -203,7 +221,9 @@ impl Remediations {
         // remediation at once.
         let may_read = self.count_open_lists() < budget::limit(context.size.members);
         if let Some(remediation) = self.by_member.get_mut(&subject) {
-            context.record(&remediation.node.incident, Step::Suspected, at);
+            context
+                .queue
+                .record(&remediation.node.incident, Step::Suspected, at);
             if may_read {
                 remediation.prefetch(context);
             }
@@ -266,12 +286,14 @@ impl Remediations {
             // Nothing is suspected. The reason may be one observer alone, so the log names it.
             if heard_by.is_some() {
                 let incident = context.incident(incident.unwrap_or_default(), *subject, *boot);
-                context.record(&incident, step, *at);
+                context.queue.record(&incident, step, *at);
             }
             return;
         };
         if old_boot.is_some_and(|old_boot| !needs_remediation || old_boot != *boot) {
-            context.record(&remediation.node.incident, Step::Revoked, *at);
+            context
+                .queue
+                .record(&remediation.node.incident, Step::Revoked, *at);
         }
         if *verdict == Verdict::Dead && before != Some(Verdict::Dead) {
             self.deaths.note(*subject, *at);
@@ -282,7 +304,7 @@ impl Remediations {
             boot: *boot,
             ..remediation.node.incident.clone()
         };
-        context.record(&incident, step, *at);
+        context.queue.record(&incident, step, *at);
     }
 
     /// Handles that the budget has no place for this member. The next change of the ledger may free one.

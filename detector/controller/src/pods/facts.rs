@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use crate::api::RequestId;
-use crate::cache::{Fresh, Reader};
-use crate::context::{Context, Incident};
+use crate::cache::Fresh;
+use crate::context::Context;
 use crate::decide::policy::NamespacePolicy;
 use crate::decide::survey::Survey;
-use crate::purpose::NodeCall;
+use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::WriteKind;
 use detector_k8s::objects::Pod;
-use detector_k8s::read::{Answer, Read};
-use detector_k8s::reply::Outcome;
+use detector_k8s::read::Read;
 
 /// An older list starts no work. A list from the time of the suspicion gets old if the node waits for the
 /// budget or for the API server.
@@ -21,12 +19,15 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// A survey reuses answers that arrived this long before its list. A user may opt out, or change a Deployment, at any time.
 pub(super) const ANSWER_VALID: Duration = Duration::from_secs(5);
 
+/// The kind of write that stalls while these reads fail.
+const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
+
 /// Answers of the API server about the pods of one node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PodFacts {
-    /// The request for a list that is in flight.
-    listing: Option<RequestId>,
-    listed_as: Option<(RequestId, Instant)>,
+    /// When the list that is in flight was requested.
+    listing: Option<Moment>,
+    listed_as: Option<(Moment, Instant)>,
     pub(crate) survey: Survey,
 }
 
@@ -42,30 +43,34 @@ impl PodFacts {
     }
 
     /// The request of the newest list, and when its answer arrived.
-    pub(crate) const fn listed_as(&self) -> Option<(RequestId, Instant)> {
+    pub(crate) const fn listed_as(&self) -> Option<(Moment, Instant)> {
         self.listed_as
     }
 
     /// Lists the pods, if no request for a list is in flight.
     pub(crate) fn list(&mut self, incident: &Incident, context: &mut Context) {
         if !self.is_listing() {
-            context.send(
-                incident,
-                None,
-                Call::Read(Read::pods_on(&incident.node)),
-                NodeCall::ListPods,
-            );
-            self.listing = Some(context.last_call());
+            self.listing = Some(context.moment());
+            self.poll_list(incident, context);
         }
     }
 
-    /// Handles the answer to the list. Returns false if it has failed.
-    pub(super) fn handle_list(&mut self, outcome: Outcome, now: Instant) -> bool {
-        let (Some(request), Outcome::Done(Answer::Pods(pods))) = (self.listing.take(), outcome) else {
-            return false;
+    /// Continues the list. If it has just ended, this returns whether it has succeeded.
+    pub(super) fn poll_list(&mut self, incident: &Incident, context: &mut Context) -> Option<bool> {
+        let list = context.poll(
+            &mut self.listing,
+            &Read::pods_on(&incident.node),
+            BLOCKS,
+            incident,
+        )?;
+        let Some(pods) = list.pods() else {
+            return Some(false);
         };
-        (self.listed_as, self.survey) = (Some((request, now)), Survey::for_moves(pods));
-        true
+        (self.listed_as, self.survey) = (
+            Some((list.sent, list.arrived_at)),
+            Survey::for_moves(pods.to_vec()),
+        );
+        Some(true)
     }
 
     /// Continues the survey.
@@ -75,8 +80,11 @@ impl PodFacts {
                 age: ANSWER_VALID,
                 of,
             };
-            self.survey
-                .advance(|read| context.read(read, fresh, Reader::Pods, incident));
+            self.survey.advance(|read| {
+                context
+                    .read(read, fresh, BLOCKS, incident)
+                    .map(|reading| reading.outcome.clone())
+            });
         }
     }
 
@@ -85,9 +93,9 @@ impl PodFacts {
         self.listed_as.map_or(&[], |_| self.survey.all_pods())
     }
 
-    /// Takes the newest list. The next step then needs another one.
-    pub(crate) fn take_list(&mut self) -> Option<&[Pod]> {
-        self.listed_as.take().map(|_| self.survey.all_pods())
+    /// Forgets the newest list. The next step then needs another one.
+    pub(crate) const fn forget_list(&mut self) {
+        self.listed_as = None;
     }
 
     /// Whether there is a list, and an answer about the namespace of each of its pods.

@@ -47,7 +47,10 @@ pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
         age: ANSWER_VALID * 2,
         of: context.now,
     };
-    context.cache.get(read, fresh).cloned()
+    context
+        .cache
+        .get(read, fresh)
+        .map(|reading| reading.outcome.clone())
 }
 
 /// State of a node. Only a node that can run and serve pods gives them back. On a node that nobody can reach, pods are

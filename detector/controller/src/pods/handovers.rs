@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
-use crate::cache::{Fresh, Reader};
+use crate::cache::Fresh;
 use crate::confirmation::Confirmation;
-use crate::context::{Context, Incident};
+use crate::context::Context;
 use crate::decide::owner::PodOwner;
 use crate::pods::facts::ANSWER_VALID;
 use crate::pods::handover_steps::{
@@ -20,17 +20,17 @@ use crate::pods::handover_steps::{
 };
 use crate::pods::siblings::{LabelledPods, Siblings};
 use crate::pods::writes::{self, MarkForm};
-use crate::purpose::{HandoverCall, Purpose};
-use crate::schedule::{self, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, RETRY, SLOW_TURN};
+use crate::queue::retry::End;
+use crate::queue::{Event, Write};
+use crate::schedule::{CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
+use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::call::Call;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
 use detector_k8s::objects::{EventObject, Owner, Pod};
-use detector_k8s::read::Answer;
-use detector_k8s::reply::Outcome;
 
 /// Interval at which all these pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -42,8 +42,8 @@ const SURPLUS_AFTER: Duration = Duration::from_secs(10);
 /// back.
 const ALARM_AFTER: Duration = Duration::from_secs(60);
 
-/// A refused write is repeated after this time. An operator must repair the roles or policies first.
-const REFUSED_RETRY: Duration = Duration::from_secs(60);
+/// The kinds of the writes to these pods. One pod gets one at a time.
+const KINDS: [WriteKind; 3] = [WriteKind::GiveBack, WriteKind::Mark, WriteKind::Delete];
 
 /// Delay from one steward to the next for deletes. Each one marks the pods anew, which would stop the deletes of
 /// another.
@@ -58,19 +58,15 @@ struct NodeHandovers {
     state: (NodeState, Instant),
     /// The next step of each pod, and when it is due.
     next: BTreeMap<String, (NextStep, Instant)>,
-    /// Pods with a write in flight.
-    in_flight: BTreeSet<String>,
-    /// The pods that were marked for their deletion, as the mark has left them.
-    marked: BTreeMap<String, Pod>,
     siblings: Siblings,
     confirmation: Option<Confirmation>,
     /// Since when no confirmation has found the node dead.
     unconfirmed_since: Option<Instant>,
-    /// No write of these pods starts before this time. By then, the watch shows the result of the last one.
-    retry_at: BTreeMap<String, Instant>,
-    /// Number of failed writes in a row, by pod.
-    failures: BTreeMap<String, u32>,
+    /// The returns that no Event about their Deployment has told yet: UID of the pod, and its incident.
+    returns: BTreeMap<EventObject, Vec<(String, Incident)>>,
     has_alarm: bool,
+    /// When its next step is due.
+    timer: Instant,
 }
 
 /// All pods with our label, by the name of their node.
@@ -80,8 +76,6 @@ pub(crate) struct Handovers {
     by_set: LabelledPods,
     /// The nodes to check again.
     dirty: BTreeSet<String>,
-    /// Pods that have returned, by their node and Deployment, until an Event tells it.
-    returned: BTreeMap<(String, EventObject), (Incident, usize)>,
     /// When all nodes are checked.
     check_at: Instant,
 }
@@ -110,7 +104,7 @@ impl Handovers {
                 self.by_set.remove(&old);
             }
             if node.pods.is_empty() {
-                self.by_node.remove(name);
+                self.dirty.insert(name.to_owned());
             }
         }
     }
@@ -124,87 +118,22 @@ impl Handovers {
         self.dirty.extend(nodes.map(|(name, _)| name.clone()));
     }
 
-    /// When the pods must be checked again.
-    pub(crate) fn deadline(&self) -> Instant {
-        if self.by_node.is_empty() {
-            Instant::NEVER
-        } else {
-            self.check_at
-        }
-    }
-
     /// Does what is due.
     pub(crate) fn advance(&mut self, context: &mut Context) {
-        let mut dirty = std::mem::take(&mut self.dirty);
-        if context.now >= self.deadline() {
+        let dirty = std::mem::take(&mut self.dirty);
+        let checks_all = !self.by_node.is_empty() && context.now >= self.check_at;
+        if checks_all {
             self.check_at = context.now + CHECK_INTERVAL;
-            dirty.extend(self.by_node.keys().cloned());
         }
-        for name in dirty {
-            if let Some(node) = self.by_node.get_mut(&name) {
-                node.advance(&name, &self.by_set, context);
+        self.by_node.retain(|name, node| {
+            if checks_all || dirty.contains(name) || context.now >= node.timer {
+                node.advance(name, &self.by_set, context);
+                node.timer = context.take_timer();
             }
-        }
-        self.report_returned_pods(context);
-        let confirmations = self
-            .by_node
-            .values()
-            .filter_map(|node| node.confirmation.as_ref());
-        let confirmations = confirmations.map(|confirmation| context.timer(confirmation.deadline()));
-        self.check_at = confirmations.fold(self.check_at, Instant::min);
-    }
-
-    /// Creates an Event about each Deployment whose pods have returned, when no other pod of the node is about to.
-    fn report_returned_pods(&mut self, context: &mut Context) {
-        let is_busy = |name: &str| {
-            self.by_node
-                .get(name)
-                .is_some_and(|node| !node.in_flight.is_empty())
-        };
-        let done = self.returned.extract_if(.., |(name, _), _| !is_busy(name));
-        for ((name, deployment), (incident, pods)) in done {
-            let note = format!("{name} is back, and {pods} of its pods belong to their ReplicaSet again");
-            context.create_event_about(deployment, &incident, false, "PodsGivenBack", note);
-        }
-    }
-
-    /// Handles the result of a confirmation that ended at `at`.
-    pub(crate) fn handle_confirmation(&mut self, nonce: u64, is_dead: bool, at: Instant, now: Instant) {
-        for (name, node) in &mut self.by_node {
-            let confirmation = node.confirmation.as_mut();
-            if confirmation.is_some_and(|confirmation| confirmation.handle_result(nonce, is_dead, at, now)) {
-                self.dirty.insert(name.clone());
-                node.unconfirmed_since = (!is_dead).then(|| node.unconfirmed_since.unwrap_or(now));
-            }
-        }
-    }
-
-    /// Handles the answer to a call.
-    pub(crate) fn handle_answer(
-        &mut self,
-        incident: &Incident,
-        call: HandoverCall,
-        outcome: &Outcome,
-        context: &mut Context,
-    ) {
-        if let (HandoverCall::GiveBack(pod, deployment), Outcome::Done(_)) = (&call, outcome) {
-            if let Some(deployment) = deployment.clone() {
-                let object = EventObject::controller(pod.namespace.clone(), deployment);
-                let key = (incident.node.clone(), object);
-                self.returned
-                    .entry(key)
-                    .or_insert_with(|| (incident.clone(), 0))
-                    .1 += 1;
-            }
-            let note = format!(
-                "{} is back: this pod belongs to its ReplicaSet again",
-                incident.node
-            );
-            context.create_event_about(EventObject::pod(pod.clone()), incident, false, "GivenBack", note);
-        }
-        if let Some(node) = self.by_node.get_mut(&incident.node) {
-            self.dirty.insert(incident.node.clone());
-            node.handle_answer(incident, call, outcome, context.now);
+            !node.pods.is_empty() || !node.returns.is_empty()
+        });
+        for node in self.by_node.values() {
+            context.wake_at(node.timer.min(self.check_at));
         }
     }
 }
@@ -223,13 +152,9 @@ impl NodeHandovers {
             self.state = (state, context.now);
             (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);
             self.siblings = Siblings::default();
-            self.marked.clear();
             self.next.clear();
-            self.failures.clear();
         }
-        self.marked.retain(|uid, _| self.pods.contains_key(uid));
-        self.failures.retain(|uid, _| self.pods.contains_key(uid));
-        self.retry_at.retain(|_, at| context.now < *at);
+        self.observe_confirmation(context);
         self.read_owners(context);
         self.update_next_steps(subject, by_set, context);
         if context.is_dry_run() {
@@ -237,6 +162,43 @@ impl NodeHandovers {
         } else {
             self.give_back(by_set, context);
             self.delete(context);
+        }
+        self.report_returns(name, context);
+    }
+
+    fn observe_confirmation(&mut self, context: &mut Context) {
+        let incident = self.pods.values().next().map(|pod| self.incident(pod, context));
+        if let (Some(confirmation), Some(incident)) = (&mut self.confirmation, incident)
+            && let Some(is_dead) = confirmation.observe(&incident, context)
+        {
+            self.unconfirmed_since = (!is_dead).then(|| self.unconfirmed_since.unwrap_or(context.now));
+        }
+    }
+
+    /// Creates an Event about each Deployment whose pods have returned, when no other pod of the node is about to.
+    fn report_returns(&mut self, name: &str, context: &mut Context) {
+        let mut all = self.returns.values().flatten();
+        if all.any(|(uid, incident)| {
+            context
+                .queue
+                .is_in_flight(context.task(incident), WriteKind::GiveBack, uid)
+        }) {
+            return;
+        }
+        for (deployment, mut returns) in std::mem::take(&mut self.returns) {
+            returns.retain(|(uid, incident)| {
+                let last = context
+                    .queue
+                    .last(context.task(incident), WriteKind::GiveBack, uid);
+                last.is_some_and(|last| last.end == End::Done)
+            });
+            if let Some((_, incident)) = returns.first() {
+                let note = format!(
+                    "{name} is back, and {} of its pods belong to their ReplicaSet again",
+                    returns.len()
+                );
+                context.create_event(incident, Event::normal("PodsGivenBack", note).about(deployment));
+            }
         }
     }
 
@@ -266,7 +228,7 @@ impl NodeHandovers {
                     of: context.now,
                 };
                 PodOwner::of(&pod.id.namespace, owner, |read| {
-                    context.read(read, fresh, Reader::Handovers, &incident);
+                    context.read(read, fresh, Some(WriteKind::HandOver), &incident);
                     last_outcome(read, context)
                 });
             }
@@ -333,20 +295,24 @@ impl NodeHandovers {
         }
     }
 
-    /// The pods whose next step is due for this steward, and that have no write in flight.
+    /// The pods whose next step is due for this steward, and whose last write has ended and had its pause.
     fn due(&self, context: &Context) -> Vec<(Pod, NextStep)> {
-        let due = self.next.iter().filter(|(uid, (step, due_at))| {
+        let due = self.next.iter().filter(|(_, (step, due_at))| {
             let turn = if *step == NextStep::Delete {
                 DELETE_TURN
             } else {
                 SLOW_TURN
             };
             context.now >= *due_at + turn * context.rank
-                && !self.in_flight.contains(*uid)
-                && !self.retry_at.contains_key(*uid)
         });
-        due.filter_map(|(uid, (step, _))| Some((self.pods.get(uid)?.clone(), *step)))
-            .collect()
+        let due = due.filter_map(|(uid, (step, _))| Some((self.pods.get(uid)?.clone(), *step)));
+        due.filter(|(pod, _)| {
+            let incident = self.incident(pod, context);
+            KINDS
+                .iter()
+                .all(|&kind| context.is_due(&incident, kind, &pod.id.uid))
+        })
+        .collect()
     }
 
     fn give_back(&mut self, by_set: &LabelledPods, context: &mut Context) {
@@ -378,19 +344,36 @@ impl NodeHandovers {
         } else {
             Verdict::Alive
         };
-        let guard = is_return.then(|| incident.guard(RequiredVerdict::Exactly(required), Instant::NEVER));
-        self.in_flight.insert(pod.id.uid.clone());
-        let answer = if is_return {
-            HandoverCall::GiveBack(pod.id.clone(), pod.owner.filter(Owner::is_deployment))
-        } else {
-            HandoverCall::Release(pod.id.uid.clone())
-        };
         let call = Call::ChangePod {
-            pod: pod.id,
+            pod: pod.id.clone(),
             resource_version: pod.resource_version,
             change,
         };
-        context.send(incident, guard, call, Purpose::EndHandover(answer));
+        let mut write = Write::new(WriteKind::GiveBack, call);
+        if is_return {
+            if let Some(deployment) = pod.owner.filter(Owner::is_deployment) {
+                let deployment = EventObject::controller(pod.id.namespace.clone(), deployment);
+                let returns = self.returns.entry(deployment).or_default();
+                returns.retain(|(uid, _)| *uid != pod.id.uid);
+                returns.push((pod.id.uid.clone(), incident.clone()));
+            }
+            let note = format!(
+                "{} is back: this pod belongs to its ReplicaSet again",
+                incident.node
+            );
+            write = write
+                .only_if(incident.requires(RequiredVerdict::Exactly(required), Instant::NEVER))
+                .then(Event::normal("GivenBack", note).about(EventObject::pod(pod.id)));
+        }
+        context.ensure(incident, write);
+    }
+
+    /// A pod as this steward's mark has left it, unless a delete has used that mark or the node's state has changed since.
+    fn marked(&self, uid: &str, incident: &Incident, context: &Context) -> Option<Pod> {
+        let last = |kind| context.queue.last(context.task(incident), kind, uid);
+        let mark = last(WriteKind::Mark).filter(|mark| mark.moment.at >= self.state.1)?;
+        let is_used = last(WriteKind::Delete).is_some_and(|delete| delete.moment > mark.moment);
+        mark.written_pod().filter(|_| !is_used).cloned()
     }
 
     /// Marks the pods once more, waits for a confirmation, and deletes them.
@@ -409,79 +392,28 @@ impl NodeHandovers {
             // Kubernetes deletes these pods later.
             return;
         }
+        let mut marked = Vec::new();
         for (pod, _) in &doomed {
-            let uid = &pod.id.uid;
-            if !self.marked.contains_key(uid) {
-                self.in_flight.insert(uid.clone());
-                let purpose = Purpose::EndHandover(HandoverCall::Mark(uid.clone()));
-                writes::mark(
-                    pod,
-                    MarkForm::Undoable,
-                    RequiredVerdict::Dead,
-                    purpose,
-                    &incident,
-                    context,
-                );
+            match self.marked(&pod.id.uid, &incident, context) {
+                Some(pod) => marked.push(pod),
+                None => writes::mark(pod, MarkForm::Undoable, RequiredVerdict::Dead, &incident, context),
             }
         }
-        if !self.in_flight.is_empty() {
+        if context.queue.is_writing(context.task(&incident), &KINDS) {
             return;
         }
         let confirmation = self
             .confirmation
-            .get_or_insert_with(|| Confirmation::at(context.now));
-        let check = Purpose::EndHandover(HandoverCall::CheckNode);
+            .get_or_insert(Confirmation::new(WriteKind::Delete));
         let may_start = !context.is_quorum_reduced(incident.subject);
-        let Some(not_after) = confirmation.step(may_start, &incident, check, context) else {
+        let Some(not_after) = confirmation.step(may_start, &incident, context) else {
             return;
         };
         self.confirmation = None;
         let may_be_late = context.has_kubernetes_noticed(incident.subject, self.state.1);
-        for (pod, _) in doomed {
-            let uid = pod.id.uid.clone();
-            let Some(marked) = self.marked.remove(&uid) else {
-                continue;
-            };
-            self.in_flight.insert(uid.clone());
-            let purpose = Purpose::EndHandover(HandoverCall::Delete(uid));
-            writes::delete(&marked, may_be_late, not_after, purpose, &incident, context);
+        for pod in marked {
+            writes::delete(&pod, may_be_late, not_after, &incident, context);
         }
-    }
-
-    fn handle_answer(&mut self, incident: &Incident, call: HandoverCall, outcome: &Outcome, now: Instant) {
-        let uid = match call {
-            HandoverCall::CheckNode => {
-                if let Some(confirmation) = &mut self.confirmation {
-                    confirmation.handle_node_check(incident.subject, outcome, now);
-                }
-                return;
-            }
-            HandoverCall::ListSiblings(scope) => return self.siblings.handle_list(scope, outcome, now),
-            HandoverCall::KeepSibling(uid) => return self.siblings.handle_write(uid, outcome),
-            HandoverCall::Mark(uid) => {
-                if let Outcome::Done(Answer::Pod(pod)) = outcome {
-                    self.in_flight.remove(&uid);
-                    self.marked.insert(uid, Pod::clone(pod));
-                    return;
-                }
-                uid
-            }
-            HandoverCall::GiveBack(pod, _) => pod.uid,
-            HandoverCall::Release(uid) | HandoverCall::Delete(uid) => uid,
-        };
-        self.in_flight.remove(&uid);
-        let failures = self.failures.entry(uid.clone()).or_default();
-        *failures = if matches!(outcome, Outcome::Done(_)) {
-            0
-        } else {
-            failures.saturating_add(1)
-        };
-        let pause = if matches!(outcome, Outcome::Refused(_)) {
-            REFUSED_RETRY
-        } else {
-            schedule::retry_pause(*failures).max(RETRY)
-        };
-        self.retry_at.insert(uid, now + pause);
     }
 
     /// Raises an alarm about pods that wait for a steward that may write.

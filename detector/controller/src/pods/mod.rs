@@ -9,7 +9,6 @@ pub(super) mod facts;
 mod handover_steps;
 pub(super) mod handovers;
 pub(super) mod rebalance;
-pub(super) mod restore;
 mod siblings;
 pub(super) mod stuck;
 mod summary;
@@ -19,19 +18,21 @@ pub(super) mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::api::{RequestId, RequiredVerdict};
-use crate::context::{Context, Incident};
+use crate::api::RequiredVerdict;
+use crate::context::Context;
 use crate::decide::action::{DeleteWait, PodAction, StayReason};
 use crate::decide::{moves, policy};
+use crate::failure::FailedNode;
 use crate::incident::Step;
-use crate::node::failed_node::FailedNode;
 use crate::pods::facts::{LIST_VALID, PodFacts};
 use crate::pods::summary::Summary;
-use crate::pods::work::{PodWork, Write};
-use crate::purpose::PodWrite;
+use crate::pods::work::{Offer, PodWork, Write};
+use crate::queue::retry::End;
+use crate::queue::{Ended, Event};
 use crate::schedule::{self, BUDGET_KEPT};
 use crate::stores::webhooks::NeededWebhook;
 use crate::suspects;
+use crate::task::Moment;
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
@@ -39,8 +40,6 @@ use detector_k8s::call::WriteKind;
 use detector_k8s::objects::Node;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::webhook::Admission;
-use detector_k8s::read::Answer;
-use detector_k8s::reply::Outcome;
 
 /// No pod is handed over or deleted on the basis of an older list. A normal wait for a confirmation is shorter.
 const DECISION_VALID: Duration = Duration::from_secs(15);
@@ -62,7 +61,7 @@ pub(crate) struct NodePods {
     /// and not once per pod.
     pods: Vec<PodWork>,
     /// The last list that `pods` has taken in.
-    list: Option<RequestId>,
+    list: Option<Moment>,
     /// When the pods are listed again, as something has failed.
     retry_at: Option<Instant>,
     /// Number of such lists since nothing was left to do.
@@ -87,23 +86,23 @@ impl NodePods {
     pub(crate) fn is_replaced(&self, uid: &str) -> bool {
         self.pods
             .iter()
-            .any(|work| work.is_replaced && work.pod.id.uid == uid)
+            .any(|work| work.replace == Write::Done && work.pod.id.uid == uid)
     }
 
     /// Whether the pods were listed, and no mark is missing.
     pub(crate) fn are_marked(&self) -> bool {
-        self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark == Write::Over))
+        self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark.is_over()))
     }
 
     /// Whether a mark waits for the confirmation, or for the time that an operator gets.
-    pub(crate) fn has_deferred_marks(&self, node: &FailedNode, now: Instant) -> bool {
-        self.pods.iter().any(|work| work.is_mark_deferred(node, now))
+    pub(crate) fn has_deferred_marks(&self, node: &FailedNode, context: &Context) -> bool {
+        self.pods.iter().any(|work| work.is_mark_deferred(node, context))
     }
 
     /// Handles that the node has become dead, or is heard again. Its pods are read again.
     pub(crate) fn reconsider(&mut self, now: Instant) {
         if self.list.is_some() {
-            self.facts.take_list();
+            self.facts.forget_list();
             (self.retry_at, self.started_at) = (Some(now), None);
         }
     }
@@ -111,8 +110,13 @@ impl NodePods {
     /// Repeats the writes that have failed or hang, without a pause.
     pub(crate) fn try_again(&mut self, node: &FailedNode, context: &mut Context) {
         for work in &mut self.pods {
-            if context.cancel_hanging(node.incident.subject, &work.call(PodWrite::HandOver)) {
-                (work.replace, work.known_since) = (Write::Failed, context.last_call());
+            if context.queue.cancel_hanging(
+                context.task(&node.incident),
+                WriteKind::HandOver,
+                &work.pod.id.uid,
+                context.now,
+            ) {
+                (work.replace, work.known_since) = (Write::Failed, context.moment());
             }
         }
         if self.retry_at.is_some() || self.pods.iter().any(PodWork::has_failed) {
@@ -160,9 +164,8 @@ impl NodePods {
 
     /// Brings `pods` up to date with a new list.
     fn take_in_list(&mut self, node: &FailedNode, context: &Context) {
-        let is_new = |&(list, at): &(RequestId, Instant)| {
-            self.list != Some(list) && context.now.since(at) < LIST_VALID
-        };
+        let is_new =
+            |&(list, at): &(Moment, Instant)| self.list != Some(list) && context.now.since(at) < LIST_VALID;
         let Some((list, _)) = self.facts.listed_as().filter(is_new) else {
             return;
         };
@@ -201,7 +204,7 @@ impl NodePods {
                 && let Some(candidates) = context.candidates(node.incident.subject)
                 && let Some(action) = moves::action(
                     &work.pod,
-                    !work.is_handover_refused,
+                    work.offer != Offer::Refused,
                     &self.facts.survey,
                     candidates,
                 )
@@ -212,8 +215,9 @@ impl NodePods {
                 continue;
             }
             if policy::has_replacement(&work.pod) {
-                (work.replace, work.is_replaced) = (Write::Over, true);
-                if work.was_offered {
+                work.replace = Write::Done;
+                let was_offered = work.offer != Offer::NotSent;
+                if was_offered {
                     // The handover has arrived, and only its answer was lost.
                     let deployment = work.pod.owner.clone().unwrap_or_default();
                     self.summary.note_handover(work.pod.id.clone(), deployment);
@@ -224,8 +228,13 @@ impl NodePods {
                     .get(node.incident.subject)
                     .map(|entry| entry.incident);
                 let handover = work.pod.handover.as_ref();
-                if work.was_offered || handover.map(|handover| handover.incident) == of_this_death {
-                    context.record_unanswered(&node.incident, WriteKind::HandOver, work.pod.id.to_string());
+                if was_offered || handover.map(|handover| handover.incident) == of_this_death {
+                    context.queue.record_unanswered(
+                        &node.incident,
+                        WriteKind::HandOver,
+                        work.pod.id.to_string(),
+                        context.now,
+                    );
                     suspects::note_move(&work.pod, node, context);
                 }
             } else if let Some(suspect) = work
@@ -233,19 +242,19 @@ impl NodePods {
                 .then(|| suspects::held(&work.pod, node, context))
                 .flatten()
             {
-                (work.replace, work.action) = (Write::Over, Some(PodAction::Stay(StayReason::Suspect)));
+                (work.replace, work.action) = (Write::Unneeded, Some(PodAction::Stay(StayReason::Suspect)));
                 let reason = format!("{}: {suspect}", StayReason::Suspect.text());
                 record_stay(work, &reason, node, context);
                 self.summary.note_suspect(work.pod.id.clone(), suspect);
             } else if work.cannot_be_deleted() {
-                work.replace = Write::Over;
+                work.replace = Write::Refused;
             } else if let Some(PodAction::Stay(reason)) = work.action {
-                work.replace = Write::Over;
+                work.replace = Write::Unneeded;
                 self.summary.note_spared(reason);
                 record_stay(work, reason.text(), node, context);
             } else if let Some(PodAction::Delete(reason)) = &work.action
                 // The row of a refused handover has the more useful reason.
-                && !work.is_handover_refused
+                && work.offer != Offer::Refused
                 && let Some(text) = reason.wait().text()
                 && !std::mem::replace(&mut work.is_wait_reported, true)
             {
@@ -257,12 +266,12 @@ impl NodePods {
     /// The webhooks for which replacements wait now.
     fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
         // In a dry run, the backend gets no replacement either.
-        if context.now >= node.failed_at + WEBHOOK_WAIT || context.is_dry_run_on(node.incident.subject) {
+        if context.reached(node.failed_at + WEBHOOK_WAIT) || context.is_dry_run_on(node.incident.subject) {
             return Vec::new();
         }
         let are_connections_over = self
             .started_at
-            .is_some_and(|at| context.now >= at + CONNECTIONS_END);
+            .is_some_and(|at| context.reached(at + CONNECTIONS_END));
         let mut needed = context
             .webhooks
             .needed_on(&node.incident.node, &self.opted_out, &context.slices);
@@ -292,7 +301,7 @@ impl NodePods {
             return Vec::new();
         }
         self.due(
-            |work| work.needs_delete() && context.now >= delete_due(work, node, context),
+            |work| work.needs_delete() && context.reached(delete_due(work, node, context)),
             node,
             context,
         )
@@ -323,7 +332,7 @@ impl NodePods {
             {
                 suspects::note_move(&work.pod, node, context);
                 writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
-                (work.replace, work.was_offered) = (Write::Sent(context.now), true);
+                (work.replace, work.offer) = (Write::Sent(context.now), Offer::Sent);
             }
         }
     }
@@ -346,7 +355,7 @@ impl NodePods {
             .get(node.incident.subject)
             .is_some_and(Node::is_fenced);
         for work in &mut self.pods {
-            if is_fenced && work.is_mark_deferred(node, context.now) {
+            if is_fenced && work.is_mark_deferred(node, context) {
                 // The forced move has marked the pod. By the end of the wait, its name may be that of its successor.
                 work.waive_mark();
             }
@@ -354,10 +363,9 @@ impl NodePods {
             if node.is_confirmed() {
                 work.complete_mark();
             }
-            if context.now >= work.mark_due(self.handed_over_at, node) {
+            if context.reached(work.mark_due(self.handed_over_at, node)) {
                 let form = work.start_mark(node.is_confirmed(), context.now);
-                let purpose = work.call(PodWrite::Mark);
-                writes::mark(&work.pod, form, required, purpose.into(), &node.incident, context);
+                writes::mark(&work.pod, form, required, &node.incident, context);
             }
         }
     }
@@ -377,15 +385,7 @@ impl NodePods {
             if let Some(work) = self.pods.get_mut(position) {
                 work.replace = Write::Sent(context.now);
                 suspects::note_move(&work.pod, node, context);
-                let purpose = work.call(PodWrite::Delete);
-                writes::delete(
-                    &work.pod,
-                    may_be_late,
-                    not_after,
-                    purpose.into(),
-                    &node.incident,
-                    context,
-                );
+                writes::delete(&work.pod, may_be_late, not_after, &node.incident, context);
             }
         }
     }
@@ -413,12 +413,12 @@ impl NodePods {
         if self.pods.iter().any(PodWork::has_failed) {
             self.retry_later(context.now);
         }
-        if self.undecided_until().is_some_and(|at| context.now >= at) {
+        if self.undecided_until().is_some_and(|at| context.reached(at)) {
             self.retry_at.get_or_insert(context.now);
         }
         let is_first = self.list.is_none() && self.retry_at.is_none();
-        let is_retry = self.retry_at.take_if(|at| context.now >= *at).is_some();
-        let is_late = self.late_list_at().is_some_and(|at| context.now >= at);
+        let is_retry = self.retry_at.take_if(|at| context.reached(*at)).is_some();
+        let is_late = self.late_list_at().is_some_and(|at| context.reached(at));
         self.retries = self.retries.saturating_add(is_retry.into());
         if let Some((_, lists)) = self.settled.as_mut().filter(|_| is_late) {
             *lists += 1;
@@ -449,7 +449,7 @@ impl NodePods {
         let are_marked = self
             .pods
             .iter()
-            .all(|work| matches!(work.mark, Write::Over | Write::Failed));
+            .all(|work| work.mark.is_over() || work.mark == Write::Failed);
         if are_marked {
             node.progress = node.progress.max(Progress::Marked);
         }
@@ -458,7 +458,8 @@ impl NodePods {
         }
         self.retries = 0;
         self.settled.get_or_insert((now, 0));
-        if self.pods.iter().all(|work| work.replace == Write::Over) {
+        context.wake_at(self.late_list_at().unwrap_or_default());
+        if self.pods.iter().all(|work| work.replace.is_over()) {
             self.summary.report_once(&node.incident, context);
         }
         if !are_marked || !node.is_confirmed() {
@@ -468,7 +469,7 @@ impl NodePods {
         if self.late_list_at().is_none() && self.pods.iter().all(PodWork::is_finished) {
             self.is_finished = true;
             node.progress = node.progress.max(Progress::Done);
-            context.record(&node.incident, Step::Closed, now);
+            context.record(&node.incident, Step::Closed);
         }
     }
 
@@ -478,10 +479,9 @@ impl NodePods {
         if self.pods.iter().any(PodWork::needs_delete) {
             let note =
                 "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
-            context.alarm(format!("{}: {note}", node.incident.node));
-            context.create_event(&node.incident, true, "PodsLeft", note.to_owned());
+            context.create_event(&node.incident, Event::alarm("PodsLeft", note));
             for work in self.pods.iter_mut().filter(|work| work.needs_delete()) {
-                work.replace = Write::Over;
+                work.replace = Write::Unneeded;
             }
         }
     }
@@ -495,135 +495,91 @@ impl NodePods {
 
     /// Whether no handover or delete is due or under way, so that another node can have the place in the budget.
     pub(crate) fn is_waiting(&self, node: &FailedNode, context: &Context) -> bool {
-        let waits_for_reboot = node.is_in_reboot_grace(context.now) && node.progress >= Progress::Marked;
+        let waits_for_reboot = node.is_in_reboot_grace(context) && node.progress >= Progress::Marked;
         self.budget_kept_until()
-            .is_some_and(|until| context.now >= until || waits_for_reboot)
-            && !self
-                .pods
-                .iter()
-                .any(|work| work.needs_budget_until().is_some_and(|until| context.now < until))
+            .is_some_and(|until| context.reached(until) || waits_for_reboot)
+            && !self.pods.iter().any(|work| {
+                work.needs_budget_until()
+                    .is_some_and(|until| !context.reached(until))
+            })
             && !self.has_replacements_due(node, context)
     }
 
-    /// Handles the answer to the list. Returns false if it has failed.
-    pub(crate) fn handle_list(&mut self, outcome: Outcome, now: Instant) -> bool {
-        let is_listed = self.facts.handle_list(outcome, now);
-        if is_listed {
-            self.opted_out.extend(self.facts.opted_out());
-        } else {
-            self.retry_later(now);
+    /// Takes in the writes and reads that have ended, and asks for the reads that follow from them. The next list repeats a call
+    /// that has failed. Returns whether there is a new list.
+    pub(crate) fn observe(&mut self, node: &FailedNode, context: &mut Context) -> bool {
+        let kinds = [WriteKind::HandOver, WriteKind::Mark, WriteKind::Delete];
+        for write in context.queue.take_ended(context.task(&node.incident), &kinds) {
+            self.observe_write(&write, node, context);
         }
-        is_listed
-    }
-
-    /// Reads what is still missing about the listed pods. The next list repeats a read that has failed.
-    pub(crate) fn read(&mut self, incident: &Incident, context: &mut Context) {
-        if self.facts.survey.is_over() {
-            return;
-        }
-        let had_failed = self.facts.survey.has_failed();
-        self.facts.read(incident, context);
-        if self.facts.survey.has_failed() && !had_failed {
+        let is_listed = self.facts.poll_list(&node.incident, context);
+        if is_listed == Some(false) {
             self.retry_later(context.now);
         }
-        self.opted_out.extend(self.facts.opted_out());
+        if is_listed == Some(true) || !self.facts.survey.is_over() {
+            let had_failed = self.facts.survey.has_failed();
+            self.facts.read(&node.incident, context);
+            if self.facts.survey.has_failed() && !had_failed {
+                self.retry_later(context.now);
+            }
+            self.opted_out.extend(self.facts.opted_out());
+        }
+        is_listed == Some(true)
     }
 
-    /// Handles the answer to a write to the pod with this UID.
-    pub(crate) fn handle_write(
-        &mut self,
-        write: PodWrite,
-        uid: &str,
-        outcome: Outcome,
-        node: &FailedNode,
-        context: &mut Context,
-    ) {
+    fn observe_write(&mut self, write: &Ended, node: &FailedNode, context: &mut Context) {
         // A later list may have shown that the pod is gone.
-        let Some(work) = self.pods.iter_mut().find(|work| work.pod.id.uid == uid) else {
+        let Some(work) = self
+            .pods
+            .iter_mut()
+            .find(|work| Some(&work.pod.id) == write.pod.as_ref())
+        else {
             return;
         };
-        work.known_since = context.last_call();
-        match (write, outcome) {
-            (_, Outcome::Missing) => {
-                work.replace = Write::Over;
+        work.known_since = write.moment;
+        match (write.kind, write.end) {
+            (_, End::Missing) => {
+                if work.replace != Write::Done {
+                    work.replace = Write::Unneeded;
+                }
                 work.waive_mark();
             }
-            (PodWrite::Mark, Outcome::Done(answer)) => {
+            (WriteKind::Mark, End::Done) => {
                 work.handle_written_mark(context.now);
-                // A dry run has no new state.
-                if let Answer::Pod(pod) = answer {
+                if let Some(pod) = write.written_pod() {
                     work.has_own_mark |= node.is_dead();
                     if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
                         // The mark has overtaken the handover, which can only end in a conflict now.
-                        let handover = work.call(PodWrite::HandOver);
-                        context.cancel(node.incident.subject, |call| *call == handover);
+                        let is_handover = |kind, uid: &str| kind == WriteKind::HandOver && uid == pod.id.uid;
+                        context.queue.cancel(context.task(&node.incident), is_handover);
                         work.replace = Write::Due;
                     }
-                    work.set_state(*pod);
+                    work.set_state(pod.clone());
                 }
             }
-            (PodWrite::Mark, Outcome::Refused(_)) => work.handle_refused_mark(),
-            (PodWrite::Mark, Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale) => {
-                work.mark = Write::Failed;
-            }
-            (PodWrite::HandOver, Outcome::Done(answer)) => {
-                (work.replace, work.is_replaced) = (Write::Over, true);
-                self.handed_over_at = context.now;
-                let deployment = match (answer, &work.action) {
-                    (_, Some(PodAction::HandOver(deployment))) => Some(deployment.clone()),
-                    (Answer::Pod(pod), _) => pod.owner,
-                    _ => None,
+            (WriteKind::Mark, End::Refused) => work.handle_refused_mark(),
+            (WriteKind::Mark, End::Conflict | End::Failed) => work.mark = Write::Failed,
+            (WriteKind::HandOver, End::Done) => {
+                (work.replace, self.handed_over_at) = (Write::Done, context.now);
+                let deployment = match &work.action {
+                    Some(PodAction::HandOver(deployment)) => Some(deployment.clone()),
+                    _ => write.written_pod().and_then(|pod| pod.owner.clone()),
                 };
                 self.summary
                     .note_handover(work.pod.id.clone(), deployment.unwrap_or_default());
             }
-            (PodWrite::HandOver, Outcome::Refused(_)) => {
-                (work.replace, work.action, work.is_handover_refused) = (Write::Due, None, true);
+            (WriteKind::HandOver, End::Refused) => {
+                (work.replace, work.action, work.offer) = (Write::Due, None, Offer::Refused);
             }
-            (PodWrite::Delete, Outcome::Done(_)) => {
-                (work.replace, work.is_replaced) = (Write::Over, true);
+            (_, End::Done) => {
+                work.replace = Write::Done;
                 work.waive_mark();
                 self.summary.note_delete();
             }
-            (PodWrite::Delete, Outcome::Refused(_)) => work.replace = Write::Over,
+            (_, End::Refused) => work.replace = Write::Refused,
             // The pod has changed, or its state is not known. A handover that got no answer never turns into a delete.
-            (
-                PodWrite::HandOver | PodWrite::Delete,
-                Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale,
-            ) => {
-                work.replace = Write::Failed;
-            }
+            (_, End::Conflict | End::Failed) => work.replace = Write::Failed,
         }
-    }
-
-    /// When the next step is due. Other steps follow an answer.
-    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
-        if self.is_finished {
-            return Instant::NEVER;
-        }
-        let of_node = [
-            self.retry_at,
-            self.late_list_at(),
-            self.budget_kept_until(),
-            self.undecided_until(),
-            self.started_at.map(|at| at + CONNECTIONS_END),
-            Some(node.failed_at + WEBHOOK_WAIT),
-        ];
-        let marks = self
-            .pods
-            .iter()
-            .map(|work| work.mark_due(self.handed_over_at, node));
-        let deletes = self.pods.iter().filter(|work| work.needs_delete());
-        let deletes = deletes.map(|work| delete_due(work, node, context));
-        let budget = self.pods.iter().filter_map(PodWork::needs_budget_until);
-        context.first_timer(
-            of_node
-                .into_iter()
-                .flatten()
-                .chain(marks)
-                .chain(budget)
-                .chain(deletes),
-        )
     }
 }
 
@@ -633,7 +589,7 @@ fn record_stay(work: &PodWork, reason: &str, node: &FailedNode, context: &mut Co
         pod: work.pod.id.to_string(),
         reason: reason.to_owned(),
     };
-    context.record(&node.incident, step, context.now);
+    context.record(&node.incident, step);
 }
 
 /// Whether a pod has its result, or only waits: for the time of its mark, or for a delete that comes later than the first
@@ -645,8 +601,8 @@ fn is_settled(work: &PodWork, node: &FailedNode, context: &Context) -> bool {
             && matches!(work.action, Some(PodAction::Delete(_)))
             && delete_due(work, node, context) > first.max(context.now)
     };
-    (work.mark == Write::Over || work.is_mark_deferred(node, context.now))
-        && (work.replace == Write::Over || is_deleted_late())
+    (work.mark.is_over() || work.is_mark_deferred(node, context))
+        && (work.replace.is_over() || is_deleted_late())
 }
 
 /// When the confirmation for the delete of this pod may start.
@@ -661,7 +617,6 @@ fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
         DeleteWait::Kubernetes if context.has_kubernetes_noticed(node.incident.subject, node.failed_at) => {
             due
         }
-        // After this time, the next state of the Node ends the wait.
-        DeleteWait::Kubernetes => context.timer(node.failed_at + schedule::KUBERNETES_NOTICES_AFTER),
+        DeleteWait::Kubernetes => Instant::NEVER,
     }
 }

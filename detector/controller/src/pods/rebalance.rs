@@ -9,23 +9,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
-use crate::context::{Context, Incident};
-use crate::purpose::Purpose;
+use crate::context::Context;
+use crate::queue::Write;
+use crate::queue::retry::{End, REFUSED_PAUSE};
+use crate::task::{Incident, Moment};
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::call::Call;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{Owner, Pod};
-use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// Pause between two looks at the pods, for example until a replacement is ready.
 const PAUSE: Duration = Duration::from_secs(5);
-
-/// Pause after an eviction that was refused.
-const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 
 /// After this time, pods stay where they are.
 const MEMORY: Duration = Duration::from_hours(24);
@@ -43,13 +40,15 @@ struct PodSet {
 /// The set of pods that is balanced now.
 #[derive(Clone, Debug)]
 struct Balancing {
-    node: String,
+    /// It names the returned node.
+    incident: Incident,
     set: PodSet,
     /// Number of these pods on the returned node before the last eviction.
     had: Option<usize>,
     /// When all pods were ready last.
     ready_at: Instant,
-    is_busy: bool,
+    /// When the list that is in flight was requested.
+    listing: Option<Moment>,
 }
 
 /// The pods that nodes have lost, and the work on them.
@@ -76,21 +75,35 @@ impl Rebalancer {
         }
     }
 
-    /// When the next step is due.
-    pub(crate) fn deadline(&self) -> Instant {
-        if self.lost.is_empty() {
-            Instant::NEVER
-        } else {
-            self.next_at
+    /// Lists the pods of the current set if that is due, and evicts the next one.
+    pub(crate) fn step(&mut self, context: &mut Context) {
+        if !self.lost.is_empty() && context.reached(self.next_at) {
+            self.start_list(context);
+        }
+        let Some(current) = &mut self.current else {
+            return;
+        };
+        let namespace = current.set.namespace.clone();
+        let list = context.poll(
+            &mut current.listing,
+            &Read::PodsIn { namespace },
+            None,
+            &current.incident,
+        );
+        let evictions = context
+            .queue
+            .take_ended(context.task(&current.incident), &[WriteKind::Evict]);
+        let pods = list.as_ref().map(|list| list.pods());
+        if pods == Some(None) || evictions.iter().any(|eviction| eviction.end != End::Done) {
+            // The PodDisruptionBudget may allow the eviction later.
+            (current.had, self.next_at) = (None, context.after(REFUSED_PAUSE).at);
+        } else if let Some(pods) = pods.flatten() {
+            self.evict(pods, context);
         }
     }
 
-    /// Lists the pods of the current set, if that is due.
-    pub(crate) fn advance(&mut self, context: &mut Context) {
-        if context.now < self.deadline() {
-            return;
-        }
-        self.next_at = context.now + PAUSE;
+    fn start_list(&mut self, context: &Context) {
+        self.next_at = context.after(PAUSE).at;
         self.lost
             .retain(|_, (lost_at, _)| context.now.since(*lost_at) < MEMORY);
         // An eviction must not add to the load of a death.
@@ -105,18 +118,13 @@ impl Rebalancer {
         if self.current.is_none() {
             self.current = self.choose(context);
         }
-        let Some(current) = self.current.as_mut().filter(|current| !current.is_busy) else {
-            return;
-        };
-        current.is_busy = true;
-        let namespace = current.set.namespace.clone();
-        let incident = incident(&current.node, context);
-        context.send(
-            &incident,
-            None,
-            Call::Read(Read::PodsIn { namespace }),
-            Purpose::Rebalance,
-        );
+        if let Some(current) = &mut self.current
+            && !context
+                .queue
+                .is_writing(context.task(&current.incident), &[WriteKind::Evict])
+        {
+            current.listing.get_or_insert(context.moment());
+        }
     }
 
     /// Chooses a set of pods whose node is healthy again.
@@ -130,26 +138,16 @@ impl Rebalancer {
         };
         let (node, (_, lost)) = self.lost.iter().find(|(node, _)| is_back(node))?;
         Some(Balancing {
-            node: node.clone(),
+            incident: context.incident(IncidentId(0), context.nodes.find(node)?, BootId(0)),
             set: lost.values().next()?.clone(),
             had: None,
             ready_at: context.now,
-            is_busy: false,
+            listing: None,
         })
     }
 
-    /// Handles the answer to a list or an eviction.
-    pub(crate) fn handle_answer(&mut self, outcome: &Outcome, context: &mut Context) {
+    fn evict(&mut self, pods: &[Pod], context: &mut Context) {
         let Some(current) = &mut self.current else {
-            return;
-        };
-        current.is_busy = false;
-        let Outcome::Done(Answer::Pods(pods)) = outcome else {
-            if !matches!(outcome, Outcome::Done(_)) {
-                // The PodDisruptionBudget may allow the eviction later.
-                current.had = None;
-                self.next_at = context.now + REFUSED_PAUSE;
-            }
             return;
         };
         let of_set = |pod: &&Pod| {
@@ -167,17 +165,18 @@ impl Rebalancer {
             return;
         }
         current.ready_at = context.now;
-        let lost = self.lost.get(&current.node);
+        let lost = self.lost.get(&current.incident.node);
         let wanted = lost.map_or(0, |(_, lost)| {
             lost.values().filter(|set| **set == current.set).count()
         });
-        match evicted_pod(&pods, &current.node, wanted, current.had) {
+        match evicted_pod(&pods, &current.incident.node, wanted, current.had) {
             Some((pod, had)) => {
-                (current.had, current.is_busy) = (Some(had), true);
-                let incident = incident(&current.node, context);
-                let guard = incident.guard(RequiredVerdict::Exactly(Verdict::Alive), Instant::NEVER);
-                let call = Call::Evict { pod: pod.id.clone() };
-                context.send(&incident, Some(guard), call, Purpose::Evict);
+                current.had = Some(had);
+                let precondition = current
+                    .incident
+                    .requires(RequiredVerdict::Exactly(Verdict::Alive), Instant::NEVER);
+                let write = Write::new(WriteKind::Evict, Call::Evict { pod: pod.id.clone() });
+                context.ensure(&current.incident, write.only_if(precondition));
             }
             None => self.finish(),
         }
@@ -186,19 +185,14 @@ impl Rebalancer {
     /// Forgets the current set.
     fn finish(&mut self) {
         if let Some(current) = self.current.take()
-            && let Some((_, lost)) = self.lost.get_mut(&current.node)
+            && let Some((_, lost)) = self.lost.get_mut(&current.incident.node)
         {
             lost.retain(|_, set| *set != current.set);
             if lost.is_empty() {
-                self.lost.remove(&current.node);
+                self.lost.remove(&current.incident.node);
             }
         }
     }
-}
-
-fn incident(node: &str, context: &Context) -> Incident {
-    let subject = context.nodes.find(node).unwrap_or_default();
-    context.incident(IncidentId(0), subject, BootId(0))
 }
 
 /// The pod to evict next, and the number of pods on the returned node. None: nothing is left to do. `had` is this

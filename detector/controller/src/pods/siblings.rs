@@ -9,20 +9,22 @@
 //! ReplicaSet wants.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use crate::context::{Context, Incident};
+use crate::cache::Reading;
+use crate::context::Context;
 use crate::decide::owner::PodOwner;
 use crate::pods::handover_steps::last_outcome;
-use crate::purpose::{HandoverCall, Purpose};
+use crate::queue::Write;
+use crate::queue::retry::End;
 use crate::schedule::{self, RETRY};
+use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
 use detector_k8s::objects::Pod;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// The pods with our label, by the UID of their ReplicaSet and by their own.
 #[derive(Debug, Default)]
@@ -74,22 +76,31 @@ impl LabelledPods {
 /// One list of pods.
 #[derive(Debug, Default)]
 struct List {
-    /// The last answer, with the results of the writes since.
-    pods: Option<Vec<Pod>>,
+    /// The last answer.
+    listed: Option<Arc<Reading>>,
+    /// When the request in flight was sent.
+    listing: Option<Moment>,
     /// No further request starts before this time.
     next_at: Instant,
     answers: u32,
-    /// UIDs of the pods that were written since the last answer.
-    written: BTreeSet<String>,
 }
 
-/// The other pods of the ReplicaSets that one node's pods return to.
+/// The other pods of the ReplicaSets that one node's pods return to. The list of the node is enough, unless another node has
+/// had a gap too.
 #[derive(Debug, Default)]
-pub(super) struct Siblings {
-    /// By namespace. None: the list of the node, which is enough unless another node has had a gap too.
-    lists: BTreeMap<Option<String>, List>,
-    /// UIDs of the pods that the API server does not let us protect.
-    refused: BTreeSet<String>,
+pub(super) struct Siblings(BTreeMap<Read, List>);
+
+const KIND: WriteKind = WriteKind::GiveBack;
+
+impl List {
+    /// Takes in the answer to the request in flight.
+    fn poll(&mut self, read: &Read, incident: &Incident, context: &mut Context) {
+        if let Some(reading) = context.poll(&mut self.listing, read, Some(KIND), incident) {
+            self.answers = self.answers.saturating_add(1);
+            self.next_at = context.now + schedule::retry_pause(self.answers).max(RETRY);
+            self.listed = reading.pods().is_some().then_some(reading).or(self.listed.take());
+        }
+    }
 }
 
 impl Siblings {
@@ -119,9 +130,20 @@ impl Siblings {
             .chain(recovering)
             .cloned()
             .collect();
-        let scope = (with_gap.len() > 1).then(|| pod.id.namespace.clone());
-        let list = self.lists.entry(scope.clone()).or_default();
-        let mut of_set: Vec<&Pod> = list.pods.iter().flatten().collect();
+        let read = if with_gap.len() > 1 {
+            let namespace = pod.id.namespace.clone();
+            Read::PodsIn { namespace }
+        } else {
+            Read::pods_on(&incident.node)
+        };
+        let list = self.0.entry(read.clone()).or_default();
+        list.poll(&read, incident, context);
+        let (task, listed) = (context.task(incident), list.listed.clone());
+        let mut of_set: Vec<&Pod> = listed
+            .iter()
+            .filter_map(|listed| listed.pods())
+            .flatten()
+            .collect();
         of_set.retain(|other| {
             other.own_controller().is_some_and(|owner| owner.uid == set.uid)
                 && !other.terminating
@@ -131,74 +153,38 @@ impl Siblings {
         let last_wanted = of_set.get((wishes.replicas as usize).saturating_sub(1));
         let is_wanted = |pod: &Pod| last_wanted.is_none_or(|last| pod.created_ms <= last.created_ms);
 
-        let mut is_allowed = list.pods.is_some();
+        let mut is_allowed = listed.is_some();
+        let sent = listed.as_ref().map(|listed| listed.sent).unwrap_or_default();
         let is_sibling = |other: &Pod| {
             let is_exposed = other.node == pod.node || (other.ready && with_gap.contains(&other.node));
             is_exposed && other.handover.is_none() && is_wanted(other)
         };
         for sibling in of_set.iter().filter(|other| is_sibling(other)) {
-            let uid = &sibling.id.uid;
-            let needs_cost =
-                sibling.deletion_cost.is_none() && !sibling.opted_out && !self.refused.contains(uid);
+            let last = context.queue.last(task, KIND, &sibling.id.uid);
+            let written = last
+                .filter(|last| !sent.is_after(last.moment))
+                .and_then(|last| last.written_pod());
+            let sibling = written.unwrap_or(sibling);
+            let is_refused = last.is_some_and(|last| last.end == End::Refused);
+            let needs_cost = sibling.deletion_cost.is_none() && !sibling.opted_out && !is_refused;
             is_allowed &= !needs_cost && !sibling.is_restorable_in(incident.boot);
-            if needs_cost && list.written.insert(uid.clone()) {
+            if needs_cost {
                 let call = Call::ChangePod {
                     pod: sibling.id.clone(),
                     resource_version: sibling.resource_version.clone(),
                     change: PodChange::Keep,
                 };
-                let purpose = Purpose::EndHandover(HandoverCall::KeepSibling(uid.clone()));
-                context.send(incident, None, call, purpose);
+                context.ensure(incident, Write::new(KIND, call).based_on(sent));
             }
         }
-        if !is_allowed && context.now >= list.next_at {
-            list.next_at = Instant::NEVER;
-            let call = match scope.clone() {
-                Some(namespace) => Call::Read(Read::PodsIn { namespace }),
-                None => Call::Read(Read::PodsOn {
-                    node: incident.node.clone(),
-                }),
-            };
-            context.send(
-                incident,
-                None,
-                call,
-                Purpose::EndHandover(HandoverCall::ListSiblings(scope)),
-            );
+        if !is_allowed && list.listing.is_none() && context.now >= list.next_at {
+            list.listing = Some(context.moment());
+            list.poll(&read, incident, context);
         }
         is_allowed.then(|| match (is_wanted(pod), pod.is_kept()) {
             (true, _) => CostChange::Keep,
             (false, true) => CostChange::Remove,
             (false, false) => CostChange::None,
         })
-    }
-
-    /// Handles the answer to the list of a namespace, or else of the node.
-    pub(super) fn handle_list(&mut self, scope: Option<String>, outcome: &Outcome, now: Instant) {
-        let list = self.lists.entry(scope).or_default();
-        list.answers = list.answers.saturating_add(1);
-        list.next_at = now + schedule::retry_pause(list.answers).max(RETRY);
-        if let Outcome::Done(Answer::Pods(pods)) = outcome {
-            list.pods = Some(pods.clone());
-            list.written.clear();
-        }
-    }
-
-    /// Handles the answer to the write to the pod with this UID. After a failure, the next list shows its state.
-    pub(super) fn handle_write(&mut self, uid: String, outcome: &Outcome) {
-        match outcome {
-            Outcome::Done(Answer::Pod(new)) => {
-                let listed = self
-                    .lists
-                    .values_mut()
-                    .flat_map(|list| list.pods.iter_mut().flatten());
-                for old in listed.filter(|pod| pod.id.uid == uid) {
-                    old.clone_from(new);
-                }
-            }
-            Outcome::Refused(_) => drop(self.refused.insert(uid)),
-            Outcome::Done(_) | Outcome::Missing | Outcome::Conflict | Outcome::GaveUp(_) | Outcome::Stale => {
-            }
-        }
     }
 }

@@ -10,15 +10,15 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::purpose::Purpose;
+use crate::cache::Fresh;
+use crate::context::Context;
+use crate::queue::Event;
+use crate::task::{Incident, Moment};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
-use detector_k8s::read::Answer;
+use detector_k8s::objects::Pod;
 use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// Interval of the search. An agent keeps a report for three times as long.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,21 +42,34 @@ pub(crate) struct StuckPods {
     last_events: BTreeMap<MemberId, Instant>,
     /// The last node whose pods were listed. The next search continues after it.
     last_listed: MemberId,
+    /// The nodes whose lists are in flight.
+    listing: Vec<(Incident, Moment)>,
 }
 
 impl StuckPods {
-    /// When the next search starts.
-    pub(crate) fn due(&self) -> Instant {
-        self.searched_at + SEARCH_INTERVAL
+    /// Starts the search that is due, and takes in the lists that have ended.
+    pub(crate) fn step(&mut self, context: &mut Context) {
+        if context.reached(self.searched_at + SEARCH_INTERVAL) {
+            self.search(context);
+        }
+        for (incident, since) in std::mem::take(&mut self.listing) {
+            match context.read(
+                &Read::pods_on(&incident.node),
+                Fresh::After(since),
+                None,
+                &incident,
+            ) {
+                Some(list) => self.report(list.pods().unwrap_or_default(), &incident, context),
+                None => self.listing.push((incident, since)),
+            }
+        }
     }
 
-    /// Lists the pods of the nodes on which a pod was ending at the last search and still is.
-    pub(crate) fn search(&mut self, context: &mut Context) {
+    /// Finds the nodes on which a pod was ending at the last search and still is.
+    fn search(&mut self, context: &mut Context) {
         let now = context.now;
-        if now < self.due() {
-            return;
-        }
         self.searched_at = now;
+        context.wake_at(now + SEARCH_INTERVAL);
         self.last_events.retain(|_, at| now.since(*at) < EVENT_INTERVAL);
         let ending: BTreeSet<(String, String)> = context.slices.ending().collect();
         let still_ending: BTreeSet<&String> =
@@ -66,32 +79,26 @@ impl StuckPods {
             verdict.is_some_and(|(_, verdict)| !verdict.needs_remediation())
         };
         let nodes = context.nodes.iter();
-        let mut listed: Vec<(MemberId, String)> = nodes
+        let mut listed: Vec<MemberId> = nodes
             .filter(|(_, node)| still_ending.contains(&node.name))
             .filter(|(subject, _)| context.rank == 0 && is_alive(*subject))
-            .map(|(subject, node)| (subject, node.name.clone()))
+            .map(|(subject, _)| subject)
             .collect();
-        let next = listed.partition_point(|(subject, _)| *subject <= self.last_listed);
+        let next = listed.partition_point(|subject| *subject <= self.last_listed);
         listed.rotate_left(next);
         listed.truncate(MAX_LISTED.max(listed.len().div_ceil(2)));
-        self.last_listed = listed.last().map_or(self.last_listed, |(subject, _)| *subject);
+        self.last_listed = listed.last().copied().unwrap_or(self.last_listed);
         self.ending = ending;
-        for (subject, node) in listed {
-            let incident = context.incident(IncidentId(0), subject, BootId(0));
-            context.send(
-                &incident,
-                None,
-                Call::Read(Read::PodsOn { node }),
-                Purpose::FindStuckPods,
-            );
-        }
+        let start = |subject| {
+            (
+                context.incident(IncidentId(0), subject, BootId(0)),
+                context.moment(),
+            )
+        };
+        self.listing.extend(listed.into_iter().map(start));
     }
 
-    /// Handles the answer to a list request.
-    pub(crate) fn handle_list(&mut self, incident: &Incident, outcome: Outcome, context: &mut Context) {
-        let Outcome::Done(Answer::Pods(pods)) = outcome else {
-            return;
-        };
+    fn report(&mut self, pods: &[Pod], incident: &Incident, context: &mut Context) {
         let wall = context.wall_ms(context.now);
         let overdue = |due: u64| wall.saturating_sub(due) >= OVERDUE_MS;
         let stuck: Vec<String> = pods
@@ -111,7 +118,7 @@ impl StuckPods {
             last_event.insert(context.now);
             let names = stuck.get(..MAX_LISTED).unwrap_or(&stuck).join(", ");
             let note = format!("{} pods are to be gone and are not: {names}", stuck.len());
-            context.create_event(incident, true, "PodStuckTerminating", note);
+            context.create_event(incident, Event::warning("PodStuckTerminating", note));
         }
     }
 }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::{Context, Incident};
+use crate::context::Context;
 use crate::decide::action::StayReason;
 use crate::ledger::history::Suspect;
+use crate::queue::Event;
+use crate::task::Incident;
 use detector_k8s::objects::{EventObject, Owner, PodRef};
 
 /// The results so far.
@@ -46,7 +48,10 @@ impl Summary {
                 "left to Kubernetes, because {}: {suspect}",
                 StayReason::Suspect.text()
             );
-            context.create_event_about(EventObject::pod(pod), incident, true, "WorkloadSuspect", note);
+            context.create_event(
+                incident,
+                Event::warning("WorkloadSuspect", note).about(EventObject::pod(pod)),
+            );
         }
     }
 
@@ -58,12 +63,15 @@ impl Summary {
             let deployment = EventObject::controller(pod.namespace.clone(), deployment);
             *deployments.entry(deployment).or_default() += 1;
             let note = format!("{name} is dead: this pod gets a replacement, and returns with its node");
-            context.create_event_about(EventObject::pod(pod), incident, true, "HandedOver", note);
+            context.create_event(
+                incident,
+                Event::warning("HandedOver", note).about(EventObject::pod(pod)),
+            );
         }
         for (deployment, pods) in deployments {
             let note =
                 format!("{pods} pods on the dead node {name} get replacements, and return with the node");
-            context.create_event_about(deployment, incident, true, "PodsHandedOver", note);
+            context.create_event(incident, Event::warning("PodsHandedOver", note).about(deployment));
         }
     }
 
@@ -89,6 +97,6 @@ impl Summary {
             self.spared.values().sum::<usize>(),
             spared.join("; ")
         );
-        context.create_event(incident, true, reason, note);
+        context.create_event(incident, Event::warning(reason, note));
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use crate::api::RequestId;
+use crate::context::Context;
 use crate::decide::action::{DeleteWait, PodAction, StayReason};
 use crate::decide::policy;
-use crate::node::failed_node::FailedNode;
+use crate::failure::FailedNode;
 use crate::pods::writes::MarkForm;
-use crate::purpose::{NodeCall, PodWrite};
 use crate::schedule::{BUDGET_KEPT, MARK_VALID, OPERATOR_WAIT};
+use crate::task::Moment;
 use detector_core::time::Instant;
 use detector_k8s::objects::{Owner, Pod};
 
@@ -35,8 +35,29 @@ pub(super) enum Write {
     Sent(Instant),
     /// It has failed, and is due again when the pod's state has been read.
     Failed,
-    /// It has succeeded, is not needed, or was refused.
-    Over,
+    /// It has succeeded, perhaps by another steward.
+    Done,
+    /// The pod stays as it is, or is gone.
+    Unneeded,
+    /// The API server has refused it.
+    Refused,
+}
+
+impl Write {
+    /// Whether it is not sent again.
+    pub(super) const fn is_over(self) -> bool {
+        matches!(self, Self::Done | Self::Unneeded | Self::Refused)
+    }
+}
+
+/// What has come of this steward's handovers of one pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Offer {
+    NotSent,
+    /// One was sent, and may have arrived even if it had no answer.
+    Sent,
+    /// The API server has refused it, so the pod is deleted instead.
+    Refused,
 }
 
 /// One pod, and the writes that it still needs.
@@ -44,8 +65,8 @@ pub(super) enum Write {
 pub(super) struct PodWork {
     /// The newest known state.
     pub(super) pod: Pod,
-    /// Lists that were sent up to this call may be older than that state.
-    pub(super) known_since: RequestId,
+    /// Lists that were sent up to this moment may be older than that state.
+    pub(super) known_since: Moment,
     /// The action for this state. None: it is not decided yet, or the pod has a replacement.
     pub(super) action: Option<PodAction>,
     /// The handover or the delete. For a pod that stays: the record of its reason.
@@ -56,14 +77,9 @@ pub(super) struct PodWork {
     pub(super) marked_at: Option<Instant>,
     /// Whether a mark of this steward has arrived while the node was dead.
     pub(super) has_own_mark: bool,
-    /// Whether this steward has sent a handover.
-    pub(super) was_offered: bool,
-    /// Whether the API server has refused the handover.
-    pub(super) is_handover_refused: bool,
+    pub(super) offer: Offer,
     /// Whether the incident says that its delete waits.
     pub(super) is_wait_reported: bool,
-    /// Whether the pod has a replacement, or gets one.
-    pub(super) is_replaced: bool,
     pub(super) serves_webhook: bool,
     /// Whether one of its Services has no ready endpoint on another node.
     pub(super) is_last_endpoint: bool,
@@ -80,16 +96,14 @@ impl PodWork {
                 ContainersMark::Missing
             },
             pod,
-            known_since: RequestId(0),
+            known_since: Moment::default(),
             action: None,
             replace: Write::Due,
-            mark: if is_marked { Write::Over } else { Write::Due },
+            mark: if is_marked { Write::Done } else { Write::Due },
             marked_at: is_marked.then_some(now),
             has_own_mark: false,
-            was_offered: false,
-            is_handover_refused: false,
+            offer: Offer::NotSent,
             is_wait_reported: false,
-            is_replaced: false,
             serves_webhook,
             is_last_endpoint: false,
         }
@@ -97,7 +111,7 @@ impl PodWork {
 
     /// Whether nothing is left to do.
     pub(super) fn is_finished(&self) -> bool {
-        (self.replace, self.mark) == (Write::Over, Write::Over) && self.containers != ContainersMark::Missing
+        self.replace.is_over() && self.mark.is_over() && self.containers != ContainersMark::Missing
     }
 
     /// Whether the first confirmation allows its delete.
@@ -107,19 +121,19 @@ impl PodWork {
 
     /// Gives up the mark.
     pub(super) const fn waive_mark(&mut self) {
-        (self.mark, self.containers) = (Write::Over, ContainersMark::Waived);
+        (self.mark, self.containers) = (Write::Unneeded, ContainersMark::Waived);
     }
 
-    /// Makes the rest of its mark due. The node is confirmed. A mark changes the pod's version, so it waits for a handover
+    /// Lets a second mark add `ContainersReady=False`, now that the death is confirmed. A mark changes the pod's version, so it waits for a handover
     /// or delete in flight. A pod that is about to be deleted keeps the version of its first mark, so that the delete
     /// fails if a living kubelet has written since.
     pub(super) fn complete_mark(&mut self) {
         let needs_version = match self.replace {
             Write::Sent(_) => true,
             Write::Due | Write::Failed => self.is_undecided() || self.is_deleted_first(),
-            Write::Over => false,
+            Write::Done | Write::Unneeded | Write::Refused => false,
         };
-        if self.mark == Write::Over && self.containers == ContainersMark::Missing && !needs_version {
+        if self.mark.is_over() && self.containers == ContainersMark::Missing && !needs_version {
             self.mark = Write::Due;
         }
     }
@@ -139,7 +153,7 @@ impl PodWork {
 
     /// Handles that the API server has accepted its mark.
     pub(super) fn handle_written_mark(&mut self, now: Instant) {
-        (self.mark, self.marked_at) = (Write::Over, Some(now));
+        (self.mark, self.marked_at) = (Write::Done, Some(now));
         if self.containers == ContainersMark::Sent {
             self.containers = ContainersMark::Written;
         }
@@ -148,10 +162,12 @@ impl PodWork {
     /// Handles that the API server has refused its mark. A pod without any mark then gets the plain one.
     pub(super) fn handle_refused_mark(&mut self) {
         let needs_plain_mark = self.containers != ContainersMark::Waived && self.marked_at.is_none();
-        self.waive_mark();
-        if needs_plain_mark {
-            self.mark = Write::Due;
-        }
+        self.containers = ContainersMark::Waived;
+        self.mark = if needs_plain_mark {
+            Write::Due
+        } else {
+            Write::Refused
+        };
     }
 
     /// Whether a write is in flight.
@@ -169,13 +185,8 @@ impl PodWork {
     pub(super) fn needs_budget_until(&self) -> Option<Instant> {
         match self.replace {
             Write::Sent(at) => Some(at + BUDGET_KEPT),
-            Write::Due | Write::Failed | Write::Over => None,
+            _ => None,
         }
-    }
-
-    /// The purpose of a write to this pod.
-    pub(super) fn call(&self, write: PodWrite) -> NodeCall {
-        NodeCall::Pod(write, self.pod.id.uid.clone())
     }
 
     /// Whether the action must be decided before the next write.
@@ -183,11 +194,11 @@ impl PodWork {
         self.action.is_none() && !self.is_finished() && !policy::has_replacement(&self.pod)
     }
 
-    /// Handles the state of the pod in a list that was sent as this call.
-    pub(super) fn handle_listed(&mut self, pod: &Pod, list: RequestId, now: Instant) {
+    /// Handles the state of the pod in a list that was requested at this moment.
+    pub(super) fn handle_listed(&mut self, pod: &Pod, list: Moment, now: Instant) {
         // The mark of an earlier death may have been undone by a write that was still on its way.
         let has_lost_mark = pod.ready && self.pod.marked && !self.pod.ready && !self.has_own_mark;
-        if (self.is_finished() && !has_lost_mark) || list <= self.known_since {
+        if (self.is_finished() && !has_lost_mark) || !list.is_after(self.known_since) {
             return;
         }
         if self.mark == Write::Failed {
@@ -243,23 +254,21 @@ impl PodWork {
 
     /// Whether its delete is the next write. The API server deletes only marked pods.
     pub(super) fn needs_delete(&self) -> bool {
-        (self.replace, self.mark) == (Write::Due, Write::Over)
+        self.replace == Write::Due
+            && self.mark.is_over()
             && self.marked_at.is_some()
             && matches!(self.action, Some(PodAction::Delete(_)))
     }
 
     /// Whether it should be deleted, but the API server has refused its mark.
     pub(super) const fn cannot_be_deleted(&self) -> bool {
-        matches!(
-            (&self.action, self.mark, self.marked_at),
-            (Some(PodAction::Delete(_)), Write::Over, None)
-        )
+        matches!(self.action, Some(PodAction::Delete(_))) && self.mark.is_over() && self.marked_at.is_none()
     }
 
     /// From when on a mark does more good than harm. Before the confirmation, that is only so for a pod that gets a
     /// replacement without a further wait, and whose clients have another endpoint.
     pub(super) fn mark_allowed_at(&self, node: &FailedNode) -> Instant {
-        let gets_replacement = self.is_replaced
+        let gets_replacement = self.replace == Write::Done
             || policy::has_replacement(&self.pod)
             || matches!(self.action, Some(PodAction::HandOver(_)))
             || self.is_deleted_first();
@@ -273,8 +282,8 @@ impl PodWork {
     }
 
     /// Whether its mark waits for the confirmation, or for the time that an operator gets.
-    pub(super) fn is_mark_deferred(&self, node: &FailedNode, now: Instant) -> bool {
-        self.mark == Write::Due && !self.is_undecided() && now < self.mark_allowed_at(node)
+    pub(super) fn is_mark_deferred(&self, node: &FailedNode, context: &Context) -> bool {
+        self.mark == Write::Due && !self.is_undecided() && !context.reached(self.mark_allowed_at(node))
     }
 
     /// When its mark is sent. A mark changes the pod's version, and its ReplicaSet then writes a status in place of
@@ -285,7 +294,7 @@ impl PodWork {
         let after_handover = match self.replace {
             _ if self.mark != Write::Due || self.is_undecided() => Instant::NEVER,
             Write::Sent(at) => answered_at.clamp(at, at + PATIENCE * 2) + PATIENCE,
-            Write::Due | Write::Failed | Write::Over => Instant(0),
+            _ => Instant(0),
         };
         after_handover.max(self.mark_allowed_at(node))
     }

@@ -1,10 +1,11 @@
 //! The writes to one pod of a dead node. Each one is refused if the node is back.
 
 use crate::api::RequiredVerdict;
-use crate::context::{Context, Incident};
-use crate::purpose::{NodeCall, PodWrite, Purpose};
+use crate::context::Context;
+use crate::queue::Write;
+use crate::task::Incident;
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::PodChange;
 use detector_k8s::objects::{Handover, Owner, Pod};
 
@@ -23,8 +24,7 @@ pub(crate) enum MarkForm {
 pub(crate) fn mark(
     pod: &Pod,
     form: MarkForm,
-    standing: RequiredVerdict,
-    purpose: Purpose,
+    required: RequiredVerdict,
     incident: &Incident,
     context: &mut Context,
 ) {
@@ -35,8 +35,8 @@ pub(crate) fn mark(
         ready_in: ready_in.filter(|_| form != MarkForm::Plain),
         with_containers: form == MarkForm::Complete,
     };
-    let guard = incident.guard(standing, Instant::NEVER);
-    context.send(incident, Some(guard), call, purpose);
+    let precondition = incident.requires(required, Instant::NEVER);
+    context.ensure(incident, Write::new(WriteKind::Mark, call).only_if(precondition));
 }
 
 /// Hands a pod over to its Deployment. This needs no confirmation, as it can be undone. Its ReplicaSet then
@@ -52,12 +52,10 @@ pub(crate) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, conte
         resource_version: pod.resource_version.clone(),
         change: PodChange::HandOver { deployment, handover },
     };
-    let guard = incident.guard(RequiredVerdict::Dead, Instant::NEVER);
-    context.send(
+    let precondition = incident.requires(RequiredVerdict::Dead, Instant::NEVER);
+    context.ensure(
         incident,
-        Some(guard),
-        call,
-        NodeCall::Pod(PodWrite::HandOver, pod.id.uid.clone()),
+        Write::new(WriteKind::HandOver, call).only_if(precondition),
     );
 }
 
@@ -67,16 +65,18 @@ pub(crate) fn delete(
     pod: &Pod,
     may_be_late: bool,
     not_after: Instant,
-    purpose: Purpose,
     incident: &Incident,
     context: &mut Context,
 ) {
-    let guard = incident.guard(RequiredVerdict::Dead, not_after);
+    let precondition = incident.requires(RequiredVerdict::Dead, not_after);
     let call = Call::Delete {
         pod: pod.id.clone(),
         resource_version: pod.resource_version.clone(),
         has_no_grace: pod.has_no_grace,
         may_be_late,
     };
-    context.send(incident, Some(guard), call, purpose);
+    context.ensure(
+        incident,
+        Write::new(WriteKind::Delete, call).only_if(precondition),
+    );
 }

@@ -147,22 +147,22 @@ impl Verdicts {
     /// Whether a request with this precondition may be tried now. A member without a verdict fulfils no
     /// precondition.
     #[must_use]
-    pub fn allow(&self, guard: &Precondition, now: Instant) -> bool {
+    pub fn allow(&self, precondition: &Precondition, now: Instant) -> bool {
         let table = self.table();
-        if table.is_paused || now > guard.not_after {
+        if table.is_paused || now > precondition.not_after {
             return false;
         }
-        let Some(&(boot, verdict, causes)) = table.by_member.get(&guard.subject) else {
+        let Some(&(boot, verdict, causes)) = table.by_member.get(&precondition.subject) else {
             return false;
         };
         let needs_remediation = verdict.needs_remediation();
-        match guard.standing {
-            RequiredVerdict::Dead => boot == guard.boot && verdict == Verdict::Dead,
-            RequiredVerdict::NeedsRemediation => boot == guard.boot && needs_remediation,
+        match precondition.required {
+            RequiredVerdict::Dead => boot == precondition.boot && verdict == Verdict::Dead,
+            RequiredVerdict::NeedsRemediation => boot == precondition.boot && needs_remediation,
             RequiredVerdict::Back => !needs_remediation,
-            RequiredVerdict::Heard => boot == guard.boot && is_heard(verdict),
+            RequiredVerdict::Heard => boot == precondition.boot && is_heard(verdict),
             RequiredVerdict::StartsNoPod => {
-                boot == guard.boot && starts_no_pod(verdict, causes) == Some(true)
+                boot == precondition.boot && starts_no_pod(verdict, causes) == Some(true)
             }
             RequiredVerdict::StartsPods => starts_no_pod(verdict, causes) == Some(false),
             RequiredVerdict::Exactly(wanted) => verdict == wanted,
@@ -206,17 +206,17 @@ mod tests {
         }
     }
 
-    fn guard(standing: RequiredVerdict) -> Precondition {
+    fn precondition(required: RequiredVerdict) -> Precondition {
         Precondition {
             subject: SUBJECT,
             boot: BOOT,
-            standing,
+            required,
             not_after: Instant(100),
         }
     }
 
-    fn allowed(verdicts: &Verdicts, standing: RequiredVerdict) -> bool {
-        verdicts.allow(&guard(standing), Instant(100))
+    fn allowed(verdicts: &Verdicts, required: RequiredVerdict) -> bool {
+        verdicts.allow(&precondition(required), Instant(100))
     }
 
     #[test]
@@ -287,7 +287,7 @@ mod tests {
             &verdicts(BootId(2), Verdict::Dead),
             RequiredVerdict::Dead
         ));
-        assert!(!dead.allow(&guard(RequiredVerdict::Dead), Instant(101)));
+        assert!(!dead.allow(&precondition(RequiredVerdict::Dead), Instant(101)));
         assert!(dead.set_paused(true));
         assert!(!allowed(&dead, RequiredVerdict::Dead));
         let unread = Verdicts::default();

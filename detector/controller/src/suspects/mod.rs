@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::policy;
+use crate::failure::FailedNode;
 use crate::ledger::history::Suspect;
 use crate::ledger::history::{Replacement, Visit, YOUNG_MS};
-use crate::node::failed_node::FailedNode;
 use detector_core::names;
 use detector_k8s::objects::Pod;
 
@@ -147,7 +147,7 @@ pub(super) fn note_move(pod: &Pod, node: &FailedNode, context: &mut Context) {
 pub(super) fn note_return(node: &FailedNode, context: &mut Context) {
     let (host, boot) = (&node.incident.node, node.incident.boot);
     // Without a verdict of its own, this steward may only be behind the one that wrote the history.
-    if !node.was_in_remediation || context.verdicts.heard_boot(node.incident.subject) != Some(boot) {
+    if !node.was_in_remediation() || context.verdicts.heard_boot(node.incident.subject) != Some(boot) {
         return;
     }
     let visits = context.ledger.history.get().visits().iter();

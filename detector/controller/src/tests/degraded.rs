@@ -617,6 +617,6 @@ fn deleted_node_is_forgotten() {
     });
     harness.run(ms(60_000));
     assert_eq!(taints(&harness), []);
-    let degraded = &harness.stewards[0].remediator.degraded;
-    assert_eq!(degraded.deadline(0), Instant::NEVER, "no taint is due");
+    let remediations = &harness.stewards[0].remediator.remediations;
+    assert_eq!(remediations.deadline(), Instant::NEVER, "no taint is due");
 }

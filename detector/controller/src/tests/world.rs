@@ -484,7 +484,7 @@ impl RemediationHarness {
             return;
         };
         let allowed = request
-            .guard
+            .precondition
             .is_none_or(|guard| steward.remediator.verdicts().allow(&guard, self.now));
         if !allowed {
             return self.answer(n, &request, tried, Outcome::Stale, Duration::ZERO);
@@ -579,7 +579,7 @@ pub(super) fn kind(call: &Call) -> Option<&'static str> {
             NodeChange::Untaint { .. } => "in service",
             NodeChange::Request { request: Some(_), .. } => "ask",
             NodeChange::Request { request: None, .. } => "withdraw",
-            NodeChange::Lose { .. } => "lose",
+            NodeChange::SetReadyUnknown { .. } => "lose",
         }),
         Call::Force { .. } => Some("force"),
         Call::FailPod { .. } => Some("fail"),

@@ -43,10 +43,10 @@ fn mark(not_after: Instant) -> Request {
     Request {
         id: RequestId(3),
         incident: IncidentId(1),
-        guard: Some(Precondition {
+        precondition: Some(Precondition {
             subject: SUBJECT,
             boot: BOOT,
-            standing: RequiredVerdict::Dead,
+            required: RequiredVerdict::Dead,
             not_after,
         }),
         call: Call::Mark {
@@ -199,7 +199,7 @@ async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
     );
     let mut bench = bench(vec![slow]).await;
     let read = Request {
-        guard: None,
+        precondition: None,
         call: Call::Read(Read::Ledger),
         ..mark(Instant::NEVER)
     };
@@ -209,10 +209,10 @@ async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
         "{tries} {outcome:?}"
     );
     assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (3, done()));
-    let guard = mark(clock::now() + WRITE_TIMEOUT * 5).guard;
+    let precondition = mark(clock::now() + WRITE_TIMEOUT * 5).precondition;
     let (_, outcome) = bench
         .outcome(Request {
-            guard,
+            precondition,
             ..delete(false)
         })
         .await;
@@ -353,7 +353,7 @@ async fn hanging_namespace_delays_no_other() {
 async fn pause_stops_the_retries_of_a_write_without_a_precondition_but_no_read() {
     let mut bench = bench(vec![Scenario::Header(503, "retry-after: 1"), ok()]).await;
     let unguarded = |call| Request {
-        guard: None,
+        precondition: None,
         call,
         ..mark(Instant::NEVER)
     };

@@ -1,14 +1,13 @@
 //! Whether the pods of a living Node allow the proof Gate. This is the [`Survey`] and the rule of the forced move, but it
 //! asks for one read at a time and reuses answers, as nobody waits for it.
 
-use crate::api::RequestId;
-use crate::cache::{Fresh, LONGEST_AGE, Reader};
-use crate::context::{Context, Incident};
+use crate::cache::{Fresh, LONGEST_AGE};
+use crate::context::Context;
 use crate::decide::coverage::{Coverage, is_stateless};
 use crate::decide::policy;
 use crate::decide::survey::Survey;
 use crate::settings::Force;
-use detector_core::time::Instant;
+use crate::task::{Incident, Moment};
 use detector_k8s::objects::Pod;
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
@@ -18,8 +17,7 @@ use detector_k8s::reply::Outcome;
 pub(super) struct PodCheck {
     pub(super) incident: Incident,
     survey: Survey,
-    /// The time at its start, and the last call before it.
-    started: (Instant, RequestId),
+    started: Moment,
 }
 
 impl PodCheck {
@@ -28,18 +26,21 @@ impl PodCheck {
         Self {
             survey: Survey::for_proof(&incident.node, &[], false),
             incident,
-            started: (context.now, context.last_call()),
+            started: context.moment(),
         }
     }
 
     /// Takes the answers that the cache has, and asks for the first one that it lacks. Returns false if the check is over.
     pub(super) fn read(&mut self, context: &mut Context) -> bool {
-        let fresh = |read: &Read| match (read, self.started) {
-            (Read::PodsOn { .. }, (_, call)) => Fresh::After(call),
-            (_, (of, _)) => Fresh::Within { age: LONGEST_AGE, of },
+        let fresh = |read: &Read| match read {
+            Read::PodsOn { .. } => Fresh::After(self.started),
+            _ => Fresh::Within {
+                age: LONGEST_AGE,
+                of: self.started.at,
+            },
         };
         self.survey.advance(|read| {
-            Some(match context.cache.get(read, fresh(read))? {
+            Some(match &context.cache.get(read, fresh(read))?.outcome {
                 Outcome::Done(Answer::Pods(pods)) => Outcome::Done(Answer::Pods(deciding_pods(pods))),
                 other => other.clone(),
             })
@@ -47,8 +48,14 @@ impl PodCheck {
         let Some(read) = self.survey.missing().next().filter(|_| !self.survey.has_failed()) else {
             return false;
         };
-        context.read(read, fresh(read), Reader::Gate, &self.incident);
+        context.read(read, fresh(read), None, &self.incident);
         true
+    }
+
+    /// Whether its read is in flight.
+    pub(super) fn is_reading(&self, context: &Context) -> bool {
+        let read = self.survey.missing().next();
+        read.is_some_and(|read| context.is_reading(&self.incident, read, None))
     }
 
     /// The result of a check that is over. None: a read has failed.

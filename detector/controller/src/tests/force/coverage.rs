@@ -2,11 +2,11 @@
 
 use super::{DISKS, SHARES, cluster, objects, options, out_of_service};
 use crate::cache::Cache;
-use detector_k8s::call::Call;
 use crate::plan::NodePlan;
 use crate::tests::world::{RemediationHarness, ms, uid};
 use detector_core::mode::Mode;
 use detector_core::names;
+use detector_k8s::call::Call;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::{ForceConsent, HostContent, Pod, Toleration, Volume, VolumeSource};
 

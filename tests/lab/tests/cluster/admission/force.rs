@@ -179,7 +179,7 @@ fn fence_wanted(name: &str, is_wanted: bool) -> Write {
 }
 
 fn not_ready(name: &str) -> Write {
-    change(name, NodeChange::Lose { at_ms: 0 })
+    change(name, NodeChange::SetReadyUnknown { at_ms: 0 })
 }
 
 fn delete(account: &Account<'_>, pod: &Value, grace: u32) -> Result<Write> {

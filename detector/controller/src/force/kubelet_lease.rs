@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::purpose::{ForceCall, NodeCall};
+use crate::context::Context;
 use crate::schedule::RETRY;
+use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
+use detector_k8s::call::WriteKind;
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -47,17 +47,18 @@ enum Kubelet {
 
 /// What the reads of the Lease have shown.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Heartbeat {
+pub(super) struct KubeletLease {
     last: Option<Reading>,
     /// Start of the read in flight.
-    reading: Option<Instant>,
+    reading: Option<Moment>,
     /// An earlier read is of no use.
     next_read: Instant,
 }
 
-impl Heartbeat {
-    /// Reads the Lease for the first time.
-    pub(super) fn start(&mut self, incident: &Incident, context: &mut Context) {
+impl KubeletLease {
+    /// Takes in the read that has ended, or starts the first one.
+    pub(super) fn observe(&mut self, incident: &Incident, context: &mut Context) {
+        self.poll(incident, context);
         if self.last.is_none() {
             self.read(incident, context);
         }
@@ -74,11 +75,6 @@ impl Heartbeat {
         is_silent
     }
 
-    /// From when on a read is of use.
-    pub(super) const fn next_read(&self) -> Instant {
-        self.next_read
-    }
-
     /// The time after which the kubelet has renewed, if the last read has shown that.
     pub(super) fn renewed_after(&self) -> Option<Instant> {
         match self.last?.kubelet {
@@ -88,22 +84,23 @@ impl Heartbeat {
     }
 
     fn read(&mut self, incident: &Incident, context: &mut Context) {
-        if self.reading.is_none() && context.now >= self.next_read {
-            self.reading = Some(context.now);
-            let node = incident.node.clone();
-            context.send(
-                incident,
-                None,
-                Call::Read(Read::KubeletLease { node }),
-                NodeCall::Force(ForceCall::Heartbeat),
-            );
+        if self.reading.is_none() && context.reached(self.next_read) {
+            self.reading = Some(context.moment());
+            self.poll(incident, context);
         }
     }
 
-    /// Handles the answer to a read.
-    pub(super) fn handle_answer(&mut self, outcome: &Outcome, incident: &Incident, context: &Context) {
-        let started_at = self.reading.take().unwrap_or_default();
-        let renewed_ms = match outcome {
+    fn poll(&mut self, incident: &Incident, context: &mut Context) {
+        let node = incident.node.clone();
+        let Some(reading) = context.poll(
+            &mut self.reading,
+            &Read::KubeletLease { node },
+            Some(WriteKind::Fence),
+            incident,
+        ) else {
+            return;
+        };
+        let renewed_ms = match &reading.outcome {
             Outcome::Done(Answer::Renewal(renewed_ms)) => *renewed_ms,
             Outcome::Missing => 0,
             Outcome::Done(_)
@@ -125,7 +122,7 @@ impl Heartbeat {
             None => (Kubelet::Unknown, FIRST_WAIT),
         };
         self.last = Some(Reading {
-            started_at,
+            started_at: reading.sent.at,
             renewed_ms,
             kubelet,
         });

@@ -1,15 +1,16 @@
 //! The proof Off: a taint by which somebody says that the machine is off. It counts only if it came after the host's last
 //! sign of life. The states of the Node show the order, so no clocks are compared.
 
-use crate::context::{Context, Incident};
-use crate::node::failed_node::FailedNode;
+use crate::context::Context;
+use crate::failure::FailedNode;
+use crate::task::Incident;
 use detector_core::time::Instant;
 use detector_k8s::objects::Taint;
 use detector_k8s::objects::fence::{BootTaint, FenceRequest};
 
 /// What this steward has seen of such taints on one Node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum OffTaint {
+pub(crate) enum OffTaint {
     /// Nothing that says when one came.
     #[default]
     Unseen,
@@ -22,7 +23,7 @@ pub(super) enum OffTaint {
 }
 
 impl OffTaint {
-    pub(super) const fn for_next_boot(self) -> Self {
+    pub(crate) const fn for_next_boot(self) -> Self {
         match self {
             Self::Unseen | Self::Absent => Self::Unseen,
             Self::Proves(_) | Self::Old => Self::Old,
@@ -30,7 +31,7 @@ impl OffTaint {
     }
 
     /// Since when the proof holds.
-    pub(super) const fn proves_since(self) -> Option<Instant> {
+    pub(crate) const fn proves_since(self) -> Option<Instant> {
         match self {
             Self::Proves(since) => Some(since),
             Self::Unseen | Self::Absent | Self::Old => None,
@@ -38,18 +39,18 @@ impl OffTaint {
     }
 
     /// Handles that the host has lived after this time. A taint that came later may still be right.
-    pub(super) fn handle_life_after(&mut self, at: Instant) {
+    pub(crate) fn handle_life_after(&mut self, at: Instant) {
         if self.proves_since().is_some_and(|since| since <= at) {
             *self = Self::Old;
         }
     }
 
-    /// Takes the present state of the Node and the verdict.
-    pub(super) fn note(&mut self, node: &FailedNode, context: &Context) {
+    /// The state that follows from the present Node and the verdict.
+    pub(crate) fn next(self, node: &FailedNode, context: &Context) -> Self {
         let incident = &node.incident;
         let is_silent = node.is_dead() || node.verdict().is_none();
         let has_own_taint = node.tainted_at.is_some() || context.is_dry_run_on(incident.subject);
-        *self = match (*self, taints(incident, context).next()) {
+        match (self, taints(incident, context).next()) {
             (_, None) if node.is_dead() && has_own_taint => Self::Absent,
             (_, None) => Self::Unseen,
             (_, Some(_)) if !is_silent => Self::Old,
@@ -58,12 +59,12 @@ impl OffTaint {
                 Self::Proves(context.now)
             }
             (state @ (Self::Unseen | Self::Proves(_) | Self::Old), Some(_)) => state,
-        };
+        }
     }
 }
 
 /// The taints that say that the host is off. Our own says nothing, nor does an operator's word about another boot.
-pub(super) fn taints<'a>(incident: &Incident, context: &'a Context) -> impl Iterator<Item = &'a Taint> {
+pub(crate) fn taints<'a>(incident: &Incident, context: &'a Context) -> impl Iterator<Item = &'a Taint> {
     let (boot, force) = (incident.boot, context.config.settings.force.as_ref());
     let node = context.nodes.get(incident.subject);
     node.into_iter()

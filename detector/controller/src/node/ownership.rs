@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::policy::describe_hold;
+use crate::failure::FailedNode;
 use crate::ledger::budget;
 use crate::ledger::store::LedgerChange;
-use crate::node::failed_node::FailedNode;
 use crate::schedule::{self, CONFIRMATION_GIVEN_UP, OPERATOR_WAIT, TAINT_ENTRY_DELAY};
 use detector_core::message::GoodbyeReason;
 use detector_core::profile::WRITE_TIMEOUT;
@@ -38,8 +38,6 @@ pub(crate) struct Ownership {
     entry: Option<(LedgerEntry, Instant)>,
     /// Why this steward does not act, as it was recorded last.
     hold: Option<Hold>,
-    /// When this steward renews its entry.
-    renew_at: Instant,
 }
 
 /// Returns `entry` with the current state of the node. `waits`: the remediation needs no budget now.
@@ -58,11 +56,6 @@ fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerE
         progress => progress == Progress::Deleted && !next.deaf,
     };
     next
-}
-
-/// When this steward enters a node that is not in the ledger.
-fn enter_at(node: &FailedNode, context: &Context) -> Instant {
-    schedule::turn_at(node.failed_at, context.rank)
 }
 
 impl Ownership {
@@ -104,7 +97,9 @@ impl Ownership {
     /// Enters the node in the ledger. This is the first write of each remediation.
     pub(crate) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
-        if context.now < enter_at(node, context) || context.ledger.is_busy(subject) {
+        if !context.reached(schedule::turn_at(node.failed_at, context.rank))
+            || context.ledger.is_busy(subject)
+        {
             return;
         }
         if !context.ledger.is_readable() {
@@ -158,7 +153,6 @@ impl Ownership {
         node: &FailedNode,
         context: &mut Context,
     ) {
-        self.renew_at = Instant::NEVER;
         if context.ledger.is_busy(entry.subject) {
             return;
         }
@@ -169,7 +163,7 @@ impl Ownership {
                     progress: entry.progress,
                     ..next.clone()
                 };
-        let has_news = next != *entry && !(is_only_tainted && context.now < self.enter_taint_at());
+        let has_news = next != *entry && (!is_only_tainted || context.reached(self.enter_taint_at()));
         if has_news {
             let is_queued = self.queue(next, node, context);
             // If the budget is full, others can only take over an entry that waits.
@@ -180,9 +174,8 @@ impl Ownership {
         if activity == Activity::Failing || context.is_dry_run_on(entry.subject) {
             return;
         }
-        self.renew_at =
-            schedule::renewal_due(self.changed_at(node), self.next_step_due(entry, node, context));
-        if context.now >= self.renew_at {
+        let renew_at = schedule::renewal_due(self.changed_at(node), self.next_step_due(entry, node, context));
+        if context.reached(renew_at) {
             let mut renewed = entry.clone();
             renewed.renew();
             context.ledger.queue(entry.subject, LedgerChange::Put(renewed));
@@ -203,7 +196,7 @@ impl Ownership {
         node: &FailedNode,
         context: &mut Context,
     ) -> bool {
-        if context.now < self.take_over_at(entry, node, context) {
+        if !context.reached(self.take_over_at(entry, node, context)) {
             self.set_hold(None, node, context);
             return false;
         }
@@ -259,7 +252,7 @@ impl Ownership {
         if let Some((entry, _)) = &self.entry
             && budget::needs_budget(entry)
             && !context.ledger.is_busy(entry.subject)
-            && context.now >= self.release_at(node, context)
+            && context.reached(self.release_at(node, context))
         {
             let mut entry = entry.clone();
             entry.progress = Progress::Done;
@@ -290,7 +283,7 @@ impl Ownership {
         };
         let is_due = !context.ledger.is_busy(subject)
             && !context.is_gone(subject)
-            && context.now >= self.revoke_at(node, context);
+            && context.reached(self.revoke_at(node, context));
         if is_due {
             let entry = LedgerEntry {
                 progress: Progress::Revoked,
@@ -313,33 +306,5 @@ impl Ownership {
                 schedule::turn_at(since + WRITE_TIMEOUT, context.rank)
             }
         }
-    }
-
-    /// When the entry must be checked again.
-    pub(crate) fn deadline(&self, node: &FailedNode, context: &Context) -> Instant {
-        let entry = context.ledger.get(node.incident.subject);
-        let mut at = context.timer(self.release_at(node, context));
-        if !node.needs_remediation() {
-            return match entry {
-                Some(entry) if entry.progress != Progress::Revoked => {
-                    at.min(context.timer(self.revoke_at(node, context)))
-                }
-                _ => at,
-            };
-        }
-        if !self.is_own {
-            at = at.min(context.timer(enter_at(node, context)));
-        }
-        if let Some(entry) = entry {
-            at = at.min(context.timer(if entry.steward == context.config.own {
-                context
-                    .timer(self.enter_taint_at())
-                    .min(context.timer(self.renew_at))
-            } else {
-                self.take_over_at(entry, node, context)
-            }));
-        }
-        let grace = schedule::reboot_grace_end(node.goodbye);
-        at.min(grace.map_or(Instant::NEVER, |grace| context.timer(grace)))
     }
 }

@@ -4,23 +4,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::context::Incident;
+use crate::task::Incident;
 use detector_core::identity::MemberId;
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
 
 /// Calls about one object that have failed or hung for this time are a stall.
-pub(super) const STALL_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const STALL_AFTER: Duration = Duration::from_secs(10);
 
 /// Nobody repeats a call any more that has not failed for this time. It is longer than the longest pause and call.
-const FORGET_AFTER: Duration = Duration::from_secs(120);
+pub(super) const FORGET_AFTER: Duration = Duration::from_secs(120);
 
 /// So many conflicts in a row count as one failure. Fewer are normal.
 const MANY_CONFLICTS: u32 = 5;
 
 /// What has become of a call, as far as progress is concerned.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum CallEnd {
+pub(crate) enum CallEnd {
     /// It succeeded, or is not needed any more.
     Over,
     /// Somebody else has changed the object.
@@ -33,11 +33,11 @@ pub(super) enum CallEnd {
 
 /// The start or the end of a stall.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct StallChange {
-    pub(super) incident: Incident,
-    pub(super) write: WriteKind,
+pub(crate) struct StallChange {
+    pub(crate) incident: Incident,
+    pub(crate) write: WriteKind,
     /// The object and its last error. None: the stall is over.
-    pub(super) reason: Option<String>,
+    pub(crate) reason: Option<String>,
 }
 
 /// The failures of the calls about one object.
@@ -61,7 +61,7 @@ struct Blocked {
 
 /// All calls that fail.
 #[derive(Debug, Default)]
-pub(super) struct Stalls {
+pub(crate) struct Stalls {
     blocked: BTreeMap<(MemberId, WriteKind), Blocked>,
     changes: Vec<StallChange>,
 }
@@ -69,7 +69,7 @@ pub(super) struct Stalls {
 impl Stalls {
     /// Notes the end of a call that lasted from `sent_at` until `now`. Returns whether it is a repetition: the last
     /// call about this object failed for the same reason.
-    pub(super) fn note(
+    pub(crate) fn note(
         &mut self,
         incident: &Incident,
         (write, object): (WriteKind, &str),
@@ -112,14 +112,14 @@ impl Stalls {
     }
 
     /// Forgets the failures about a node, as its remediation starts again or is revoked.
-    pub(super) fn forget(&mut self, subject: MemberId) {
+    pub(crate) fn forget(&mut self, subject: MemberId) {
         for (_, blocked) in self.blocked.iter_mut().filter(|((of, _), _)| *of == subject) {
             blocked.objects.clear();
         }
     }
 
     /// Takes the stalls that have begun or ended.
-    pub(super) fn take_changes(&mut self, now: Instant) -> Vec<StallChange> {
+    pub(crate) fn take_changes(&mut self, now: Instant) -> Vec<StallChange> {
         self.blocked.retain(|&(_, write), blocked| {
             blocked
                 .objects
@@ -138,7 +138,7 @@ impl Stalls {
     }
 
     /// When the next failures are forgotten.
-    pub(super) fn deadline(&self) -> Instant {
+    pub(crate) fn deadline(&self) -> Instant {
         let failures = self.blocked.values().flat_map(|blocked| blocked.objects.values());
         failures
             .map(|failures| failures.last_at + FORGET_AFTER)

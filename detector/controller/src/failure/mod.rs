@@ -1,24 +1,39 @@
 //! The node that a remediation is about: its incident, the verdict, and the times that follow from them. All
-//! parts of the remediation of this node share this state.
+//! rules about this failure share this state.
+
+pub(crate) mod off;
 
 use std::time::Duration;
 
-use crate::context::{Context, Incident};
-use crate::purpose::NodeCall;
-use crate::schedule::{self, RETRY};
+use crate::context::Context;
+use crate::failure::off::OffTaint;
+use crate::schedule;
 use crate::stores::verdicts::Verdicts;
+use crate::task::Incident;
 use detector_core::message::{GoodbyeReason, MAX_DRILL};
 use detector_core::profile::Profile;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::call::Call;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{OwnTaint, Taint};
-use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
 
 /// Stewards may start a drill for 30 s after its request. It must have ended by this time.
 pub(crate) const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
+
+/// How far the failure of a boot has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// No verdict counts yet: the node is suspected, or was found in the ledger or by its taint.
+    Suspected,
+    /// No verdict of this steward has needed remediation.
+    Heard,
+    /// The verdict needs remediation, but the silence may be a short gap.
+    Unconfirmed,
+    /// The silence has turned out to be more than a gap.
+    Confirmed,
+    /// The node is heard after a verdict that needed remediation.
+    Recovering,
+}
 
 /// A node that is suspected, in remediation or in recovery.
 #[derive(Clone, Debug)]
@@ -26,11 +41,7 @@ pub(crate) struct FailedNode {
     /// The incident that began with the suspicion, and the boot that it is about.
     pub(crate) incident: Incident,
     verdicts: Verdicts,
-    /// Whether the verdict counts for this remediation. It does not while the node is only suspected, or was only
-    /// found in the ledger or by its taint.
-    pub(crate) is_judged: bool,
-    /// Whether this boot has needed remediation before.
-    pub(crate) was_in_remediation: bool,
+    pub(crate) phase: Phase,
     /// Time of the verdict that needs remediation. Before it: when the node was suspected or found.
     pub(crate) failed_at: Instant,
     /// Wall clock of the verdict, in ms since the epoch.
@@ -39,8 +50,6 @@ pub(crate) struct FailedNode {
     pub(crate) tainted_at: Option<Instant>,
     /// Since when no confirmation has found the node dead. None: the last one did, or there was none.
     pub(crate) unconfirmed_since: Option<Instant>,
-    /// Whether this failure has turned out to be more than a gap, see [`Self::is_confirmed`].
-    pub(crate) has_lasted: bool,
     /// Goodbye of this boot, and when this steward learned of it.
     pub(crate) goodbye: Option<(GoodbyeReason, Instant)>,
     /// Longest silence from which this boot came back.
@@ -49,14 +58,11 @@ pub(crate) struct FailedNode {
     pub(crate) heard_again_at: Instant,
     /// How far this steward itself has come.
     pub(crate) progress: Progress,
-    /// Whether a write of the Node's taints or a read of the Node is in flight.
-    pub(crate) is_busy: bool,
-    /// No try starts before this time.
-    pub(crate) retry_at: Instant,
-    /// Number of conflicts since the last write of the taints that succeeded.
-    conflicts: u32,
-    /// Number of other failures since then.
-    failures: u32,
+    pub(crate) off_taint: OffTaint,
+    /// Whether the forced move has seen a pod that has failed and is not deleted, and nobody has taken that up yet.
+    pub(crate) has_leftover: bool,
+    /// Whether the work was stopped since the rules last ran. They then start again.
+    pub(crate) has_restarted: bool,
 }
 
 impl FailedNode {
@@ -65,34 +71,52 @@ impl FailedNode {
         Self {
             incident,
             verdicts: context.verdicts.clone(),
-            is_judged: false,
-            was_in_remediation: false,
+            phase: Phase::Suspected,
             failed_at: at,
             failed_ms: 0,
             tainted_at: None,
             unconfirmed_since: None,
-            has_lasted: false,
             goodbye: None,
             longest_silence: Duration::ZERO,
             heard_again_at: at,
             progress: Progress::Leaving,
-            is_busy: false,
-            retry_at: Instant(0),
-            conflicts: 0,
-            failures: 0,
+            off_taint: OffTaint::default(),
+            has_leftover: false,
+            has_restarted: true,
         }
     }
 
     /// The verdict about the node, if it counts.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         let (_, verdict) = self.verdicts.get(self.incident.subject)?;
-        self.is_judged.then_some(verdict)
+        self.is_judged().then_some(verdict)
+    }
+
+    /// Whether the verdict counts for this remediation.
+    pub(crate) fn is_judged(&self) -> bool {
+        self.phase != Phase::Suspected
+    }
+
+    /// Whether this boot needs remediation, or has needed it.
+    pub(crate) const fn was_in_remediation(&self) -> bool {
+        !matches!(self.phase, Phase::Suspected | Phase::Heard)
+    }
+
+    /// Handles a sign of life, or a verdict that needs no remediation.
+    pub(crate) const fn hear(&mut self) {
+        self.phase = if self.was_in_remediation() {
+            Phase::Recovering
+        } else {
+            Phase::Heard
+        };
     }
 
     /// Takes up the current verdict if it needs no remediation. The recovery needs one, and perhaps no new one follows.
     pub(crate) fn follow_healthy_verdict(&mut self) {
         let verdict = self.verdicts.get(self.incident.subject);
-        self.is_judged = verdict.is_some_and(|(_, verdict)| !verdict.needs_remediation());
+        if verdict.is_some_and(|(_, verdict)| !verdict.needs_remediation()) {
+            self.hear();
+        }
     }
 
     /// Whether the verdict needs remediation.
@@ -108,7 +132,7 @@ impl FailedNode {
     /// Whether the failure is more than a gap: a confirmation has found the node dead, or it is leaving or deaf. This
     /// allows the writes that can be undone, but that would cost a living node something.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.has_lasted
+        self.phase == Phase::Confirmed
             || self.is_rebooting()
             || matches!(self.verdict(), Some(Verdict::Leaving | Verdict::Deaf))
     }
@@ -128,18 +152,20 @@ impl FailedNode {
     }
 
     /// Whether the time for an announced reboot is still running.
-    pub(crate) fn is_in_reboot_grace(&self, now: Instant) -> bool {
-        schedule::reboot_grace_end(self.goodbye).is_some_and(|end| now < end)
+    pub(crate) fn is_in_reboot_grace(&self, context: &Context) -> bool {
+        schedule::reboot_grace_end(self.goodbye).is_some_and(|end| !context.reached(end))
     }
 
     /// Forgets what this steward has done for the node. The verdict stays. `at` counts as its time.
     pub(crate) fn restart(&mut self, at: Instant) {
         if at != self.failed_at {
-            (self.tainted_at, self.unconfirmed_since, self.has_lasted) = (None, None, false);
+            (self.tainted_at, self.unconfirmed_since) = (None, None);
+            if self.phase == Phase::Confirmed {
+                self.phase = Phase::Unconfirmed;
+            }
         }
         (self.failed_at, self.heard_again_at) = (at, at);
         self.progress = Progress::Leaving;
-        self.try_again();
     }
 
     /// When the first confirmation starts.
@@ -171,49 +197,6 @@ impl FailedNode {
         let node = context.nodes.get(subject);
         if node.is_some_and(|node| node.taints.iter().any(is_of_this_death)) {
             self.tainted_at = Some(context.now);
-        }
-    }
-
-    /// Handles a conflict of a write of the taints: somebody has changed the Node, perhaps the host to say that it lives.
-    pub(crate) fn handle_conflict(&mut self, context: &mut Context) {
-        self.conflicts = self.conflicts.saturating_add(1);
-        self.retry_at = context.now + schedule::conflict_wait(self.conflicts);
-        self.read(context);
-    }
-
-    /// Handles a write of the taints that succeeded.
-    pub(crate) const fn handle_written_taints(&mut self) {
-        (self.conflicts, self.failures) = (0, 0);
-    }
-
-    /// Handles a write of the taints that failed.
-    pub(crate) fn handle_failed_taints(&mut self, now: Instant) {
-        self.failures = self.failures.saturating_add(1);
-        self.retry_at = now + schedule::retry_pause(self.failures).max(RETRY);
-    }
-
-    /// Ends the pause after failed writes of the taints, and forgets the call in flight, which was cancelled.
-    pub(crate) const fn try_again(&mut self) {
-        (self.is_busy, self.retry_at, self.failures) = (false, Instant(0), 0);
-    }
-
-    /// Reads the Node.
-    pub(crate) fn read(&mut self, context: &mut Context) {
-        self.is_busy = true;
-        let name = self.incident.node.clone();
-        context.send(
-            &self.incident,
-            None,
-            Call::Read(Read::Node { name }),
-            NodeCall::ReadNode,
-        );
-    }
-
-    /// Handles the answer to this read. The new state of the Node is already stored.
-    pub(crate) fn handle_read(&mut self, outcome: &Outcome, now: Instant) {
-        self.is_busy = false;
-        if !matches!(outcome, Outcome::Done(_)) {
-            self.retry_at = now + RETRY;
         }
     }
 }
