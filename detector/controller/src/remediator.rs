@@ -431,7 +431,7 @@ impl Remediator {
             }
             Purpose::Write { task, event, .. } => {
                 if let Some(event) = event {
-                    context.create_event(&incident, event);
+                    context.create_event(&incident, *event);
                 }
                 self.wake(task);
             }

@@ -197,7 +197,7 @@ impl ForcedMove {
                 self.start_round(&node.incident, context);
             }
             Stage::Surveying(survey, _) if survey.is_over() && context.reached(self.due) => {
-                self.decide(node, context)
+                self.decide(node, context);
             }
             Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
         }
@@ -612,10 +612,10 @@ impl ForcedMove {
             }
             // A mutating webhook can undo the write.
             (WriteKind::FailPod, End::Done | End::Refused, Some(id), _) => {
-                drop(self.must_not_fail.insert(id.clone()))
+                self.must_not_fail.insert(id.clone());
             }
             (WriteKind::Force, End::Done, Some(id), _) => {
-                drop(self.forced.insert(id.to_string(), id.uid.clone()))
+                self.forced.insert(id.to_string(), id.uid.clone());
             }
             _ => {}
         }

@@ -6,6 +6,8 @@
 
 pub(crate) mod retry;
 pub(crate) mod stalls;
+#[cfg(test)]
+mod tests;
 mod write;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -40,7 +42,7 @@ pub(crate) enum Purpose {
         kind: WriteKind,
         object: String,
         pod: Option<PodRef>,
-        event: Option<Event>,
+        event: Option<Box<Event>>,
     },
     /// The ledger keeps its own queue, as one write has the changes of many nodes.
     Ledger(LedgerCall),
@@ -193,7 +195,7 @@ impl Queue {
             kind,
             object: object.clone(),
             pod: write.call.pod().cloned(),
-            event: write.event,
+            event: write.event.map(Box::new),
         };
         self.send(
             incident,

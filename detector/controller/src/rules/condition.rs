@@ -59,7 +59,7 @@ impl Rule for Condition {
         }
         match (context.queue.last(task, kind, &node.name), &self.sent) {
             (Some(last), _) if matches!(last.end, End::Conflict | End::Failed) => {
-                *since = last.retry_at.max(*since)
+                *since = last.retry_at.max(*since);
             }
             // Only a new state of the Node can show that the write is needed again.
             (Some(_), Some((sent, version))) if *sent == verdict && *version == node.resource_version => {

@@ -22,8 +22,11 @@ enum When {
     Failed(fn(&FailedNode, &Context) -> bool),
 }
 
+/// Creates a rule in its first state.
+type Start = fn() -> Box<dyn Rule>;
+
 /// All rules, in the order in which they run.
-const TABLE: [(When, fn() -> Box<dyn Rule>); 5] = [
+const TABLE: &[(When, Start)] = &[
     (
         When::Failed(|node, context| restore::is_needed(node.incident.subject, context)),
         start::<restore::Restore>,

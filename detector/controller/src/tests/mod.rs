@@ -19,6 +19,7 @@ mod leases;
 mod limits;
 mod node_plan;
 mod placement;
+mod reads;
 mod refusals;
 mod scope;
 mod signs_of_life;

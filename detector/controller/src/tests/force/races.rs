@@ -193,3 +193,15 @@ fn recorded_word_that_the_host_has_disproved_forces_nothing_at_its_next_death() 
     harness.kill_for(ms(60_000));
     assert!(harness.n0().is_fenced() && harness.has_pod("db"));
 }
+
+/// The work on the other pods has read the namespace at the verdict, and the cache still has that answer.
+#[test]
+fn round_sees_an_opt_out_that_came_just_before_it() {
+    let mut harness = cluster(DISKS);
+    harness.kill_for(ms(2_500));
+    assert_eq!(harness.forcing(), [""; 0]);
+    harness.api.namespaces.get_mut("shop").unwrap().opted_out = true;
+    harness.run(ms(10_000));
+    assert_eq!(harness.forcing(), [""; 0]);
+    assert!(harness.has_pod("db"));
+}
