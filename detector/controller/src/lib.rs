@@ -20,25 +20,27 @@
 //! Service are neither patched, marked nor refused before it.
 //!
 //! Steps 3 to 5 are done for each pod on its own. A write that fails is repeated with growing pauses, until each pod has
-//! its result or a named reason. Meanwhile the steward renews its ledger entry, and reports [`stalls`].
+//! its result or a named reason. Meanwhile the steward renews its ledger entry, and reports [stalls](queue::stalls).
 //!
 //! Pods that must run only once stay, unless there is a proof that their host writes no more ([`force`]).
 //!
-//! When the node is heard again, its pods lose our marks at once ([`pods::restore`]). Its [`node::recovery`] removes the
+//! When the node is heard again, its pods lose our marks at once ([`rules`]). Its [`node::recovery`] removes the
 //! taint and the ledger entry. Then its pods return to their ReplicaSets ([`pods::handovers`]).
+//!
+//! Each part has a step that compares what it wants with what it sees, as a [`rule`] does. Through the [`context`], it asks the [`cache`] for reads and the [`queue`] for writes, and it runs again when
+//! they have ended.
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | [`node`] | The work on one node, and the writes about Nodes and endpoints |
+//! | [`node`] | The remediation of one node: ledger entry, taint, endpoints, Leases and recovery |
+//! | [`rules`] | The table of the rules that run beside it, and the small ones |
+//! | [`failure`] | What all of them know about a failed node |
 //! | [`pods`] | The writes about pods |
 //! | [`force`] | The forced move of pods that must run only once |
 //! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
+//! | [`decide`] | What becomes of each pod, by its namespace, owner and volumes |
 //! | [`ledger`] | Which steward works on which node, and the budget |
 //! | [`stores`] | What the watches and the judge have shown |
-//! | [`cache`] | What the reads of namespaces, owners and volumes have shown |
-//! | [`decide`] | What becomes of each pod, by these objects |
-//!
-//! Each part owns its state, and gets the [`context`] that all parts share.
 //!
 //! A steward may be killed after any write. The result is never worse than Kubernetes without the detector:
 //!
@@ -46,9 +48,8 @@
 //! - The next steward continues where the ledger stands still.
 //! - A steward that starts later finds our taint on the Node, even if the ledger has no entry.
 //!
-//! Four tasks need no ledger entry: the Node's condition ([`node::conditions`]), the taint of a degraded node that can start
-//! no pod ([`node::degraded`]), the return of pods ([`pods::handovers`], [`pods::rebalance`]), and the search for pods that do not end
-//! ([`pods::stuck`]).
+//! The [`rules`] need no ledger entry. Nor do the return of pods ([`pods::handovers`], [`pods::rebalance`]) and the search for
+//! pods that do not end ([`pods::stuck`]).
 //!
 //! In mode `observe`, each write comes out as [`api::Command::DryRun`]. It then counts as done at once.
 

@@ -39,13 +39,7 @@ pub fn time_limit(call: &Call, tried: u32) -> Duration {
         }
         // The API server has just answered the ledger, so a delay is more likely a webhook.
         Call::Taints { .. } | Call::ChangePod { .. } => growing.max(WRITE_TIMEOUT * 2),
-        Call::Read(_)
-        | Call::Ledger { .. }
-        | Call::Slice { .. }
-        | Call::Mark { .. }
-        | Call::Restore { .. }
-        | Call::Condition { .. }
-        | Call::Event { .. } => growing,
+        _ => growing,
     }
 }
 
