@@ -134,6 +134,7 @@ impl Remediator {
         for subject in self.context.nodes.members() {
             self.remediations.touch(subject);
         }
+        self.remediations.touch_rules();
         self.touch_all();
         self.run_until_idle();
     }

@@ -276,7 +276,9 @@ impl Queue {
     /// Cancels and forgets those writes of a task that `selects` chooses by kind and object. Their end is still recorded.
     pub(crate) fn cancel(&mut self, task: Task, selects: impl Fn(WriteKind, &str) -> bool) {
         let mut ids = Vec::new();
-        for (&(_, kind), writes) in self.writes.iter_mut().filter(|((of, _), _)| *of == task) {
+        // `Ledger` is the first kind.
+        let from_task = self.writes.range_mut((task, WriteKind::Ledger)..);
+        for (&(_, kind), writes) in from_task.take_while(|((of, _), _)| *of == task) {
             let taken = writes.extract_if(.., |object, _| selects(kind, object));
             ids.extend(taken.filter_map(|(_, attempts)| attempts.in_flight));
         }
