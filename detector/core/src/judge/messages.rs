@@ -3,7 +3,7 @@
 use crate::clock_offset::PeerTime;
 use crate::identity::{BootId, MemberId};
 use crate::judge::{JudgeEvent, JudgeRequest};
-use crate::message::{Goodbye, HeardSubject, Heartbeat, Hint, Message, Report, TcpPingAnswer};
+use crate::message::{Ability, Goodbye, HeardSubject, Heartbeat, Hint, Message, Report, TcpPingAnswer};
 use crate::time::Instant;
 use crate::verdict::Evidence;
 
@@ -204,10 +204,33 @@ impl Judge {
                 subject.note_loss(report.incident, now);
             }
             self.counters.other_config += u64::from(has_other_profile);
+            self.is_majority_needed |= report.ability == Ability::MostSilent;
+            self.note_contradiction(from, report.subject, now);
             self.evaluate(report.subject, now);
         } else {
             // A member that does not observe the subject could otherwise hold each `Dead` alone.
             self.counters.other_observers += 1;
+        }
+    }
+
+    /// Notes if the newest report of an observer has lost probes after which its subject was heard.
+    fn note_contradiction(&mut self, observer: MemberId, subject: MemberId, now: Instant) {
+        let is_contradicted = || {
+            let (subject, peer) = (
+                &self.members.get(&subject)?.subject,
+                &self.members.get(&observer)?.peer,
+            );
+            let record = subject
+                .records
+                .iter()
+                .find(|record| record.observer == observer)?;
+            let sign = subject.records.last_sign().max(subject.other_sign)?;
+            Some(record.report.as_ref()?.has_losses_before(sign, &peer.offset))
+        };
+        if is_contradicted() == Some(true)
+            && let Some(entry) = self.members.get_mut(&observer)
+        {
+            entry.peer.contradicted_at = Some(now);
         }
     }
 

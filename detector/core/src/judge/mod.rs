@@ -24,7 +24,7 @@
 //! | One address of the host fails. | Observers probe its other addresses too. | `observer::link` |
 //! | A full queue delays echoes. | The timeout follows the round trip, and a late echo is a sign of life. | `observer::link` |
 //! | A link always loses packets. | Each loss on it weighs less. | `thresholds` |
-//! | An observer is late, cut off or stalled. | It is not able. | `observer::self_check` |
+//! | An observer is late, cut off or stalled. | It is not able. | `observer::self_check`, `weigh` |
 //! | The reports of an observer that hears the host are lost. | The verdict waits for it. | `weigh`, `dead` |
 //! | Reports are late, or the steward is. | Silence expires after 2.5 probe intervals, and at a late tick. | this file |
 //! | A firewall closes the mesh port. | The host says through the API server that it lives. | `agent::isolation`, `dead` |
@@ -113,6 +113,10 @@ pub struct Judge {
     /// Members that cannot be told from others, see [`crate::judge::JudgeRequest::SharedIdentity`].
     shared: BTreeSet<MemberId>,
     guard: StormGuard,
+    /// This steward has heard more than half of the members since this time.
+    majority_heard_at: Instant,
+    /// Whether a report since the last tick needs that time.
+    is_majority_needed: bool,
     tick_at: Instant,
     sweep_at: Instant,
     last_swept: MemberId,
@@ -142,6 +146,8 @@ impl Judge {
             in_remediation: BTreeSet::new(),
             shared: BTreeSet::new(),
             guard: StormGuard::new(&profile, now),
+            majority_heard_at: Instant(0),
+            is_majority_needed: false,
             tick_at: Instant::NEVER,
             sweep_at: now + SWEEP,
             last_swept: MemberId(0),
@@ -202,6 +208,9 @@ impl Judge {
         if self.tick_at <= now {
             let ticking: Vec<MemberId> = self.ticking_subjects.iter().copied().collect();
             self.tick_at = now + self.profile.slot;
+            if std::mem::take(&mut self.is_majority_needed) {
+                self.majority_heard_at = self.find_majority_heard_at();
+            }
             for id in ticking {
                 self.evaluate(id, now);
             }
@@ -283,6 +292,17 @@ impl Judge {
         self.update_guard(now);
     }
 
+    /// The median of the times at which the members were last heard. Members in remediation count too, so that the first
+    /// verdicts do not make a majority of a small side.
+    fn find_majority_heard_at(&self) -> Instant {
+        let members = self.members.values();
+        let mut times: Vec<Option<Instant>> = members.map(|entry| entry.peer.heard_at).collect();
+        let Some(last) = times.len().checked_sub(1) else {
+            return Instant(0);
+        };
+        times.select_nth_unstable(last / 2).1.unwrap_or_default()
+    }
+
     fn update_guard(&mut self, now: Instant) {
         self.commands.extend(self.guard.update(now).map(Command::Event));
     }
@@ -309,6 +329,7 @@ impl Judge {
             },
             asked_at: subject.confirmation.map(|round| round.asked_at),
             listens_since: self.guard.listens_since,
+            majority_heard_at: self.majority_heard_at,
             now,
         }
     }

@@ -1,7 +1,9 @@
 //! One member as a sender of messages: the offset of its clock, the roster that it uses, and the pings to it.
 
 use crate::clock_offset::{ClockOffset, PeerTime};
-use crate::profile::{HEARTBEAT_INTERVAL, MAJORITY_WINDOW, NEW_STEWARD_WAIT, PING_IDLE, PING_INTERVAL};
+use crate::profile::{
+    HEARTBEAT_INTERVAL, MAJORITY_WINDOW, NEW_STEWARD_WAIT, PARTIAL_LINGER, PING_IDLE, PING_INTERVAL,
+};
 use crate::time::Instant;
 
 /// Number of pings whose answers are accepted. An answer to an older ping shows nothing that a newer one does
@@ -28,6 +30,8 @@ pub(super) struct Peer {
     pub(super) heard_at: Option<Instant>,
     /// It uses another profile than this steward, so its losses do not count.
     pub(super) has_other_profile: bool,
+    /// When it last reported lost probes of a subject that was heard after them. The fault may then be its own.
+    pub(super) contradicted_at: Option<Instant>,
     roster_in_use: Option<RosterInUse>,
     pings: [Option<(u64, Instant)>; PINGS],
     pinged_at: Option<Instant>,
@@ -65,6 +69,13 @@ impl Peer {
     #[must_use]
     pub(super) fn is_heard(&self, now: Instant) -> bool {
         self.heard_at.is_some_and(|at| now.since(at) < MAJORITY_WINDOW)
+    }
+
+    /// Whether others have lately heard a subject that it misses. This outlasts the rests between its reports.
+    #[must_use]
+    pub(super) fn is_contradicted(&self, now: Instant) -> bool {
+        self.contradicted_at
+            .is_some_and(|at| now.since(at) < PARTIAL_LINGER)
     }
 
     /// Whether it is no longer heard. A new steward also waits for members that it has never heard.

@@ -9,7 +9,7 @@ use crate::judge::ObserverReport;
 use crate::judge::peer::Peer;
 use crate::judge::thresholds::{ObserverSilence, loss_weight};
 use crate::message::{Ability, HeardSubject, MAX_LOSSES, Report};
-use crate::profile::{AGENT_STALE, CONTROL_SILENT, EVIDENCE, quorum};
+use crate::profile::{AGENT_STALE, CONTROL_SILENT, EVIDENCE, MIN_LOSSES, quorum};
 use crate::time::Instant;
 
 /// Two ages that differ by at most this time belong to the same probe. Ages are rounded in the packet, and
@@ -168,6 +168,13 @@ impl StoredReport {
     #[expect(clippy::cast_precision_loss, reason = "at most MAX_LOSSES")]
     pub(super) fn is_heavy(&self) -> bool {
         self.losses.len() as f64 * self.weight >= EVIDENCE / 2.0
+    }
+
+    /// Whether [`MIN_LOSSES`] of the lost probes were sent before this sign of life.
+    pub(super) fn has_losses_before(&self, sign: Instant, offset: &ClockOffset) -> bool {
+        let loss = self.losses.get(MIN_LOSSES - 1);
+        loss.and_then(|loss| offset.latest(*loss))
+            .is_some_and(|at| at < sign)
     }
 
     /// Returns the losses for which `after` is true. If it is true for one loss, it must be true for all
@@ -425,6 +432,13 @@ impl ObserverRecords {
         let named = |boot: BootId| self.0.iter().filter(|record| record.boot == boot).count();
         let mut boots = self.0.iter().map(|record| record.boot);
         boots.find(|boot| named(*boot) >= self.quorum())
+    }
+
+    /// The latest time at which an observer can have heard the current boot last.
+    #[must_use]
+    pub(super) fn last_sign(&self) -> Option<Instant> {
+        let signs = self.0.iter().filter_map(|record| record.last_sign);
+        signs.map(|sign| sign.latest()).max()
     }
 
     /// When the newest probe with an echo was sent, at the latest. The echoes of all observers count.

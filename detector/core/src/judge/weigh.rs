@@ -81,10 +81,28 @@ pub(super) struct WeighContext {
     pub(super) asked_at: Option<Instant>,
     /// Time since which this steward listens.
     pub(super) listens_since: Instant,
+    /// This steward has heard more than half of the members since this time.
+    pub(super) majority_heard_at: Instant,
     pub(super) now: Instant,
 }
 
 impl WeighContext {
+    /// Whether the losses in a report count. `last_sign` is the subject's last sign of life.
+    ///
+    /// An observer that misses most of its subjects may be cut off. But if a third of the cluster dies, chance does that to
+    /// many. It is not cut off if nobody hears the subjects that it misses, and this steward has heard most members during the
+    /// silence. Otherwise both could be on the small side of a partition, whose observers are too few to show a storm.
+    fn is_able(&self, report: &StoredReport, peer: &Peer, last_sign: Instant) -> bool {
+        match report.ability {
+            Ability::Able => true,
+            Ability::MostSilent => {
+                !peer.is_contradicted(self.now)
+                    && self.majority_heard_at >= last_sign + self.profile.window / 2
+            }
+            _ => false,
+        }
+    }
+
     /// Returns the report of an observer if it can count. It must be fresh, come from the agent that runs
     /// there now, and be based on the subject's current key.
     pub(super) fn usable_report<'a>(
@@ -115,8 +133,8 @@ pub(super) struct WeighedEvidence {
     pub(super) last_sign_of_any_boot: Instant,
     /// The losses that count for a suspicion.
     pub(super) suspicion: SilenceTotals,
-    /// The losses that count for the storm guard. They include those of observers that are not able because
-    /// most of their subjects are silent.
+    /// The losses that count for the storm guard. They include those of all observers that miss most of
+    /// their subjects.
     pub(super) storm: SilenceTotals,
     /// The losses that count for `Dead`.
     pub(super) proof: SilenceTotals,
@@ -169,8 +187,7 @@ pub(super) fn weigh<'a>(
     context: &WeighContext,
 ) -> WeighedEvidence {
     let (now, window) = (context.now, context.profile.window);
-    let signs = records.iter().filter_map(|record| record.last_sign);
-    let last_sign = signs.map(|sign| sign.latest()).max().max(other_sign);
+    let last_sign = records.last_sign().max(other_sign);
     let since = last_sign.unwrap_or_default();
     let others = records
         .iter()
@@ -214,7 +231,7 @@ pub(super) fn weigh<'a>(
         {
             weighed.storm.add(silence);
         }
-        if report.is_some_and(|report| report.ability != Ability::Able) || peer.has_other_profile {
+        if report.is_some_and(|report| !context.is_able(report, peer, since)) || peer.has_other_profile {
             weighed.unable += 1;
             continue;
         }

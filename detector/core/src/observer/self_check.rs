@@ -82,10 +82,11 @@ impl SelfCheck {
             Ability::LinkDown
         } else if !subject.boot.is_known() {
             Ability::NeverHeard
-        } else if silent.are_most(subject.has_rested()) {
-            Ability::MostSilent
         } else if now < self.stalled_until {
             Ability::Starved
+        } else if silent.are_most(subject.has_rested()) {
+            // This comes last, as a steward may count it.
+            Ability::MostSilent
         } else {
             Ability::Able
         }

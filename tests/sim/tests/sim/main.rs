@@ -34,3 +34,4 @@ mod wakeups;
 mod webhooks;
 mod windows;
 mod world;
+mod zones;

@@ -3,7 +3,7 @@
 use super::{JudgeHarness, OTHERS, boot, member, ms};
 use crate::clock_offset::ClockOffset;
 use crate::judge::JudgeRequest;
-use crate::message::{Ability, Message};
+use crate::message::{Ability, Message, Report};
 use crate::verdict::Verdict;
 
 const FIVE: [usize; 5] = [1, 2, 3, 4, 5];
@@ -11,9 +11,7 @@ const LATE: u64 = 3_000;
 
 /// A cluster of nine, in which five observers report silence for longer than any window. The other members
 /// are asleep, so the verdict does not wait for them.
-fn with_five_silent(
-    change: impl Fn(usize, crate::message::Report) -> Option<crate::message::Report>,
-) -> JudgeHarness {
+fn with_five_silent(change: impl Fn(usize, Report) -> Option<Report>) -> JudgeHarness {
     let mut harness = with_five_awake();
     harness.silence_but(0, &FIVE, harness.now + 500, change);
     harness
@@ -45,7 +43,7 @@ fn an_observer_that_is_not_able_does_not_count() {
         Ability::LateTick,
         Ability::LinkDown,
         Ability::NeverHeard,
-        Ability::MostSilent,
+        Ability::Starved,
         Ability::NotObserver,
     ] {
         let harness = with_five_silent(|observer, mut report| {
@@ -57,6 +55,39 @@ fn an_observer_that_is_not_able_does_not_count() {
         assert!(!harness.died(0), "{ability:?}");
         assert_eq!(harness.evidence(0, Verdict::Partial).unable, 1);
     }
+}
+
+fn observer_5_misses_most(observer: usize, mut report: Report) -> Report {
+    if observer == 5 {
+        report.ability = Ability::MostSilent;
+    }
+    report
+}
+
+#[test]
+fn an_observer_that_misses_most_subjects_counts_only_if_most_members_are_heard() {
+    for (members, is_dead) in [(9, true), (10, false)] {
+        let mut harness = JudgeHarness::new(members);
+        let five: Vec<usize> = harness.observers(0).into_iter().take(5).collect();
+        harness.awake.retain(|number| five.contains(number));
+        harness.seen.remove(&0);
+        harness.run_to(LATE + 1_500);
+        harness.silence_but(0, &five, harness.now + 500, |_, mut report| {
+            report.ability = Ability::MostSilent;
+            Some(report)
+        });
+        assert_eq!(harness.died(0), is_dead, "five of {members} are heard");
+    }
+}
+
+#[test]
+fn an_observer_that_misses_most_subjects_does_not_count_if_others_hear_one_of_them() {
+    let mut harness = with_five_awake();
+    let change = |observer, report| Some(observer_5_misses_most(observer, report));
+    harness.silence_but(1, &[5], harness.now + 1_200, change);
+    harness.silence_but(0, &FIVE, harness.now + 500, change);
+    assert!(!harness.died(0));
+    assert_eq!(harness.evidence(0, Verdict::Partial).unable, 1);
 }
 
 #[test]
