@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use crate::call::Call;
-use detector_core::backoff::Backoff;
+use detector_core::backoff::{Backoff, with_jitter};
 use detector_core::profile::{LONGEST_TRY, WRITE_TIMEOUT};
-use detector_core::time::nanos;
 
 /// Maximum number of tries of one call.
 pub const MAX_TRIES: u32 = 6;
@@ -47,8 +46,7 @@ pub fn time_limit(call: &Call, tried: u32) -> Duration {
 /// together.
 #[must_use]
 pub fn pause(n: u32, random: u64) -> Duration {
-    let half = Backoff::new(PAUSE, MAX_PAUSE).pause(n.saturating_add(1)) / 2;
-    half + Duration::from_nanos(random % nanos(half).max(1))
+    with_jitter(Backoff::new(PAUSE, MAX_PAUSE).pause(n.saturating_add(1)), random)
 }
 
 /// Pause before the next try of a call, after `tried` failed ones. The second try follows at once, as it uses another

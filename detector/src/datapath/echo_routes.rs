@@ -25,6 +25,7 @@ use super::pins::Pins;
 use crate::clock;
 use crate::netlink::route::{Hop, RouteQuery};
 use crate::netlink::{LINKS, Netlink, NetlinkEvents, ROUTES};
+use detector_core::backoff::Backoff;
 
 /// The agent pauses for this many times as long as it has read routes. So a host whose routes change all the
 /// time spends at most a twentieth of a core on this.
@@ -32,10 +33,8 @@ const PAUSE_FACTOR: u32 = 19;
 /// The shortest pause. Changes come in bursts.
 const MIN_PAUSE: Duration = Duration::from_millis(20);
 
-/// Time after which a failed update is tried again. After each further failure, it is twice as long.
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-/// The longest of these times.
-const MAX_RETRY: Duration = Duration::from_mins(1);
+/// The pauses after which a failed update is tried again.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
 
 /// Updates the routes of echoes when the members or the routes of the host change. It ends when the sender is
 /// dropped, or at once if the kernel has no program.
@@ -90,9 +89,9 @@ async fn update_after_changes(
         update = returned;
         retry_after = match (&updated, retry_after) {
             (Ok(()), _) => None,
-            (Err(_), Some(last)) if is_retry => Some(MAX_RETRY.min(last * 2)),
+            (Err(_), Some(last)) if is_retry => Some(RETRIES.after(last)),
             // Something has changed, so the next try may soon succeed.
-            (Err(_), _) => Some(FIRST_RETRY),
+            (Err(_), _) => Some(RETRIES.pause(1)),
         };
         let failure = updated.err().map(|error| error.reason()).unwrap_or_default();
         if failure != last_failure {

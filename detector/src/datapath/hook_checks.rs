@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use detector_core::backoff::Backoff;
 use detector_core::time::Instant;
 
 /// Interval between two checks while nothing puts the hooks in doubt. Only these checks find lost pins of maps.
@@ -110,11 +111,7 @@ impl HookRetries {
     /// Whether the hook may be attached again now. The first try may come at once, and the next ones after
     /// growing pauses.
     pub(super) fn may_try(&self, now: Instant) -> bool {
-        let pause = match self.tries {
-            0 => Duration::ZERO,
-            tries => LONGEST_PAUSE.min(FIRST_PAUSE * 2_u32.saturating_pow((tries - 1).min(16))),
-        };
-        self.tries == 0 || now.since(self.last_try) >= pause
+        now.since(self.last_try) >= Backoff::new(FIRST_PAUSE, LONGEST_PAUSE).pause(self.tries)
     }
 
     /// Notes a try to attach the hook.

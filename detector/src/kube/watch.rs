@@ -13,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::clock;
 use crate::kube::client::{Reply, Server, Servers, WatchStart};
+use detector_core::backoff::{Backoff, with_jitter};
 use detector_core::limit::Priority;
 use detector_core::names;
 use detector_k8s::http;
@@ -37,12 +38,12 @@ const LIST_VALID: Duration = Duration::from_mins(10);
 /// Time limit for a page of a list, and for the start of a watch.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Pause after the first failure. It doubles with each further one, up to [`MAX_PAUSE`]. The request limit backs off too,
-/// but it does not see what is wrong with a watch that has started, or with one that is forbidden.
+/// Shortest pause between two watches.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Longest pause after a failure.
-const MAX_PAUSE: Duration = Duration::from_secs(5);
+/// The pauses after failures. The request limit backs off too, but it does not see what is wrong with a watch that has
+/// started, or with one that is forbidden.
+const PAUSES: Backoff = Backoff::new(PAUSE, Duration::from_secs(5));
 
 /// After an outage, the server may have forgotten the version from which a watch must continue. The watch then waits so long
 /// for a later version at which the objects are known. Stewards name one after their own lists.
@@ -86,7 +87,8 @@ impl WatchTarget {
         if *newest.borrow() == 0 {
             return None;
         }
-        let limit = KNOWN_WAIT + *spread / 1_000 * random_permille();
+        let permille = u32::try_from(clock::random().unwrap_or(0) % 1_000).unwrap_or(0);
+        let limit = KNOWN_WAIT + *spread / 1_000 * permille;
         let later = newest.wait_for(|known| *known > last);
         let later = tokio::time::timeout(limit, later).await.ok()?.ok()?;
         Some(later.to_string())
@@ -202,18 +204,12 @@ pub async fn follow_with<T, F>(
                     failures,
                     "a watch failed; starting it again"
                 );
-                let whole = PAUSE.saturating_mul(1 << failures.min(10)).min(MAX_PAUSE);
-                let pause = whole / 2 + whole / 2_000 * random_permille();
-                tokio::time::sleep(pause).await;
                 failures = failures.saturating_add(1);
+                let random = clock::random().unwrap_or(0);
+                tokio::time::sleep(with_jitter(PAUSES.pause(failures), random)).await;
             }
         }
     }
-}
-
-/// A random number below 1,000.
-fn random_permille() -> u32 {
-    u32::try_from(clock::random().unwrap_or(0) % 1_000).unwrap_or(0)
 }
 
 /// Versions are numbers. If a server has others, nothing can be compared.

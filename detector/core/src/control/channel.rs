@@ -22,6 +22,7 @@ use std::time::Duration;
 use super::limits::{Ack, Attempt, KeyDerivationLimit, ReplayWindow};
 use super::messages::{Content, Delivery, PendingMessage, Plaintext, REPEAT, REPEAT_MAX};
 use super::status::{ControlCounters, ReceiveError};
+use crate::backoff::Backoff;
 use crate::identity::MemberId;
 use crate::keys::{PairSecret, SealingKey};
 use crate::message::Message;
@@ -325,7 +326,7 @@ impl Channel {
             if self.needs_hello() && self.hello_due_at <= now {
                 let longest = if self.is_urgent() { REPEAT_MAX } else { HELLO_MAX };
                 self.hello_due_at = now + self.hello_interval;
-                self.hello_interval = (self.hello_interval * 2).min(longest);
+                self.hello_interval = Backoff::new(REPEAT, longest).after(self.hello_interval);
                 out.extend(self.hello(now));
                 counts.hellos += 1;
             }

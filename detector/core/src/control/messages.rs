@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::limits::Ack;
+use crate::backoff::Backoff;
 use crate::message::{Message, MessageTopic};
 use crate::time::Instant;
 
@@ -90,7 +91,7 @@ impl PendingMessage {
     /// Notes that it was sent under this counter.
     pub(super) fn note_sent(&mut self, counter: u64, now: Instant) {
         self.due_at = now + self.interval;
-        self.interval = (self.interval * 2).min(REPEAT_MAX);
+        self.interval = Backoff::new(REPEAT, REPEAT_MAX).after(self.interval);
         if self.counters.len() == MAX_TRIES {
             self.counters.remove(0);
         }

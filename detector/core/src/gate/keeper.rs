@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use detector_common::gate::{Gate, GuardId, LEASE_NS, MAX_GUARDS, OFF, Order, Permit, Setting};
 
+use crate::backoff::Backoff;
 use crate::gate::{NodeState, Record, Terms};
 use crate::identity::{BootId, MemberId};
 use crate::mode::Mode;
@@ -23,8 +24,8 @@ use crate::time::{Instant, nanos};
 /// twice, even by the next agent.
 const EPOCH_UNIT: Duration = Duration::from_millis(100);
 
-/// The pause between rounds doubles this often, up to 3.2 s, while they bring no lasting result.
-const MAX_DOUBLINGS: u32 = 5;
+/// The pauses between rounds, while they bring no lasting result.
+const PAUSES: Backoff = Backoff::new(EPOCH_UNIT, Duration::from_millis(3_200));
 
 /// An observer that has sent no probe for this time is missing. In the profile `cloud`, that is two of its probes.
 const MISSING: Duration = Duration::from_millis(700);
@@ -119,8 +120,8 @@ pub struct Keeper {
     armed: Option<(Record, Instant)>,
     /// Whether the Node may differ from the kernel.
     is_in_doubt: bool,
-    /// Number of rounds since there was nothing to do, up to [`MAX_DOUBLINGS`].
-    rounds: u32,
+    /// The pause after the last round. Zero: there was nothing to do since then.
+    pause: Duration,
     /// Whether the pause before a round may still be cut short. That happens once for each arming.
     may_hurry: bool,
     commands: VecDeque<Command>,
@@ -137,7 +138,7 @@ impl Keeper {
             wanted: Terms::default(),
             armed: None,
             is_in_doubt: true,
-            rounds: 0,
+            pause: Duration::ZERO,
             may_hurry: false,
             commands: VecDeque::new(),
         }
@@ -175,7 +176,7 @@ impl Keeper {
             Stage::Resting(until) if has_work && self.may_hurry && has_lost_all_guards => {
                 (self.stage, self.may_hurry) = (Stage::Resting(until.min(now + EPOCH_UNIT)), false);
             }
-            Stage::Resting(until) if now >= until + MAX_LAG => self.rounds = 0,
+            Stage::Resting(until) if now >= until + MAX_LAG => self.pause = Duration::ZERO,
             // The fence alone is not enough, or a stolen token could reboot healthy hosts.
             Stage::Fenced if gate.is_shut(now.0) => self.commands.push_back(Command::Reboot),
             Stage::Resting(_) | Stage::Reading | Stage::Writing(_) | Stage::Fenced => {}
@@ -284,8 +285,8 @@ impl Keeper {
     }
 
     fn rest(&mut self, now: Instant) {
-        self.stage = Stage::Resting(now + EPOCH_UNIT * (1 << self.rounds));
-        self.rounds = MAX_DOUBLINGS.min(self.rounds + 1);
+        self.pause = PAUSES.after(self.pause);
+        self.stage = Stage::Resting(now + self.pause);
     }
 
     /// Whether the gate is off, and stays off under the conditions of the last tick. Only then may it be removed, because

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use crate::time::{Instant, nanos};
+use crate::backoff::with_jitter;
+use crate::time::Instant;
 
 /// Pause after the first failure. It is short, because the next connection may lead to a healthy server.
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -83,16 +84,12 @@ impl Backoff {
 
     /// Waits as long as the server asks, and up to half as long again: it has told many clients the same time.
     pub(super) fn handle_retry_after(&mut self, asked: Duration, now: Instant, random: u64) {
-        self.retry_at = self.retry_at.max(now + asked + up_to(asked / 2, random));
+        self.retry_at = self.retry_at.max(now + asked / 2 + with_jitter(asked, random));
     }
 
     fn set_pause(&mut self, pause: Duration, now: Instant, random: u64) {
         self.pause = pause;
-        self.gap = pause / 2 + up_to(pause / 2, random);
+        self.gap = with_jitter(pause, random);
         self.next_at = now + self.gap;
     }
-}
-
-fn up_to(longest: Duration, random: u64) -> Duration {
-    Duration::from_nanos(random % nanos(longest).max(1))
 }
