@@ -35,6 +35,8 @@ pub enum Read {
     },
     /// The Leases of all leader elections.
     Leases,
+    /// The same from the API server's cache, which also answers while etcd elects a new leader. They may be out of date.
+    CachedLeases,
     /// A namespace.
     Namespace {
         /// Its name.
@@ -186,6 +188,7 @@ impl Read {
             Self::PodsOn { node } => format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", segment(node)),
             Self::PodsIn { namespace } => format!("/api/v1/namespaces/{}/pods", segment(namespace)),
             Self::Leases => LIST_PATH.to_owned(),
+            Self::CachedLeases => format!("{LIST_PATH}&resourceVersion=0"),
             Self::Namespace { name } => format!("/api/v1/namespaces/{}", segment(name)),
             Self::Claim { namespace, name } => {
                 namespaced("api/v1", namespace, "persistentvolumeclaims", name)
@@ -210,7 +213,7 @@ impl Read {
     pub(crate) fn object_name(&self) -> String {
         match self {
             Self::Ledger => String::from("ledger"),
-            Self::Leases => String::from("leases"),
+            Self::Leases | Self::CachedLeases => String::from("leases"),
             Self::Attachments { .. } => String::from("volumeattachments"),
             Self::KubeletLease { node } => format!("{NODE_LEASES}/{node}"),
             Self::Node { name }
@@ -234,7 +237,9 @@ impl Read {
             Self::PodsOn { .. } | Self::PodsIn { .. } => {
                 Answer::Pods(items(body)?.map(|view: PodView| view.pod()).collect())
             }
-            Self::Leases => Answer::Leases(items(body)?.map(|view: LeaseView| view.lease()).collect()),
+            Self::Leases | Self::CachedLeases => {
+                Answer::Leases(items(body)?.map(|view: LeaseView| view.lease()).collect())
+            }
             Self::Namespace { .. } => {
                 let namespace = parse::<NamespaceView>(body)?;
                 Answer::Namespace {

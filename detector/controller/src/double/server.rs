@@ -203,7 +203,9 @@ impl ApiServer {
                     labels: [("kubernetes.io/metadata.name".to_owned(), name.clone())].into(),
                 })
             }
-            Call::Read(Read::Leases) => Ok(Answer::Leases(self.leases.values().cloned().collect())),
+            Call::Read(Read::Leases | Read::CachedLeases) => {
+                Ok(Answer::Leases(self.leases.values().cloned().collect()))
+            }
             Call::Read(Read::KubeletLease { node }) => get(&self.heartbeats, node).map(Answer::Renewal),
             Call::Read(Read::Driver { name }) => {
                 require(self.drivers.contains(name), Rejection::Missing).map(|()| Answer::Nothing)

@@ -149,6 +149,8 @@ pub struct Node {
     pub is_lost: bool,
     /// Whether the condition `Ready` is `False`.
     pub is_not_ready: bool,
+    /// Since when `Ready` is `False` or `Unknown`: wall clock in ms since the epoch.
+    pub not_ready_ms: Option<u64>,
     /// Whether `spec.unschedulable` is set.
     pub is_cordoned: bool,
     /// Whether an agent has written its key to the Node. Without a key, the node gets no verdict.
@@ -166,10 +168,16 @@ pub struct Node {
 }
 
 impl Node {
+    /// The fence, unless the Node shows a later boot.
+    #[must_use]
+    pub fn present_fence(&self) -> Option<Fence> {
+        self.fence.filter(|fence| fence.holds_in(self.boot))
+    }
+
     /// Whether the Node is fenced, and shows no later boot.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
-        self.fence.is_some_and(|fence| fence.holds_in(self.boot))
+        self.present_fence().is_some()
     }
 
     /// All that this state says about the gate.
@@ -364,6 +372,8 @@ pub struct ReplicaSet {
     pub replicas: u32,
     /// Whether it has more pods than that.
     pub has_surplus: bool,
+    /// Why it cannot create a pod, in the words of the API server.
+    pub create_failure: Option<String>,
     /// The revision of the Deployment that it belongs to.
     pub revision: String,
     /// Value of the annotation [`names::MOVE_WITH_VOLUMES`]. The Deployment controller copies it from the Deployment.
@@ -532,12 +542,18 @@ pub struct Pod {
     /// The deletionTimestamp, as wall clock in ms since the epoch. It includes the grace period, so the pod
     /// should be gone by then.
     pub due_ms: Option<u64>,
+    /// When its grace period began, in the same way.
+    pub deleted_ms: Option<u64>,
     /// Whether the phase is `Succeeded` or `Failed`.
     pub finished: bool,
     /// Whether our mark says that a steward has set the phase to `Failed`.
     pub is_failed_by_steward: bool,
     /// Whether the condition `Ready` is `True`.
     pub ready: bool,
+    /// Since when it is ready: wall clock in ms since the epoch, rounded down to seconds.
+    pub ready_ms: Option<u64>,
+    /// Why it does not run: the scheduler's message while it has no node, and then the reason for which a container waits.
+    pub obstacle: Option<String>,
     /// Whether the pod has our condition `DisruptionTarget`.
     pub marked: bool,
     /// Set while `Ready` is false only by our mark: the boot of its node in which the pod was ready before.

@@ -47,6 +47,13 @@ pub struct Spread {
     label_selector: Option<Selector>,
 }
 
+impl Affinity {
+    /// The Node that it names, as in the pods of a DaemonSet.
+    pub(crate) fn named_node(&self) -> Option<&str> {
+        self.node_affinity.required.first_name()
+    }
+}
+
 impl Placement {
     /// The selectors that a Node must match.
     #[must_use]

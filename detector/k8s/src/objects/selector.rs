@@ -47,6 +47,12 @@ struct Requirement {
 }
 
 impl NodeSelector {
+    /// The first name of a Node in its first term.
+    pub(super) fn first_name(&self) -> Option<&str> {
+        let field = self.node_selector_terms.first()?.match_fields.first()?;
+        field.values.first().map(String::as_str)
+    }
+
     /// The selector that means the same as the `nodeSelector` of a pod.
     pub(super) fn of_labels(labels: &Labels) -> Self {
         let requirements = labels.iter().map(|(key, value)| Requirement {

@@ -19,6 +19,7 @@ pub struct LeaseView {
 struct LeaseSpec {
     holder_identity: Option<String>,
     renew_time: Option<String>,
+    lease_duration_seconds: Option<u64>,
     strategy: Option<String>,
 }
 
@@ -31,6 +32,12 @@ impl LeaseView {
             .as_deref()
             .and_then(milliseconds)
             .unwrap_or_default()
+    }
+
+    /// How long candidates wait for a renewal, in seconds. 0: it does not say.
+    #[must_use]
+    pub fn duration_s(&self) -> u64 {
+        self.spec.lease_duration_seconds.unwrap_or_default()
     }
 
     /// The Lease for the core.

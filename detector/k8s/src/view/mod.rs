@@ -30,7 +30,7 @@ mod storage;
 mod workload;
 
 pub use lease::LeaseView;
-pub use node::NodeView;
+pub use node::{ManagedNodeView, NodeView};
 pub use pod::{PodView, milliseconds};
 pub use resource_claim::ResourceClaimView;
 pub use slice::{MANAGED_BY, SLICE_CONTROLLER, ServiceView, SliceView};
@@ -125,15 +125,28 @@ pub trait Object {
     fn meta(&self) -> &Meta;
 }
 
-/// A condition of a Node or pod.
+/// A condition of a Node, a pod or a ReplicaSet.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConditionView {
-    r#type: String,
-    status: String,
-    reason: String,
-    message: String,
-    last_transition_time: Option<String>,
+    /// `Ready`, …
+    pub r#type: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: String,
+    /// The cause, as one word.
+    pub reason: String,
+    /// The cause, for people.
+    pub message: String,
+    /// When the status last changed, in the API's format.
+    pub last_transition_time: Option<String>,
+}
+
+impl ConditionView {
+    /// When the status last changed, in ms since the epoch and rounded down to seconds.
+    #[must_use]
+    pub fn since_ms(&self) -> Option<u64> {
+        milliseconds(self.last_transition_time.as_deref()?)
+    }
 }
 
 /// `v1/ConfigMap`.

@@ -1,8 +1,9 @@
-//! The fields of a Node that the remediation and the roster need.
+//! The fields of a Node that stewards, agents and client commands need.
 
 use std::net::IpAddr;
 
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::{ConditionView, Meta, Object};
 use crate::objects::fence::{Fence, FenceRequest};
@@ -22,31 +23,50 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 pub struct NodeView {
     /// Metadata.
     pub metadata: Meta,
-    spec: NodeSpec,
-    status: NodeStatus,
+    /// Specification.
+    pub spec: NodeSpec,
+    /// Status.
+    pub status: NodeStatus,
 }
 object!(NodeView);
 
+/// The specification of a Node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-struct NodeSpec {
-    taints: Vec<Taint>,
-    unschedulable: bool,
+pub struct NodeSpec {
+    /// All taints.
+    pub taints: Vec<Taint>,
+    /// Whether the Node is cordoned.
+    pub unschedulable: bool,
+    /// The name of its machine at the provider, such as `aws:///eu-west-1a/i-0a1b`.
+    #[serde(rename = "providerID")]
+    pub provider_id: String,
 }
 
+/// The status of a Node.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct NodeStatus {
+pub struct NodeStatus {
     addresses: Vec<Address>,
-    conditions: Vec<ConditionView>,
-    node_info: NodeInfo,
+    /// All conditions.
+    pub conditions: Vec<ConditionView>,
+    /// What the kubelet says about its host.
+    pub node_info: NodeInfo,
 }
 
+/// What a kubelet says about its host.
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct NodeInfo {
+#[serde(rename_all = "camelCase", default)]
+pub struct NodeInfo {
+    /// See [`NodeView::boot`].
     #[serde(rename = "bootID")]
-    boot_id: String,
+    pub boot_id: String,
+    /// The output of `uname -r`.
+    pub kernel_version: String,
+    /// `linux`, …
+    pub operating_system: String,
+    /// `amd64`, `arm64`, …
+    pub architecture: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -57,6 +77,20 @@ struct Address {
 }
 
 impl NodeView {
+    /// The condition of this type.
+    #[must_use]
+    pub fn condition(&self, r#type: &str) -> Option<&ConditionView> {
+        let mut conditions = self.status.conditions.iter();
+        conditions.find(|condition| condition.r#type == r#type)
+    }
+
+    /// Whether its kubelet runs.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.condition("Ready")
+            .is_some_and(|ready| ready.status == "True")
+    }
+
     fn spared(&self) -> Option<&'static str> {
         scope::spared_node(
             self.metadata.deletion_timestamp.is_some(),
@@ -72,10 +106,7 @@ impl NodeView {
     /// The Node for the remediation, whose options are in `scope`.
     #[must_use]
     pub fn node(&self, scope: &Scope) -> Node {
-        let condition = |r#type: &str| {
-            let mut conditions = self.status.conditions.iter();
-            conditions.find(|condition| condition.r#type == r#type)
-        };
+        let ready = self.condition("Ready");
         Node {
             name: self.metadata.name.clone(),
             hostname: self.hostname(),
@@ -90,9 +121,14 @@ impl NodeView {
             }),
             is_observed: scope.observes_node(&self.metadata.labels),
             control_plane: is_control_plane(&self.metadata.labels),
-            reachable: condition(names::REACHABLE).map(|condition| condition.reason.clone()),
-            is_lost: condition("Ready").is_some_and(|ready| ready.status == "Unknown"),
-            is_not_ready: condition("Ready").is_some_and(|ready| ready.status == "False"),
+            reachable: self
+                .condition(names::REACHABLE)
+                .map(|condition| condition.reason.clone()),
+            is_lost: ready.is_some_and(|ready| ready.status == "Unknown"),
+            is_not_ready: ready.is_some_and(|ready| ready.status == "False"),
+            not_ready_ms: ready
+                .filter(|ready| ready.status != "True")
+                .and_then(ConditionView::since_ms),
             is_cordoned: self.spec.unschedulable,
             has_key: self.key().is_some(),
             boot: self.boot(),
@@ -101,7 +137,8 @@ impl NodeView {
                 .annotations
                 .get(names::FENCED)
                 .and_then(|text| Fence::parse(text)),
-            fence_wanted: condition(names::FENCE_WANTED)
+            fence_wanted: self
+                .condition(names::FENCE_WANTED)
                 .filter(|wanted| wanted.status == "True")
                 .map(|wanted| FenceRequest::parse(&wanted.message)),
             gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
@@ -157,20 +194,52 @@ impl NodeView {
     /// API server reaches the kubelet in the same way.
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
-        let of_type = |r#type: &str| -> Vec<IpAddr> {
-            let addresses = self.status.addresses.iter();
-            let addresses = addresses.filter(|address| address.r#type == r#type);
-            addresses
-                .filter_map(|address| address.address.parse().ok())
-                .take(MAX_ADDRESSES)
-                .collect()
-        };
+        let of_type = |r#type| -> Vec<IpAddr> { self.addresses_of(r#type).take(MAX_ADDRESSES).collect() };
         let internal = of_type("InternalIP");
         if internal.is_empty() {
             of_type("ExternalIP")
         } else {
             internal
         }
+    }
+
+    /// The valid IP addresses of this type.
+    pub fn addresses_of(&self, r#type: &str) -> impl Iterator<Item = IpAddr> {
+        let addresses = self.status.addresses.iter();
+        let addresses = addresses.filter(move |address| address.r#type == r#type);
+        addresses.filter_map(|address| address.address.parse().ok())
+    }
+}
+
+/// A Node with its `managedFields`. They are its largest part, so [`NodeView`] drops them.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(try_from = "Value")]
+pub struct ManagedNodeView {
+    /// All other fields.
+    pub view: NodeView,
+    managed_fields: Vec<Value>,
+}
+
+impl TryFrom<Value> for ManagedNodeView {
+    type Error = serde_json::Error;
+
+    fn try_from(node: Value) -> Result<Self, Self::Error> {
+        let entries = node.pointer("/metadata/managedFields").and_then(Value::as_array);
+        Ok(Self {
+            managed_fields: entries.cloned().unwrap_or_default(),
+            view: serde_json::from_value(node)?,
+        })
+    }
+}
+
+impl ManagedNodeView {
+    /// The field managers that write the condition of this type.
+    pub fn managers_of(&self, condition: &str) -> impl Iterator<Item = &str> {
+        let key = format!("k:{}", json!({"type": condition}));
+        self.managed_fields.iter().filter_map(move |entry| {
+            entry.pointer("/fieldsV1/f:status/f:conditions")?.get(&key)?;
+            Some(entry.get("manager").and_then(Value::as_str).unwrap_or_default())
+        })
     }
 }
 
@@ -226,6 +295,21 @@ mod tests {
         assert_eq!(member.zone, "a");
         assert_eq!(member.key.map(|key| key.to_string()), Some(key));
         assert!(!member.leaving);
+    }
+
+    #[test]
+    fn node_is_not_ready_since_its_condition_changed() {
+        let not_ready_ms = |status: &str| {
+            let node: NodeView = read(&json!({"status": {"conditions": [
+                {"type": "Reachable", "status": "False", "lastTransitionTime": "1970-01-01T00:00:01Z"},
+                {"type": "Ready", "status": status, "lastTransitionTime": "1970-01-01T00:00:45Z"},
+            ]}}));
+            node.node(&Scope::default()).not_ready_ms
+        };
+        assert_eq!(
+            ["Unknown", "False", "True"].map(not_ready_ms),
+            [Some(45_000), Some(45_000), None]
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The fields of a pod that the remediation needs.
+//! The fields of a pod that stewards and client commands need.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -32,6 +32,9 @@ const NODE_CONTROLLERS: [(&str, &str); 3] = [
     ("longhorn.io", "BackingImageManager"),
     ("longhorn.io", "BackingImageDataSource"),
 ];
+
+/// Reasons for which each new container waits.
+const NORMAL_WAITS: [&str; 2] = ["ContainerCreating", "PodInitializing"];
 
 /// `v1/Pod`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -144,10 +147,26 @@ struct PodStatus {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(rename_all = "camelCase", default)]
 struct ContainerStatus {
     name: String,
     ready: bool,
+    state: ContainerState,
+    last_state: ContainerState,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct ContainerState {
+    waiting: Option<Cause>,
+    terminated: Option<Cause>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Cause {
+    reason: String,
+    message: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -236,15 +255,63 @@ impl PodView {
             .filter(|condition| condition.reason == names::REASON)
     }
 
+    /// The status of each container, in the order in which they start.
+    fn container_statuses(&self) -> impl Iterator<Item = &ContainerStatus> {
+        (self.status.init_container_statuses.iter()).chain(&self.status.container_statuses)
+    }
+
+    /// Why the scheduler finds no node.
+    fn scheduler_message(&self) -> Option<&str> {
+        let refusal = self.condition("PodScheduled", "False")?;
+        Some(refusal.message.as_str()).filter(|message| !message.is_empty())
+    }
+
+    /// See [`Pod::obstacle`].
+    fn obstacle(&self) -> Option<String> {
+        if self.spec.node_name.is_empty() {
+            return self.scheduler_message().map(str::to_owned);
+        }
+        self.container_statuses().find_map(|container| {
+            let reason = container.state.waiting.as_ref()?.reason.as_str();
+            (!NORMAL_WAITS.contains(&reason)).then(|| format!("container {}: {reason}", container.name))
+        })
+    }
+
+    /// Why it does not start, in the words of a container, the kubelet or the scheduler. Unlike [`Pod::obstacle`], this may
+    /// quote the output of a container.
+    #[must_use]
+    pub fn problem(&self) -> Option<&str> {
+        let causes = self.container_statuses().flat_map(|container| {
+            [
+                &container.last_state.terminated,
+                &container.state.terminated,
+                &container.state.waiting,
+            ]
+        });
+        let mut messages = causes.flatten().map(|cause| cause.message.as_str());
+        messages
+            .find(|message| !message.is_empty())
+            .or_else(|| self.scheduler_message())
+    }
+
+    /// The Node on which it runs, or for which a DaemonSet has made it.
+    #[must_use]
+    pub fn node(&self) -> Option<&str> {
+        let bound = Some(self.spec.node_name.as_str()).filter(|name| !name.is_empty());
+        bound.or_else(|| self.spec.affinity.named_node())
+    }
+
+    /// Whether the condition `Ready` is `True`.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        self.condition("Ready", "True").is_some()
+    }
+
     /// Whether all containers, sidecars and readiness gates are ready. The kubelet computes `Ready` from these.
     fn are_parts_ready(&self) -> bool {
         let is_ready = |container: &Container| {
-            let mut statuses = self
-                .status
-                .container_statuses
-                .iter()
-                .chain(&self.status.init_container_statuses);
-            statuses.any(|status| status.name == container.name && status.ready)
+            self.container_statuses()
+                .any(|status| status.name == container.name && status.ready)
         };
         let sidecars = self
             .spec
@@ -270,6 +337,9 @@ impl PodView {
             .map(|claim| claim.claim_name.clone())
             .collect();
         let (host_content, host_path) = self.host_content();
+        let due_ms = meta.deletion_timestamp.as_deref().and_then(milliseconds);
+        let grace_s =
+            u64::try_from(meta.deletion_grace_period_seconds.unwrap_or_default()).unwrap_or_default();
         Pod {
             id: PodRef {
                 namespace: meta.namespace.clone(),
@@ -286,16 +356,19 @@ impl PodView {
             created_ms,
             bound_ms: self
                 .condition("PodScheduled", "True")
-                .and_then(|bound| milliseconds(bound.last_transition_time.as_deref()?))
+                .and_then(ConditionView::since_ms)
                 .unwrap_or(created_ms),
             is_never_suspect: meta.says(names::SUSPECT, names::NEVER),
             terminating: meta.deletion_timestamp.is_some(),
-            due_ms: meta.deletion_timestamp.as_deref().and_then(milliseconds),
+            due_ms,
+            deleted_ms: due_ms.map(|due_ms| due_ms.saturating_sub(grace_s.saturating_mul(1_000))),
             finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
             is_failed_by_steward: self
                 .own_condition("DisruptionTarget", "True")
                 .is_some_and(|mark| mark.message == change::FAILED_MESSAGE),
-            ready: self.condition("Ready", "True").is_some(),
+            ready: self.is_ready(),
+            ready_ms: self.condition("Ready", "True").and_then(ConditionView::since_ms),
+            obstacle: self.obstacle(),
             marked: self.own_condition("DisruptionTarget", "True").is_some(),
             ready_in: self
                 .own_condition("Ready", "False")
@@ -470,6 +543,27 @@ mod tests {
         };
         assert_eq!(due("2026-01-01T00:00:30Z"), (true, Some(1_767_225_630_000)));
         assert_eq!(due("soon"), (true, None));
+    }
+
+    #[test]
+    fn eviction_is_the_start_of_the_grace_period() {
+        let deleted_ms = |meta| read::<PodView>(&json!({"metadata": meta})).pod().deleted_ms;
+        let evicted = |grace: i64| json!({"deletionTimestamp": "1970-01-01T00:06:15Z", "deletionGracePeriodSeconds": grace});
+        assert_eq!(deleted_ms(evicted(30)), Some(345_000));
+        assert_eq!(deleted_ms(evicted(i64::MAX)), Some(0));
+        assert_eq!(deleted_ms(json!({})), None);
+    }
+
+    #[test]
+    fn pod_of_a_daemon_set_has_its_node_before_it_is_bound() {
+        let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n1"]}]}]);
+        let affinity = json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}});
+        let pod: PodView = read(&json!({
+            "spec": {"affinity": affinity},
+            "status": {"conditions": [{"type": "PodScheduled", "status": "False", "message": "Too many pods"}]},
+        }));
+        assert_eq!((pod.node(), pod.problem()), (Some("n1"), Some("Too many pods")));
+        assert_eq!(read::<PodView>(&json!({})).node(), None);
     }
 
     #[test]

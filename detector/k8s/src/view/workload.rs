@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::Meta;
+use super::{ConditionView, Meta};
 use crate::objects::placement::Placement;
 use crate::objects::{Deployment, ReplicaSet};
 use detector_core::names;
@@ -110,17 +110,24 @@ struct Status {
     replicas: u32,
     updated_replicas: u32,
     observed_generation: i64,
+    conditions: Vec<ConditionView>,
 }
 
 impl ReplicaSetView {
     /// The ReplicaSet for the remediation.
     #[must_use]
     pub fn replica_set(&self) -> ReplicaSet {
+        let failure = self.status.conditions.iter().find(|condition| {
+            condition.r#type == "ReplicaFailure"
+                && condition.status == "True"
+                && condition.reason == "FailedCreate"
+        });
         ReplicaSet {
             uid: self.metadata.uid.clone(),
             owner: self.metadata.controller(),
             replicas: self.spec.replicas,
             has_surplus: self.status.replicas > self.spec.replicas,
+            create_failure: failure.map(|failure| failure.message.clone()),
             revision: revision(&self.metadata),
             moves_with_volumes: self.metadata.moves_with_volumes(),
             forbids_surge: self.forbids_surge(),
