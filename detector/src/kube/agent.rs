@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::watch;
 
 use crate::clock;
@@ -26,7 +26,7 @@ use detector_core::time::Wall;
 use detector_k8s::http::{self, Http, node_path};
 use detector_k8s::objects::EventObject;
 use detector_k8s::scope::Scope;
-use detector_k8s::view::NodeView;
+use detector_k8s::view::{ManagedNodeView, NodeView};
 
 /// Time limits of the tries of one call. The caller decides whether to start again. A far or busy API server needs
 /// more than the first limit, above all for a new connection.
@@ -224,9 +224,8 @@ impl AgentApi {
         wall: Wall,
     ) -> Result<Vec<String>, String> {
         let get = http::get(node_path(&self.node));
-        let node: Value = self.send(&get).await?;
-        let found = node.pointer("/metadata/uid").and_then(Value::as_str);
-        self.check_uid(uid, found.unwrap_or_default())?;
+        let node: ManagedNodeView = self.send(&get).await?;
+        self.check_uid(uid, &node.view.metadata.uid)?;
         let mut others = Vec::new();
         if let Some(body) = conditions::patch(&node, wanted, types, wall.ms, &mut others) {
             let path = format!("{}/status?fieldManager={}", node_path(&self.node), AGENT_ESCAPED);

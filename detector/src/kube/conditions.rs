@@ -1,10 +1,11 @@
 //! The health conditions that an agent writes to its own Node. This module does no IO.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::host::problems::HostCondition;
 use detector_core::names;
 use detector_k8s::http::time;
+use detector_k8s::view::ManagedNodeView;
 
 /// Names of the conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,43 +33,34 @@ impl ConditionNames {
 /// The time of the last transition changes only with the status. A new reason does not change it.
 #[must_use]
 pub fn patch(
-    node: &Value,
+    node: &ManagedNodeView,
     wanted: &[HostCondition],
     types: ConditionNames,
     at_ms: u64,
     others: &mut Vec<String>,
 ) -> Option<Value> {
-    let current_conditions = node.pointer("/status/conditions").and_then(Value::as_array);
     let now = time(at_ms);
     let mut changed = Vec::new();
     for condition in wanted {
         let name = types.name(condition);
-        let current = current_conditions.and_then(|all| all.iter().find(|one| text(one, "type") == name));
+        let current = node.view.condition(&name);
         if types == ConditionNames::Shared && current.is_some() && is_of_others(node, &name) {
             others.push(name);
             continue;
         }
         let status = if condition.ready { "True" } else { "False" };
-        let is_same = |key: &str, value: &str| current.is_some_and(|current| text(current, key) == value);
-        if is_same("status", status)
-            && is_same("reason", condition.reason)
-            && is_same("message", &condition.message)
-        {
+        let same_status = current.filter(|current| current.status == status);
+        if same_status.is_some_and(|old| old.reason == condition.reason && old.message == condition.message) {
             continue;
         }
-        let since = current.filter(|_| is_same("status", status));
-        let since = since.map_or(now.as_str(), |current| text(current, "lastTransitionTime"));
+        let since = same_status.and_then(|old| old.last_transition_time.as_ref());
         changed.push(json!({
             "type": name, "status": status, "reason": condition.reason, "message": condition.message,
-            "lastTransitionTime": since, "lastHeartbeatTime": now,
+            "lastTransitionTime": since.unwrap_or(&now), "lastHeartbeatTime": now,
         }));
     }
-    let uid = node.pointer("/metadata/uid")?;
+    let uid = &node.view.metadata.uid;
     (!changed.is_empty()).then(|| json!({"metadata": {"uid": uid}, "status": {"conditions": changed}}))
-}
-
-fn text<'a>(object: &'a Value, key: &str) -> &'a str {
-    object.get(key).and_then(Value::as_str).unwrap_or_default()
 }
 
 /// Name of a merged manager. If an object has more than ten managers, the API server merges the oldest ones
@@ -76,17 +68,9 @@ fn text<'a>(object: &'a Value, key: &str) -> &'a str {
 const MERGED_MANAGER: &str = "ancient-changes";
 
 /// Whether another field manager writes this condition.
-fn is_of_others(node: &Value, name: &str) -> bool {
-    let managers = node.pointer("/metadata/managedFields").and_then(Value::as_array);
-    let key = json!({"type": name}).to_string();
-    let owns = |entry: &Value| {
-        let conditions = entry
-            .pointer("/fieldsV1/f:status/f:conditions")
-            .and_then(Value::as_object);
-        conditions.is_some_and(|all: &Map<String, Value>| all.contains_key(&format!("k:{key}")))
-    };
-    let mut others = managers.into_iter().flatten();
-    others.any(|entry| ![names::AGENT, MERGED_MANAGER].contains(&text(entry, "manager")) && owns(entry))
+fn is_of_others(node: &ManagedNodeView, name: &str) -> bool {
+    let mut managers = node.managers_of(name);
+    managers.any(|manager| ![names::AGENT, MERGED_MANAGER].contains(&manager))
 }
 
 #[cfg(test)]
@@ -94,7 +78,7 @@ mod tests {
     #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
     use serde_json::{Value, json};
 
-    use super::{ConditionNames, patch};
+    use super::{ConditionNames, ManagedNodeView, patch};
     use crate::host::problems::{HostProblem, Problems};
     use crate::host::rules::Problem;
     use detector_core::time::Instant;
@@ -102,15 +86,16 @@ mod tests {
     const AT: u64 = 1_767_225_600_000;
 
     /// A Node with one condition, written by this manager.
-    fn node(condition: &Value, manager: &str) -> Value {
+    fn node(condition: &Value, manager: &str) -> ManagedNodeView {
         let key = format!("k:{}", json!({"type": condition["type"]}));
-        json!({
+        let node = json!({
             "metadata": {"uid": "u", "managedFields": [
                 {"manager": "kubelet", "fieldsV1": {"f:status": {"f:conditions": {"k:{\"type\":\"Ready\"}": {}}}}},
                 {"manager": manager, "fieldsV1": {"f:status": {"f:conditions": {key: {}}}}},
             ]},
             "status": {"conditions": [{"type": "Ready", "status": "True"}, condition]},
-        })
+        });
+        node.try_into().unwrap()
     }
 
     fn out_of_pids(note: &str) -> Problems {
@@ -127,7 +112,7 @@ mod tests {
     #[test]
     fn only_changes_are_written_and_time_follows_status() {
         let mut others = Vec::new();
-        let empty = json!({"metadata": {"uid": "u"}});
+        let empty = json!({"metadata": {"uid": "u"}}).try_into().unwrap();
         let all = patch(
             &empty,
             &Problems::default().conditions(),

@@ -702,7 +702,7 @@ fn each_problem_has_its_condition() {
             (ConditionNames::Shared, ""),
         ] {
             // The Node has no conditions yet.
-            let node = json!({"metadata": {"uid": "uid-n1"}});
+            let node = json!({"metadata": {"uid": "uid-n1"}}).try_into().unwrap();
             let patch =
                 conditions::patch(&node, &problems.conditions(), types, WALL, &mut Vec::new()).unwrap();
             let written = patch

@@ -7,13 +7,13 @@ use clap::ArgMatches;
 use kube::core::Status;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::access::Access;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{KEY, MeshStatus};
 use detector_core::names;
 use detector_k8s::http::{Http, config_map, get};
+use detector_k8s::view::ConfigMapView;
 use detector_support::exchange::{Reply, date_ms};
 use detector_support::operator::OperatorApi;
 use detector_support::text::error_with_causes;
@@ -137,11 +137,9 @@ impl ClusterApi {
     /// # Errors
     /// As for [`Self::send`], or the text is of another version.
     pub async fn mesh_status(&self) -> anyhow::Result<Option<MeshStatus>> {
-        let map: Option<Value> = self.get(&config_map(names::STATUS)).await?;
-        let text = map
-            .as_ref()
-            .and_then(|map| map.pointer("/data")?.get(KEY)?.as_str());
-        text.map(MeshStatus::decode)
+        let map: Option<ConfigMapView> = self.get(&config_map(names::STATUS)).await?;
+        let text = map.as_ref().and_then(|map| map.data.get(KEY));
+        text.map(|text| MeshStatus::decode(text))
             .transpose()
             .map_err(anyhow::Error::msg)
     }

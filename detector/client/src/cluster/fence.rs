@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::{ArgMatches, Command};
-use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::api::{ClusterApi, has_code};
@@ -29,9 +28,9 @@ use detector_core::names;
 use detector_k8s::http::{Http, MERGE, node_path, patch};
 use detector_k8s::objects::Taint;
 use detector_k8s::objects::fence::{BootTaint, Fence};
-use detector_k8s::objects::lease::NODE_LEASES;
+use detector_k8s::read::Read;
 use detector_k8s::scope::Scope;
-use detector_k8s::view::NodeView;
+use detector_k8s::view::{ConditionView, LeaseView, NodeView};
 use detector_options::plan;
 use detector_support::text::{explain_hold, list};
 
@@ -176,8 +175,6 @@ fn check_stewards(
 /// A Node, and the last sign of life of its kubelet. Times are in ms since the epoch.
 struct Host {
     view: NodeView,
-    /// When the condition `Reachable` was last changed.
-    verdict_ms: Option<u64>,
     /// When the kubelet last renewed its Lease.
     renewed_ms: Option<u64>,
     /// The time of the API server.
@@ -186,35 +183,28 @@ struct Host {
 
 impl Host {
     async fn read(api: &ClusterApi, node: &str) -> anyhow::Result<Self> {
-        let path = node_path(node);
-        let object: Option<Value> = api.get(&path).await?;
-        let object = object
-            .with_context(|| format!("there is no Node {node:?}; `kubectl get nodes` lists the names"))?;
-        let lease = format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases/{node}");
-        let (lease, now_ms) = tokio::try_join!(api.get::<Value>(&lease), api.time_ms())?;
-        Self::new(object, &lease.unwrap_or_default(), now_ms).with_context(|| format!("GET {path}"))
+        let view: Option<NodeView> = api.get(&node_path(node)).await?;
+        let view =
+            view.with_context(|| format!("there is no Node {node:?}; `kubectl get nodes` lists the names"))?;
+        let lease = Read::KubeletLease {
+            node: node.to_owned(),
+        }
+        .path();
+        let (lease, now_ms) = tokio::try_join!(api.get(&lease), api.time_ms())?;
+        Ok(Self::new(view, lease.as_ref(), now_ms))
     }
 
-    fn new(node: Value, lease: &Value, now_ms: u64) -> serde_json::Result<Self> {
-        let time = |value: Option<&Value>| {
-            let time: Timestamp = value?.as_str()?.parse().ok()?;
-            u64::try_from(time.as_millisecond()).ok()
-        };
-        let conditions = node.pointer("/status/conditions").and_then(Value::as_array);
-        let mut conditions = conditions.into_iter().flatten();
-        let reachable = conditions.find(|condition| condition["type"] == names::REACHABLE);
-        Ok(Self {
-            verdict_ms: time(reachable.and_then(|condition| condition.get("lastTransitionTime"))),
-            renewed_ms: time(lease.pointer("/spec/renewTime")),
-            view: serde_json::from_value(node)?,
+    fn new(view: NodeView, lease: Option<&LeaseView>, now_ms: u64) -> Self {
+        Self {
+            view,
+            renewed_ms: lease.map(LeaseView::renewed_ms),
             now_ms,
-        })
+        }
     }
 
     /// The fence, unless the Node shows a later boot.
     fn fence(&self) -> Option<Fence> {
-        let fence = Fence::parse(self.view.metadata.annotations.get(names::FENCED)?)?;
-        fence.holds_in(self.view.boot()).then_some(fence)
+        self.view.node(&Scope::default()).present_fence()
     }
 
     /// Returns the boot that has ended. The error says why the host may live, or why the taint would lead to nothing.
@@ -235,10 +225,12 @@ impl Host {
             }
         }
         if let Some(renewed_ms) = self.renewed_ms {
+            let verdict_ms = self
+                .view
+                .condition(names::REACHABLE)
+                .and_then(ConditionView::since_ms);
             // The time of a condition is rounded down to seconds.
-            let is_after_verdict = self
-                .verdict_ms
-                .is_none_or(|ms| renewed_ms >= ms.saturating_add(1_000));
+            let is_after_verdict = verdict_ms.is_none_or(|ms| renewed_ms >= ms.saturating_add(1_000));
             if is_after_verdict && self.now_ms < renewed_ms.saturating_add(FRESH_LEASE_MS) {
                 return Err(format!(
                     "its kubelet renewed its Lease {} s ago, after the verdict, so the host runs. Power it off, and try again in {} s",

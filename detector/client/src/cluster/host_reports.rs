@@ -10,6 +10,7 @@ use super::story::duration;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::names;
 use detector_k8s::http::node_path;
+use detector_k8s::view::NodeView;
 use detector_support::crash::Crash;
 use detector_support::text::printable;
 
@@ -47,7 +48,7 @@ pub(super) async fn read(api: &ClusterApi, incident: &NodeIncident) -> String {
     }
 }
 
-fn sections(incident: &NodeIncident, events: &[Value], node: &Value) -> String {
+fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView) -> String {
     let started = incident.started_ms;
     let since = started.saturating_sub(BEFORE_MS);
     let events = events
@@ -82,10 +83,10 @@ fn sections(incident: &NodeIncident, events: &[Value], node: &Value) -> String {
     }
 
     // The condition has the crash for the whole boot, and Kubernetes keeps the Event for an hour.
-    let conditions = node.pointer("/status/conditions").and_then(Value::as_array);
+    let notes = (node.status.conditions.iter()).map(|condition| condition.message.as_str());
     let back = started.saturating_add(incident.heard_again_ms.unwrap_or(BEFORE_MS));
-    let crash = (conditions.into_iter().flatten().chain(crashes))
-        .filter_map(|object| Crash::from_note(text(object, "message")))
+    let crash = (notes.chain(crashes.into_iter().map(|event| text(event, "message"))))
+        .filter_map(Crash::from_note)
         .filter(|crash| !incident.mistaken && (since..=back.saturating_add(SKEW_MS)).contains(&ms(crash.at)))
         .min_by_key(|crash| ms(crash.at).abs_diff(started));
     if let Some(crash) = crash {
@@ -105,10 +106,11 @@ fn ms(time: Timestamp) -> u64 {
 }
 
 #[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{NodeIncident, names, sections};
+    use super::{NodeIncident, NodeView, names, sections};
 
     /// It starts at 2026-01-01T12:00:00Z.
     fn incident() -> NodeIncident {
@@ -133,7 +135,7 @@ mod tests {
             event("12:01:40", "TooLate", ""),
             json!({"reportingComponent": "kubelet", "eventTime": "2026-01-01T11:59:00Z", "reason": "NotOurs"}),
         ];
-        let text = sections(&incident(), &events, &Value::Null);
+        let text = sections(&incident(), &events, &NodeView::default());
         let expected = [
             "",
             "WHAT THE HOST REPORTED BEFORE IT FELL SILENT",
@@ -141,21 +143,24 @@ mod tests {
             "        8.0 s before  SoftLockup: stuck \u{fffd}[2J",
         ];
         assert_eq!(text.lines().collect::<Vec<_>>(), expected);
-        assert_eq!(sections(&incident(), &[], &Value::Null), "");
+        assert_eq!(sections(&incident(), &[], &NodeView::default()), "");
     }
 
     #[test]
     fn only_the_crash_of_this_incident_is_shown() {
         let note = |time| format!("an earlier boot crashed at 2026-01-01T{time}Z: panic: Fatal exception");
-        let node =
-            |time| json!({"status": {"conditions": [{"message": format!("all is well; {}", note(time))}]}});
+        let node = |time| {
+            let node =
+                json!({"status": {"conditions": [{"message": format!("all is well; {}", note(time))}]}});
+            serde_json::from_value(node).unwrap()
+        };
         let from_node = sections(&incident(), &[], &node("12:00:00"));
         assert!(
             from_node.starts_with("\nTHE KERNEL CRASHED\n  panic: Fatal exception\n"),
             "{from_node}"
         );
         let events = [event("12:00:50", "KernelOops", &note("12:00:00"))];
-        assert_eq!(sections(&incident(), &events, &Value::Null), from_node);
+        assert_eq!(sections(&incident(), &events, &NodeView::default()), from_node);
         for other in ["09:00:00", "12:10:00"] {
             assert_eq!(sections(&incident(), &[], &node(other)), "", "{other}");
         }

@@ -128,64 +128,6 @@ impl Workload {
     }
 }
 
-/// A pod of the installation.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct OwnPod {
-    /// Its metadata.
-    pub(super) metadata: Meta,
-    spec: Value,
-    status: Value,
-}
-
-impl OwnPod {
-    /// The Node on which it runs, or for which a DaemonSet has made it.
-    #[must_use]
-    pub(super) fn node(&self) -> Option<&str> {
-        const WANTED_NODE: &str = "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution\
-                                   /nodeSelectorTerms/0/matchFields/0/values/0";
-        let node = self
-            .spec
-            .get("nodeName")
-            .or_else(|| self.spec.pointer(WANTED_NODE));
-        node.and_then(Value::as_str)
-    }
-
-    /// Whether it runs and is ready.
-    #[must_use]
-    pub(super) fn is_ready(&self) -> bool {
-        self.condition("Ready")
-            .is_some_and(|ready| ready["status"] == "True")
-    }
-
-    /// Why it does not start, as Kubernetes says it.
-    #[must_use]
-    pub(super) fn problem(&self) -> Option<&str> {
-        const PLACES: [&str; 3] = [
-            "/lastState/terminated/message",
-            "/state/terminated/message",
-            "/state/waiting/message",
-        ];
-        let containers = ["initContainerStatuses", "containerStatuses"];
-        let containers = containers
-            .iter()
-            .filter_map(|list| self.status.get(list)?.as_array());
-        let messages = containers
-            .flatten()
-            .flat_map(|container| PLACES.iter().filter_map(move |place| container.pointer(place)));
-        let scheduled = self
-            .condition("PodScheduled")
-            .and_then(|scheduled| scheduled.get("message"));
-        let mut messages = messages.chain(scheduled).filter_map(Value::as_str);
-        messages.find(|message| !message.is_empty())
-    }
-
-    fn condition(&self, name: &str) -> Option<&Value> {
-        let mut conditions = self.status.get("conditions")?.as_array()?.iter();
-        conditions.find(|condition| condition["type"] == name)
-    }
-}
-
 /// What a user should know about the installation.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Installation {
@@ -213,18 +155,14 @@ impl Installation {
         let (agents, stewards, settings, incidents) = tokio::try_join!(
             api.list(&agent),
             api.list(&steward),
-            api.get::<Value>(&settings),
+            api.get::<ConfigMapView>(&settings),
             api.get::<Value>(&incidents),
         )?;
-        let paused = settings
-            .as_ref()
-            .and_then(|map| map.get("data")?.get(verdicts::PAUSED)?.as_str());
+        let paused = settings.and_then(|mut map| map.data.remove(verdicts::PAUSED));
         Ok(Self {
             agents: agents.into_iter().next(),
             stewards: stewards.into_iter().next(),
-            paused: paused
-                .filter(|text| verdicts::is_paused(Some(text)))
-                .map(str::to_owned),
+            paused: paused.filter(|text| verdicts::is_paused(Some(text))),
             has_incidents: incidents.is_some(),
         })
     }

@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
 use super::api::ClusterApi;
-use super::installation::{Component, Installation, OwnPod, Workload};
+use super::installation::{Component, Installation, Workload};
 use super::taints::{self, Situation, StayingTaint};
 use super::{gates, is_closed_pipe, output, pause, print, print_error};
 use detector_core::long_window::WindowReason;
@@ -20,7 +20,7 @@ use detector_core::mode::Mode;
 use detector_core::names;
 use detector_core::profile::LOSS_FLOOR;
 use detector_core::verdict::Verdict;
-use detector_k8s::view::NodeView;
+use detector_k8s::view::{NodeView, PodView};
 use detector_options::is_json;
 use detector_support::text::{self, explain_hold, list, table};
 
@@ -139,7 +139,7 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
 
 /// The nodes of the pods that are not ready. A pod without a node has its own name here.
 async fn waiting_pods(api: &ClusterApi, component: Component) -> anyhow::Result<Vec<String>> {
-    let pods: Vec<OwnPod> = api.list(&component.pods_path()).await?;
+    let pods: Vec<PodView> = api.list(&component.pods_path()).await?;
     let waiting = pods.iter().filter(|pod| !pod.is_ready());
     Ok(waiting
         .map(|pod| pod.node().unwrap_or(&pod.metadata.name).to_owned())

@@ -12,13 +12,11 @@ use super::installation::Installation;
 use super::print_error;
 use super::status::is_stale;
 use super::story::{count, duration};
-use detector_controller::incident::Step;
 use detector_controller::needed_rounds;
-use detector_controller::node_incident::{NodeIncident, TimelineStep};
+use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{MemberStatus, MeshStatus};
 use detector_core::mode::Mode;
 use detector_core::profile::{FLAP_MEMORY, Profile, quorum};
-use detector_core::verdict::Verdict;
 use detector_k8s::objects::{Node, OwnTaint};
 use detector_k8s::view::NodeView;
 use detector_support::text::{error_with_causes, printable};
@@ -192,20 +190,11 @@ impl Situation<'_> {
                     .saturating_sub(report.started_ms.saturating_add(at_ms)),
             )
         };
-        let is_death = |step: &&TimelineStep| {
-            matches!(
-                step.step,
-                Step::Verdict {
-                    verdict: Verdict::Dead,
-                    ..
-                }
-            )
-        };
         let deaths = reports.iter().flat_map(|report| {
             report
                 .timeline
                 .iter()
-                .filter(is_death)
+                .filter(|step| step.is_death())
                 .map(|step| age(report, step.at_ms))
         });
         let deaths = deaths.filter(|age| *age < FLAP_MEMORY).count();

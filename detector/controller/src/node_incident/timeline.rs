@@ -27,6 +27,18 @@ pub struct TimelineStep {
 }
 
 impl TimelineStep {
+    /// Whether the step is the verdict `Dead`.
+    #[must_use]
+    pub const fn is_death(&self) -> bool {
+        matches!(
+            self.step,
+            Step::Verdict {
+                verdict: Verdict::Dead,
+                ..
+            }
+        )
+    }
+
     /// Whether the step is a request to the API server or its answer. All stewards can see the other steps.
     const fn is_write(&self) -> bool {
         matches!(

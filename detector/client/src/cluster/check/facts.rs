@@ -1,9 +1,6 @@
 //! Facts about a cluster, without any judgement.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-
-use serde::Deserialize;
 
 use super::force::ForceFacts;
 use super::rehearsal::Rehearsal;
@@ -11,9 +8,8 @@ use super::webhooks::ConfiguredWebhook;
 use crate::cluster::installation::Installation;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::steward::silences::WindowAdvice;
-use detector_k8s::objects::Taint;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::view::Meta;
+use detector_k8s::view::NodeView;
 
 /// All that the rules need.
 #[derive(Debug, Default)]
@@ -23,7 +19,7 @@ pub(super) struct Facts {
     /// Resources that the user may not create, although the installation does.
     pub(super) forbidden: Vec<&'static str>,
     /// All Nodes.
-    pub(super) nodes: Vec<NodeFacts>,
+    pub(super) nodes: Vec<NodeView>,
     /// Our objects.
     pub(super) installation: Installation,
     /// Names of the admission policies whose bindings deny requests. None: the user may not read them.
@@ -49,83 +45,4 @@ pub(super) struct Facts {
     pub(super) window_advice: Option<WindowAdvice>,
     /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
     pub(super) rehearsal: Option<Result<Rehearsal, String>>,
-}
-
-/// One Node.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct NodeFacts {
-    pub(super) metadata: Meta,
-    pub(super) spec: Spec,
-    pub(super) status: Status,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Spec {
-    pub(super) unschedulable: bool,
-    pub(super) taints: Vec<Taint>,
-    #[serde(rename = "providerID")]
-    pub(super) provider_id: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct Status {
-    addresses: Vec<Address>,
-    conditions: Vec<Condition>,
-    pub(super) node_info: NodeInfo,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Condition {
-    r#type: String,
-    status: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default)]
-struct Address {
-    r#type: String,
-    address: String,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-pub(super) struct NodeInfo {
-    #[serde(rename = "bootID")]
-    pub(super) boot_id: String,
-    pub(super) kernel_version: String,
-    pub(super) operating_system: String,
-    pub(super) architecture: String,
-}
-
-impl NodeFacts {
-    /// Whether its kubelet runs.
-    pub(super) fn is_ready(&self) -> bool {
-        self.is_true("Ready")
-    }
-
-    /// Whether the condition of this type is true.
-    pub(super) fn is_true(&self, name: &str) -> bool {
-        let mut conditions = self.status.conditions.iter();
-        conditions.any(|condition| condition.r#type == name && condition.status == "True")
-    }
-
-    /// The names by which a process on this host may call itself.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        let addresses = self.status.addresses.iter();
-        let hostnames = addresses.filter(|address| address.r#type == "Hostname");
-        hostnames
-            .map(|address| address.address.as_str())
-            .chain([self.metadata.name.as_str()])
-    }
-
-    /// Addresses at which other hosts can reach this one.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        let of_host = |address: &&Address| ["InternalIP", "ExternalIP"].contains(&address.r#type.as_str());
-        let addresses = self.status.addresses.iter().filter(of_host);
-        addresses.filter_map(|address| address.address.parse().ok())
-    }
 }

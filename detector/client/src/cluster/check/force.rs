@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::finding::Finding;
 use detector_controller::Force;
-use detector_core::identity::BootId;
-use detector_core::names;
-use detector_k8s::objects::fence::{BootTaint, Fence};
+use detector_k8s::objects::Node;
+use detector_k8s::objects::fence::BootTaint;
 use detector_k8s::objects::lease::LeaseName;
+use detector_k8s::scope::Scope;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
@@ -189,30 +189,20 @@ fn attachers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
     })
 }
 
-fn fence(node: &NodeFacts) -> Option<Fence> {
-    Fence::parse(node.metadata.annotations.get(names::FENCED)?)
-}
-
-fn names_of(facts: &Facts, is_wanted: impl Fn(&NodeFacts) -> bool) -> Option<String> {
-    let nodes = facts.nodes.iter().filter(|node| is_wanted(node));
-    let names: Vec<&String> = nodes.map(|node| &node.metadata.name).collect();
+fn names_of(facts: &Facts, is_wanted: impl Fn(&Node) -> bool) -> Option<String> {
+    let nodes = facts.nodes.iter().map(|view| view.node(&Scope::default()));
+    let names: Vec<String> = nodes.filter(is_wanted).map(|node| node.name).collect();
     (!names.is_empty()).then(|| list(&names))
 }
 
 fn fenced_nodes(facts: &Facts) -> impl Iterator<Item = Finding> {
-    let needs_reboot = |node: &NodeFacts| {
-        fence(node).is_some_and(|fence| fence.holds_in(BootId::shown(&node.status.node_info.boot_id)))
-    };
-    let fenced = names_of(facts, needs_reboot).map(|names| {
+    let fenced = names_of(facts, Node::is_fenced).map(|names| {
         (
             format!("fenced, and not rebooted yet: {names}"),
             "reset these hosts, or power them on: a clean reboot could write old pages to their volumes. Until then, they get no pods",
         )
     });
-    let waiting = names_of(facts, |node| {
-        node.is_true(names::FENCE_WANTED) && fence(node).is_none()
-    })
-    .map(|names| {
+    let waiting = names_of(facts, |node| node.fence_wanted.is_some() && node.fence.is_none()).map(|names| {
         (
             format!("pods wait for a proof on {names}"),
             "make sure that the machine is off, then run `kubectl detector fence NODE`",
@@ -225,12 +215,8 @@ fn fenced_nodes(facts: &Facts) -> impl Iterator<Item = Finding> {
 /// Without the option, stewards may not lift a fence.
 fn leftovers(facts: &Facts) -> Option<Finding> {
     let names = names_of(facts, |node| {
-        let has_taint = node
-            .spec
-            .taints
-            .iter()
-            .any(|taint| BootTaint::of(taint).is_some());
-        has_taint || fence(node).is_some() || node.is_true(names::FENCE_WANTED)
+        let has_taint = node.taints.iter().any(|taint| BootTaint::of(taint).is_some());
+        has_taint || node.fence.is_some() || node.fence_wanted.is_some()
     })?;
     Some(Finding::new(
         "fences",

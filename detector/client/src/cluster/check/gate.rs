@@ -2,13 +2,13 @@
 
 use std::ptr;
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::finding::Finding;
 use crate::cluster::gates;
 use detector_core::gate::Label;
 use detector_core::names;
 use detector_k8s::objects::gate_webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
-use detector_k8s::view::Meta;
+use detector_k8s::view::{Meta, NodeView};
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
@@ -53,7 +53,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 /// The Nodes that have opted in.
-pub(super) fn labelled(nodes: &[NodeFacts]) -> impl Iterator<Item = &Meta> {
+pub(super) fn labelled(nodes: &[NodeView]) -> impl Iterator<Item = &Meta> {
     let nodes = nodes.iter().map(|node| &node.metadata);
     nodes.filter(|node| Label::parse(node.labels.get(names::GATE).map(String::as_str)) != Label::Off)
 }

@@ -1,9 +1,10 @@
 //! Advice for a stacked control plane: its leaders can die with a node whose pods need replacements.
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::finding::Finding;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::scope::{is_control_plane, is_reserved};
+use detector_k8s::scope::{Scope, is_control_plane, is_reserved};
+use detector_k8s::view::NodeView;
 use detector_support::diagnosis::Level;
 
 const CHECK: &str = "leaders";
@@ -38,7 +39,7 @@ enum Machine {
 }
 
 impl Machine {
-    fn of(node: &NodeFacts) -> Self {
+    fn of(node: &NodeView) -> Self {
         let (scheme, _) = node.spec.provider_id.split_once("://").unwrap_or_default();
         if VIRTUAL.contains(&scheme) || node.metadata.labels.contains_key(HYPERVISOR) {
             Self::Virtual
@@ -52,18 +53,19 @@ impl Machine {
 
 /// None: no leader of the control plane runs on a Node with ordinary pods, or no other Node could take over.
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
-    let is_of_plane = |node: &&NodeFacts| is_control_plane(&node.metadata.labels);
+    let is_of_plane = |node: &&NodeView| is_control_plane(&node.metadata.labels);
     let leader = |name: &str| {
         let lease: &Lease = facts.leases.iter().find(|lease| lease.id.to_string() == name)?;
-        let node = facts.nodes.iter().find(|node| lease.is_held_by(node.names()))?;
+        let is_holder = |view: &&NodeView| lease.is_held_by(view.node(&Scope::default()).host_names());
+        let node = facts.nodes.iter().find(is_holder)?;
         let is_dedicated = is_of_plane(&node) && is_reserved(&node.spec.taints);
         (!is_dedicated && !lease.is_coordinated).then_some(node)
     };
-    let leaders: Vec<(&str, &NodeFacts)> = [SCHEDULER, CONTROLLER_MANAGER]
+    let leaders: Vec<(&str, &NodeView)> = [SCHEDULER, CONTROLLER_MANAGER]
         .into_iter()
         .filter_map(|name| Some((name, leader(name)?)))
         .collect();
-    let plane: Vec<&NodeFacts> = facts.nodes.iter().filter(is_of_plane).collect();
+    let plane: Vec<&NodeView> = facts.nodes.iter().filter(is_of_plane).collect();
     if leaders.is_empty() || plane.len() == 1 {
         return None;
     }

@@ -1,14 +1,16 @@
 //! Rules about the cluster itself. All but those about windows also hold before the installation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::finding::Finding;
 use crate::cluster::installation::Workload;
 use crate::cluster::status::long_windows;
 use detector_core::long_window::WindowReason;
 use detector_core::names;
 use detector_k8s::objects::fence::BootTaint;
+use detector_k8s::view::NodeView;
 use detector_support::diagnosis::{Level, OLDEST_KERNEL, UNPRIVILEGED_PLATFORMS, version, window_level};
 use detector_support::text::list;
 
@@ -34,7 +36,7 @@ const WITHOUT_AGENT: [(&str, &str, &str); 4] = [
 ];
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
-    let usable: Vec<&NodeFacts> = facts
+    let usable: Vec<&NodeView> = facts
         .nodes
         .iter()
         .filter(|node| platform_without_agent(node).is_none())
@@ -53,7 +55,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
-fn names_of<'a>(nodes: impl IntoIterator<Item = &'a &'a NodeFacts>) -> Vec<&'a str> {
+fn names_of<'a>(nodes: impl IntoIterator<Item = &'a &'a NodeView>) -> Vec<&'a str> {
     nodes
         .into_iter()
         .map(|node| node.metadata.name.as_str())
@@ -61,7 +63,7 @@ fn names_of<'a>(nodes: impl IntoIterator<Item = &'a &'a NodeFacts>) -> Vec<&'a s
 }
 
 /// The platform of a Node that refuses privileged pods.
-pub(super) fn platform_without_agent(node: &NodeFacts) -> Option<&'static str> {
+pub(super) fn platform_without_agent(node: &NodeView) -> Option<&'static str> {
     let labels = &node.metadata.labels;
     let by_label = WITHOUT_AGENT
         .iter()
@@ -144,8 +146,8 @@ fn platforms(facts: &Facts) -> Finding {
     )
 }
 
-fn systems(nodes: &[&NodeFacts]) -> Finding {
-    let is_supported = |node: &&&NodeFacts| {
+fn systems(nodes: &[&NodeView]) -> Finding {
+    let is_supported = |node: &&&NodeView| {
         let info = &node.status.node_info;
         info.operating_system == "linux" && ["amd64", "arm64"].contains(&info.architecture.as_str())
     };
@@ -172,8 +174,8 @@ fn systems(nodes: &[&NodeFacts]) -> Finding {
     )
 }
 
-fn kernels(nodes: &[&NodeFacts]) -> Finding {
-    let is_old = |node: &&&NodeFacts| {
+fn kernels(nodes: &[&NodeView]) -> Finding {
+    let is_old = |node: &&&NodeView| {
         version(&node.status.node_info.kernel_version).is_none_or(|version| version < OLDEST_KERNEL)
     };
     let old: Vec<String> = nodes
@@ -199,14 +201,14 @@ fn kernels(nodes: &[&NodeFacts]) -> Finding {
 }
 
 /// Nodes that are declared dead later than the profile says. Until a steward reports them, only the kernel's version tells.
-fn windows(facts: &Facts, nodes: &[&NodeFacts]) -> Vec<Finding> {
+fn windows(facts: &Facts, nodes: &[&NodeView]) -> Vec<Finding> {
     if let Some(mesh) = &facts.mesh {
         let finding = |(reason, found): (WindowReason, String)| {
             Finding::new("windows", window_level(reason), found, reason.fix(), STALLS)
         };
         return long_windows(mesh).into_iter().map(finding).collect();
     }
-    let may_defer = |node: &&&NodeFacts| {
+    let may_defer = |node: &&&NodeView| {
         version(&node.status.node_info.kernel_version).is_some_and(|version| version < PROMPT_KERNEL)
     };
     let old = names_of(nodes.iter().filter(may_defer));
@@ -225,7 +227,7 @@ fn windows(facts: &Facts, nodes: &[&NodeFacts]) -> Vec<Finding> {
     )]
 }
 
-fn members(nodes: &[&NodeFacts]) -> Finding {
+fn members(nodes: &[&NodeView]) -> Finding {
     let found = format!("{} Nodes can run an agent", nodes.len());
     if nodes.len() >= MEMBERS {
         return Finding::fine("members", found, REQUIREMENTS);
@@ -240,8 +242,8 @@ fn members(nodes: &[&NodeFacts]) -> Finding {
 }
 
 /// By default, stewards tolerate no taint. Our own ones do not count, as they go when the host is back.
-fn stewards(facts: &Facts, nodes: &[&NodeFacts]) -> Finding {
-    let is_open = |node: &&&NodeFacts| {
+fn stewards(facts: &Facts, nodes: &[&NodeView]) -> Finding {
+    let is_open = |node: &&&NodeView| {
         let mut taints = node.spec.taints.iter();
         let is_closed = taints.any(|taint| {
             let own = [names::DEAD_TAINT, names::DEGRADED_TAINT].contains(&taint.key.as_str());
@@ -275,10 +277,16 @@ fn stewards(facts: &Facts, nodes: &[&NodeFacts]) -> Finding {
     )
 }
 
-fn addresses(nodes: &[&NodeFacts]) -> Finding {
-    let without: Vec<&&NodeFacts> = nodes
+/// Addresses at which other hosts can reach this one.
+fn host_addresses(node: &NodeView) -> impl Iterator<Item = IpAddr> {
+    node.addresses_of("InternalIP")
+        .chain(node.addresses_of("ExternalIP"))
+}
+
+fn addresses(nodes: &[&NodeView]) -> Finding {
+    let without: Vec<&&NodeView> = nodes
         .iter()
-        .filter(|node| node.addresses().next().is_none())
+        .filter(|node| host_addresses(node).next().is_none())
         .collect();
     if !without.is_empty() {
         return Finding::new(
@@ -292,7 +300,7 @@ fn addresses(nodes: &[&NodeFacts]) -> Finding {
     // On some platforms, a Node has the same address as InternalIP and as ExternalIP.
     let mut owners: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for node in nodes {
-        for address in node.addresses() {
+        for address in host_addresses(node) {
             owners.entry(address).or_default().insert(&node.metadata.name);
         }
     }

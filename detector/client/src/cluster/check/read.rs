@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join_all;
-use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::force::{self, ForceFacts};
 use super::gate;
 use super::rehearsal::Rehearsal;
@@ -19,10 +18,10 @@ use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
 use detector_core::steward::silences::{self, SilenceHistory, WindowAdvice};
 use detector_k8s::http::{Http, config_map};
-use detector_k8s::objects::lease::{LIST_PATH, LeaseName, NODE_LEASES};
+use detector_k8s::objects::lease::{LIST_PATH, NODE_LEASES};
 use detector_k8s::objects::webhook::{Admission, Phase};
 use detector_k8s::rights;
-use detector_k8s::view::{ConfigMapView, LeaseView, Meta, WebhooksView};
+use detector_k8s::view::{ConfigMapView, LeaseView, Meta, NodeView, WebhooksView};
 
 /// Group and name of each resource that the installation creates.
 const RESOURCES: [(&str, &str); 15] = [
@@ -78,20 +77,6 @@ struct BindingSpec {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Lease {
-    metadata: Meta,
-    spec: LeaseSpec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct LeaseSpec {
-    renew_time: String,
-    lease_duration_seconds: u64,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
 struct Driver {
     metadata: Meta,
     spec: DriverSpec,
@@ -125,7 +110,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
     let (version, forbidden, nodes, installation, policies, mesh, clocks, leases, rehearsal) = tokio::try_join!(
         api.get::<Version>("/version"),
         forbidden(api),
-        api.list::<NodeFacts>("/api/v1/nodes"),
+        api.list::<NodeView>("/api/v1/nodes"),
         Installation::read(api),
         async { if_allowed(policies(api).await) },
         api.mesh_status(),
@@ -160,10 +145,8 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
 
 /// `score` says why a history cannot be decoded.
 async fn window_advice(api: &ClusterApi) -> anyhow::Result<Option<WindowAdvice>> {
-    let map: Option<Value> = if_allowed(api.get(&config_map(names::SILENCES)).await)?.flatten();
-    let text = map
-        .as_ref()
-        .and_then(|map| map.get("data")?.get(silences::KEY)?.as_str());
+    let map: Option<ConfigMapView> = if_allowed(api.get(&config_map(names::SILENCES)).await)?.flatten();
+    let text = map.as_ref().and_then(|map| map.data.get(silences::KEY));
     Ok(text.and_then(|text| WindowAdvice::new(&SilenceHistory::decode(text).ok()?)))
 }
 
@@ -242,11 +225,11 @@ async fn policies(api: &ClusterApi) -> anyhow::Result<BTreeSet<String>> {
 
 /// Compares the clocks of the kubelets with that of the API server, which answers after it has read the Leases.
 async fn clocks(api: &ClusterApi) -> anyhow::Result<BTreeMap<String, i64>> {
-    let leases: Vec<Lease> = api.list(LEASES).await?;
+    let leases: Vec<LeaseView> = api.list(LEASES).await?;
     let now_ms = i64::try_from(api.time_ms().await?)?;
-    let ahead = |lease: Lease| {
-        let renewed: Timestamp = lease.spec.renew_time.parse().ok()?;
-        Some((lease.metadata.name, renewed.as_millisecond() - now_ms))
+    let ahead = |lease: LeaseView| {
+        let renewed_ms = i64::try_from(lease.renewed_ms()).ok().filter(|ms| *ms > 0)?;
+        Some((lease.metadata.name, renewed_ms - now_ms))
     };
     Ok(leases.into_iter().filter_map(ahead).collect())
 }
@@ -261,7 +244,7 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
         missing_rights(api, &options),
         async { if_allowed(api.list::<Policy>(POLICIES).await) },
         older_stewards(api),
-        async { if_allowed(api.list::<Lease>(LIST_PATH).await) },
+        async { if_allowed(api.list::<LeaseView>(LIST_PATH).await) },
     )?;
     let is_strict = |policy: &Policy| {
         let mut variables = policy.spec.variables.iter();
@@ -269,10 +252,7 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
             && !variables.any(|variable| variable.name.starts_with("force"))
     };
     let attaches = |driver: Driver| (driver.metadata.name, driver.spec.attach_required != Some(false));
-    let duration = |lease: Lease| {
-        let Meta { namespace, name, .. } = lease.metadata;
-        (LeaseName { namespace, name }, lease.spec.lease_duration_seconds)
-    };
+    let duration = |view: LeaseView| (view.lease().id, view.duration_s());
     Ok(ForceFacts {
         drivers: drivers.map(|drivers| drivers.into_iter().map(attaches).collect()),
         missing_rights,
@@ -334,7 +314,7 @@ async fn rehearsal(api: &ClusterApi) -> anyhow::Result<Option<Result<Rehearsal, 
 }
 
 /// Reads nothing unless a Node has opted in to the gate.
-async fn gate_webhooks(api: &ClusterApi, nodes: &[NodeFacts]) -> anyhow::Result<Vec<ConfiguredWebhook>> {
+async fn gate_webhooks(api: &ClusterApi, nodes: &[NodeView]) -> anyhow::Result<Vec<ConfiguredWebhook>> {
     if gate::labelled(nodes).next().is_none() {
         return Ok(Vec::new());
     }

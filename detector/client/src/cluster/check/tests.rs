@@ -12,7 +12,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::facts::{Facts, NodeFacts};
+use super::facts::Facts;
 use super::finding::{Finding, render, worst};
 use super::{diagnose, installed};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
@@ -22,6 +22,7 @@ use detector_controller::rehearsal::report::{Fault, Write};
 use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
+use detector_k8s::view::NodeView;
 use detector_support::diagnosis::Level;
 
 fn node(number: u8) -> Value {
@@ -35,7 +36,7 @@ fn node(number: u8) -> Value {
     })
 }
 
-fn read(node: Value) -> NodeFacts {
+fn read(node: Value) -> NodeView {
     serde_json::from_value(node).unwrap()
 }
 

@@ -19,12 +19,9 @@ fn host(change: impl FnOnce(&mut Value)) -> Host {
         ]},
     });
     change(&mut node);
-    Host::new(
-        node,
-        &json!({"spec": {"renewTime": "1970-01-01T00:00:05.123456Z"}}),
-        12_000,
-    )
-    .unwrap()
+    let lease = json!({"spec": {"renewTime": "1970-01-01T00:00:05.123456Z"}});
+    let lease = serde_json::from_value(lease).unwrap();
+    Host::new(serde_json::from_value(node).unwrap(), Some(&lease), 12_000)
 }
 
 fn check(host: &Host) -> Result<BootId, String> {

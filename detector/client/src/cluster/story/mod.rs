@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detector_controller::decide::action::StayReason;
 use detector_controller::incident::{ObserverVote, Step};
-use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport, TimelineStep};
+use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport};
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
 use k8s_openapi::jiff::Timestamp;
@@ -145,16 +145,7 @@ fn summary(report: &NodeIncident) -> Vec<String> {
         }
         _ => format!("{node} was silent, but the stewards did not declare it dead."),
     });
-    let is_dead = |step: &&TimelineStep| {
-        matches!(
-            step.step,
-            Step::Verdict {
-                verdict: Verdict::Dead,
-                ..
-            }
-        )
-    };
-    if let Some(dead) = report.timeline.iter().find(is_dead) {
+    if let Some(dead) = report.timeline.iter().find(|step| step.is_death()) {
         summary.push(format!(
             "The verdict Dead came {} after {}.",
             duration(dead.at_ms),

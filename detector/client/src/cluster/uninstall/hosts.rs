@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 use super::nodes::{PATH, has_key, name};
 use super::objects::remove_workloads;
 use crate::cluster::api::ClusterApi;
-use crate::cluster::installation::{Component, OwnPod, Workload};
+use crate::cluster::installation::{Component, Workload};
 use crate::cluster::{pause, print};
 use detector_core::names;
 use detector_k8s::http::Http;
+use detector_k8s::view::{NodeView, PodView};
 
 /// Interval between two requests while the command waits.
 const POLL: Duration = Duration::from_secs(1);
@@ -37,7 +38,7 @@ pub(super) async fn clean(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::
         let agents: Vec<Value> = api.list(&Component::Agent.workloads_path()).await?;
         let Some(agent) = agents.first() else {
             let reason = "the DaemonSet of the agents is gone, so no pod can clean this host";
-            let nodes: Vec<Value> = api.list(PATH).await?;
+            let nodes: Vec<NodeView> = api.list(PATH).await?;
             let unknown = json!({"spec": {"template": {"spec": {"containers": [{}]}}}});
             return Ok(describe_dirty_hosts(
                 &hosts_without_pod(&nodes, &[], reason),
@@ -66,13 +67,13 @@ pub(super) async fn clean(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::
         pods.len() - dirty.len()
     ))?;
     let reason = "Kubernetes created no pod there; a policy or the node affinity of the agents may forbid it";
-    let nodes: Vec<Value> = api.list(PATH).await?;
+    let nodes: Vec<NodeView> = api.list(PATH).await?;
     dirty.extend(hosts_without_pod(&nodes, &pods, reason));
     Ok(describe_dirty_hosts(&dirty, &cleanup))
 }
 
 /// Waits until all hosts are clean that can be reached. Returns their pods.
-async fn await_pods(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result<Vec<OwnPod>> {
+async fn await_pods(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result<Vec<PodView>> {
     let component = Component::Cleanup;
     let (mut idle, mut most) = (0, 0);
     while idle < IDLE_POLLS {
@@ -82,8 +83,8 @@ async fn await_pods(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result
             workload.is_current() && workload.ready() >= workload.wanted().saturating_sub(lost.len())
         };
         if workloads.first().is_none_or(is_complete) {
-            let pods: Vec<OwnPod> = api.list(&component.pods_path()).await?;
-            let is_lost = |pod: &OwnPod| pod.node().is_some_and(|node| lost.contains(node));
+            let pods: Vec<PodView> = api.list(&component.pods_path()).await?;
+            let is_lost = |pod: &PodView| pod.node().is_some_and(|node| lost.contains(node));
             if pods.iter().all(|pod| pod.is_ready() || is_lost(pod)) {
                 return Ok(pods);
             }
@@ -96,8 +97,8 @@ async fn await_pods(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result
 }
 
 /// Hosts on which an agent has run, and that no pod has cleaned. Each gets this reason.
-fn hosts_without_pod(nodes: &[Value], pods: &[OwnPod], reason: &str) -> Vec<(String, String)> {
-    let with_pod: BTreeSet<&str> = pods.iter().filter_map(OwnPod::node).collect();
+fn hosts_without_pod(nodes: &[NodeView], pods: &[PodView], reason: &str) -> Vec<(String, String)> {
+    let with_pod: BTreeSet<&str> = pods.iter().filter_map(PodView::node).collect();
     let without = nodes
         .iter()
         .filter(|node| has_key(node) && !with_pod.contains(name(node)));
@@ -107,7 +108,7 @@ fn hosts_without_pod(nodes: &[Value], pods: &[OwnPod], reason: &str) -> Vec<(Str
 }
 
 /// Name of the Node, and why its host is not clean.
-fn explain_dirty_host(pod: &OwnPod, lost: &BTreeSet<String>) -> (String, String) {
+fn explain_dirty_host(pod: &PodView, lost: &BTreeSet<String>) -> (String, String) {
     let node = pod.node().unwrap_or("unknown");
     let reason = if lost.contains(node) {
         "its kubelet does not answer"

@@ -21,8 +21,9 @@ use crate::kube::give_back;
 use detector_controller::stores::verdicts::PAUSED;
 use detector_core::names;
 use detector_k8s::http::{MERGE, config_map, patch};
+use detector_k8s::view::NodeView;
 use detector_support::text::list;
-use nodes::{is_ready, name, opted_out};
+use nodes::{name, opted_out};
 
 pub(super) fn command() -> Command {
     Command::new("uninstall")
@@ -31,7 +32,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Result<ExitCode> {
-    let all: Vec<Value> = api.list(nodes::PATH).await?;
+    let all: Vec<NodeView> = api.list(nodes::PATH).await?;
     for node in nodes::fenced(&all) {
         print_error(&format!(
             "{node} is fenced and has not rebooted, so it will keep its taint {}.",
@@ -55,7 +56,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     let removes_opt_outs = !opted_out.is_empty() && confirm(options, &question)?;
     let lost: BTreeSet<String> = all
         .iter()
-        .filter(|node| !is_ready(node))
+        .filter(|node| !node.is_ready())
         .map(|node| name(node).to_owned())
         .collect();
 

@@ -8,11 +8,11 @@ use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use crate::cluster::api::ClusterApi;
-use crate::cluster::installation::{Component, Named, OwnPod};
+use crate::cluster::installation::{Component, Named};
 use crate::cluster::{pause, print};
 use detector_core::names;
 use detector_k8s::http::Http;
-use detector_k8s::view::Meta;
+use detector_k8s::view::{Meta, PodView};
 use detector_support::text::list;
 
 /// Interval between two requests while the command waits.
@@ -93,7 +93,7 @@ pub(super) async fn remove_workloads(
     let (mut idle, mut fewest) = (0, usize::MAX);
     // In a large cluster, Kubernetes needs minutes to delete all pods.
     while idle < POLLS {
-        let pods: Vec<OwnPod> = api.list(&component.pods_path()).await?;
+        let pods: Vec<PodView> = api.list(&component.pods_path()).await?;
         if pods.is_empty() {
             return Ok(!workloads.is_empty());
         }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::{daemon_set, describe_dirty_hosts, explain_dirty_host, hosts_without_pod};
-use crate::cluster::installation::OwnPod;
 use detector_core::names;
+use detector_k8s::view::PodView;
 
 /// The agents of `deploy/base`, with another directory on the hosts.
 fn agents() -> Value {
@@ -77,8 +77,9 @@ fn host_of_an_agent_without_a_pod_is_not_clean() {
         node("n1", names::PUBLIC_KEY),
         node("n2", names::PUBLIC_KEY),
         node("virtual", "a"),
-    ];
-    let pod: OwnPod = serde_json::from_value(json!({"spec": {"nodeName": "n1"}})).unwrap();
+    ]
+    .map(|node| serde_json::from_value(node).unwrap());
+    let pod: PodView = serde_json::from_value(json!({"spec": {"nodeName": "n1"}})).unwrap();
     let wanted = ("n2".to_owned(), "refused".to_owned());
     assert_eq!(hosts_without_pod(&nodes, &[pod], "refused"), [wanted]);
 }
@@ -86,7 +87,7 @@ fn host_of_an_agent_without_a_pod_is_not_clean() {
 #[test]
 fn host_that_is_not_clean_is_named_with_reason_and_command() {
     let message = "error: /host/data/detector: Directory not empty";
-    let pod: OwnPod = serde_json::from_value(json!({
+    let pod: PodView = serde_json::from_value(json!({
         "spec": {"nodeName": "n1"},
         "status": {"initContainerStatuses": [{"lastState": {"terminated": {"message": message}}}]},
     }))
