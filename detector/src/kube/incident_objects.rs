@@ -1,7 +1,6 @@
 //! IO: executes the commands of the [`IncidentReporter`]. Each one is a task, so the remediation waits for none of them.
 #![expect(clippy::disallowed_methods, reason = "an IO file: each request is a task")]
 
-mod pod_view;
 mod queries;
 mod store;
 
@@ -12,12 +11,14 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use crate::clock;
 use crate::kube::client::Servers;
 use crate::kube::steward::StewardOutput;
 use crate::kube::steward::watches::WatchUpdate;
+use detector_controller::cache::Cache;
 use detector_controller::incident::IncidentRecord;
 use detector_controller::node_incident::{
-    Finding, IncidentReporter, LabelSelector, NodeIncident, PodChange, ReportCommand, ReportId,
+    IncidentReporter, LabelSelector, NodeIncident, PodChange, ReportCommand, ReportId,
 };
 use detector_core::time::Instant;
 
@@ -30,10 +31,10 @@ pub(super) enum IncidentAnswer {
     Written(Option<Box<(String, NodeIncident)>>),
     /// A write has failed.
     NotWritten,
-    /// The result of a read. None: it has failed.
-    Read(ReportId, Option<Finding>),
+    /// The outcomes of a round of reads.
+    Read(ReportId, Cache),
     /// A change of the pods that may be replacements.
-    Pods(ReportId, Box<PodChange>),
+    Pods(ReportId, PodChange),
 }
 
 /// The incidents of this steward, and the requests about them.
@@ -71,8 +72,11 @@ impl IncidentObjects {
                 self.reporter.handle_written(stored.map(|stored| *stored), now);
             }
             IncidentAnswer::NotWritten => self.reporter.handle_failed_write(now),
-            IncidentAnswer::Read(id, finding) => self.reporter.handle_finding(id, finding),
-            IncidentAnswer::Pods(id, change) => self.reporter.handle_pod_change(id, *change, now),
+            IncidentAnswer::Read(id, answers) => {
+                let now_ms = self.servers.correct_clock(clock::wall()).ms;
+                self.reporter.handle_answers(id, &answers, now_ms);
+            }
+            IncidentAnswer::Pods(id, change) => self.reporter.handle_pod_change(id, change, now),
         }
     }
 
@@ -98,8 +102,8 @@ impl IncidentObjects {
                         }
                     }
                 }),
-                ReportCommand::Read(id, query) => {
-                    self.spawn(async move { IncidentAnswer::Read(id, queries::read(&servers, query).await) });
+                ReportCommand::Read(id, reads) => {
+                    self.spawn(async move { IncidentAnswer::Read(id, queries::read(&servers, reads).await) });
                 }
                 ReportCommand::Watch(id, selectors) => self.watch(id, selectors),
                 ReportCommand::Recovered(after) => output.recovered(after),
@@ -119,7 +123,7 @@ impl IncidentObjects {
         for selector in selectors {
             let answers = self.answers.clone();
             let watch = queries::watch_pods(Arc::clone(&self.servers), selector, answers, move |change| {
-                WatchUpdate::Incident(IncidentAnswer::Pods(id, Box::new(change)))
+                WatchUpdate::Incident(IncidentAnswer::Pods(id, change))
             });
             self.watches.entry(id).or_default().spawn(watch);
         }

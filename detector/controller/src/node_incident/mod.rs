@@ -9,6 +9,7 @@ mod draft;
 mod force;
 mod merge;
 mod open_report;
+mod pod;
 mod replacements;
 mod reporter;
 #[cfg(test)]
@@ -27,8 +28,7 @@ use detector_core::verdict::Verdict;
 
 pub use draft::{Draft, StoredIncident, WritePlan};
 pub use force::{ForceReport, WriteReport};
-pub use open_report::{Finding, HostState, KubernetesState, Query};
-pub use replacements::{LabelSelector, OwnerState, PodChange, PodPhase, WatchedPod, WorkloadRef};
+pub use replacements::{LabelSelector, PodChange};
 pub use reporter::{IncidentReporter, ReportCommand, ReportId};
 pub use timeline::TimelineStep;
 pub use workload::{Obstacle, ReplacementState, WorkloadReport};
@@ -107,7 +107,7 @@ pub struct NodeIncident {
     /// Number of pods that did not fit.
     #[serde(skip_serializing_if = "is_zero")]
     pub omitted_pods: usize,
-    /// What came of the moved pods, by [`WorkloadRef::name`]. Only with [`Mode::Enforce`].
+    /// What came of the moved pods, by [`pod::WorkloadRef::name`]. Only with [`Mode::Enforce`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub workloads: BTreeMap<String, WorkloadReport>,
     /// The forced move. Its pods are in [`Self::pods`].

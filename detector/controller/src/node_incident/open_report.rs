@@ -5,26 +5,32 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::draft::{Draft, is_same_boot, object_name};
-use super::replacements::{LabelSelector, OwnerState, PodChange, Replacements, WatchedPod};
+use super::replacements::{LabelSelector, PodChange, Replacements};
 use super::timeline::silence_ms;
 use super::{
     ForceReport, KubernetesReaction, LeaseReport, MAX_LEASES, MAX_PODS, MAX_TEXT, NodeIncident, PodOutcome,
     PodReport, ReplacementState, StallReport, WriteReport, cut,
 };
-use crate::incident::CANCELLED;
-use crate::incident::{IncidentRecord, Step};
+use crate::cache::Cache;
+use crate::incident::{CANCELLED, IncidentRecord, Step};
+use detector_core::backoff::Backoff;
 use detector_core::identity::IncidentId;
 use detector_core::mode::Mode;
 use detector_core::time::{Instant, Wall};
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::{Node, Pod};
+use detector_k8s::read::{Answer, Read};
 
 /// Time from the first verdict to the first write. Most steps have happened by then.
 const FIRST_WRITE_AFTER: Duration = Duration::from_millis(500);
 
-/// Shortest time between two writes of one object: at first, and in the end.
-pub(super) const WRITE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// Pause after a write that has failed. It is also the longest one between two writes of one object.
+pub(super) const LONGEST_WRITE_PAUSE: Duration = Duration::from_secs(5);
+
+/// Shortest times between the writes of one object.
+const WRITE_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), LONGEST_WRITE_PAUSE);
 
 /// An incident without a new step for this time is forgotten. Kubernetes evicts the pods of a lost node after 6 min.
 const FORGET_AFTER: Duration = Duration::from_secs(20 * 60);
@@ -36,8 +42,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// yet, and no Lease is released.
 const READ_HOST_AFTER: Duration = Duration::from_millis(300);
 
-/// Pauses between two reads of the same kind: at first, and in the end.
-const READ_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// Pauses between the reads of the same kind.
+const READ_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// Maximum number of tries to list the Leases. Later, they have other holders.
 const LEASE_TRIES: u32 = 3;
@@ -61,70 +67,32 @@ const MAX_IDS: usize = 16;
 /// Maximum number of pods that are counted, although the report has no room for them.
 const MAX_OMITTED_PODS: usize = 4_096;
 
-/// A read from the API server.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Query {
-    /// The Node with this name and its pods, for [`Finding::Kubernetes`].
-    Kubernetes(String),
-    /// The pods of a node, for [`Finding::Host`].
-    Host {
-        /// Name of the Node.
-        node: String,
-        /// Whether the Leases are listed, too.
-        with_leases: bool,
-    },
-    /// The ReplicaSets with these `namespace/name`, for [`Finding::Owners`].
-    Owners(Vec<String>),
-}
-
-/// The answer to a [`Query`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Finding {
+/// What a round of reads is to find out.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Query {
     /// What Kubernetes has done by itself.
-    Kubernetes(KubernetesState),
-    /// What ran on the host.
-    Host(HostState),
-    /// The ReplicaSets that could be read.
-    Owners(Vec<(String, OwnerState)>),
-}
-
-/// What Kubernetes shows of a node that is only observed. All times are in ms since the epoch.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KubernetesState {
-    /// Since when the Node is not ready.
-    pub not_ready_at_ms: Option<u64>,
-    /// The pods that still exist, by `namespace/name`. The value says when Kubernetes evicted the pod.
-    pub pods: BTreeMap<String, Option<u64>>,
-    /// When this was read.
-    pub read_at_ms: u64,
-}
-
-/// What ran on a dead host.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HostState {
-    /// The `Hostname` address of its Node.
-    pub hostname: Option<String>,
-    /// Its pods.
-    pub pods: Vec<WatchedPod>,
-    /// The Leases of the cluster. None: they were not listed.
-    pub leases: Option<Vec<Lease>>,
+    Kubernetes,
+    /// Which pods ran on the host, and which Leases they held.
+    Host,
+    /// Why ReplicaSets create no replacement.
+    Owners,
 }
 
 /// When something may happen next, with pauses that double.
 #[derive(Clone, Copy, Debug)]
-struct Backoff {
+struct Timer {
     at: Instant,
     tries: u32,
 }
 
-impl Backoff {
+impl Timer {
     const fn new(at: Instant) -> Self {
         Self { at, tries: 0 }
     }
 
-    fn advance(&mut self, (first, longest): (Duration, Duration), now: Instant) {
-        self.at = now + first.saturating_mul(1 << self.tries.min(16)).min(longest);
+    fn advance(&mut self, pauses: Backoff, now: Instant) {
         self.tries = self.tries.saturating_add(1);
+        self.at = now + pauses.pause(self.tries);
     }
 }
 
@@ -156,9 +124,9 @@ pub(super) struct OpenReport {
     pub(super) watches: Vec<LabelSelector>,
     /// The watches that must run while replacements are followed.
     selectors: Vec<LabelSelector>,
-    write: Backoff,
-    read_host: Backoff,
-    read_owners: Backoff,
+    write: Timer,
+    read_host: Timer,
+    read_owners: Timer,
     check_at: Instant,
     pub(super) forget_at: Instant,
 }
@@ -201,9 +169,9 @@ impl OpenReport {
             must_read_host: false,
             watches: Vec::new(),
             selectors: Vec::new(),
-            write: Backoff::new(now + FIRST_WRITE_AFTER),
-            read_host: Backoff::new(now + READ_HOST_AFTER),
-            read_owners: Backoff::new(Instant::NEVER),
+            write: Timer::new(now + FIRST_WRITE_AFTER),
+            read_host: Timer::new(now + READ_HOST_AFTER),
+            read_owners: Timer::new(Instant::NEVER),
             check_at: now + CHECK_INTERVAL,
             forget_at: now + FORGET_AFTER,
         }
@@ -329,7 +297,7 @@ impl OpenReport {
             report.mistaken &= !verdict.needs_remediation();
             (report.verdict, report.detected_ms) = (Some(verdict), silence_ms(&record.step));
             if verdict == Verdict::Dead {
-                self.read_host = Backoff::new(now + READ_HOST_AFTER);
+                self.read_host = Timer::new(now + READ_HOST_AFTER);
             }
         }
         let is_heard = match verdict {
@@ -508,7 +476,7 @@ impl OpenReport {
     /// Handles a write that has failed.
     pub(super) fn handle_failed_write(&mut self, now: Instant) {
         self.has_changed = true;
-        self.write.at = now + WRITE_PAUSES.1;
+        self.write.at = now + LONGEST_WRITE_PAUSE;
     }
 
     /// Handles the name and the content of the object after a write. This steward goes on from what all have recorded.
@@ -622,59 +590,61 @@ impl OpenReport {
             .min(self.check_at())
     }
 
-    /// Returns the read that is due.
-    pub(super) fn take_query(&mut self, now: Instant) -> Option<Query> {
+    /// Returns the round of reads that is due.
+    pub(super) fn take_query(&mut self, now: Instant) -> Option<(Query, Vec<Read>)> {
         if now >= self.read_host_at() {
-            let with_leases = self.wants_leases();
+            let mut reads = vec![Read::pods_on(self.node())];
+            if self.wants_leases() {
+                // The Node only adds a name that a holder may have, so the Leases do not wait for it.
+                reads.extend([Read::CachedLeases, Read::node(self.node())]);
+            }
             self.must_read_host = false;
             self.read_host.advance(READ_PAUSES, now);
-            let node = self.report.node.clone();
-            Some(Query::Host { node, with_leases })
+            Some((Query::Host, reads))
         } else if now >= self.read_owners_at() {
             self.read_owners.advance(READ_PAUSES, now);
             let now_ms = self.clock.ms_of(now);
-            let names = self
+            let reads = self
                 .replacements
                 .take_owners_to_read(&self.report, MAX_OWNER_READS, now_ms);
-            Some(Query::Owners(names))
+            Some((Query::Owners, reads))
         } else if now >= self.check_at() {
             self.check_at = now + CHECK_INTERVAL;
-            Some(Query::Kubernetes(self.report.node.clone()))
+            let reads = vec![Read::node(self.node()), Read::pods_on(self.node())];
+            Some((Query::Kubernetes, reads))
         } else {
             None
         }
     }
 
-    pub(super) fn handle_finding(&mut self, finding: Finding) {
-        self.must_evaluate = true;
-        match finding {
-            Finding::Kubernetes(state) => self.handle_kubernetes(&state),
-            Finding::Host(host) => {
-                self.replacements.handle_host_pods(&host.pods, &self.report);
-                self.handle_leases(&host);
-            }
-            Finding::Owners(owners) => {
-                for (name, owner) in owners {
-                    self.replacements.handle_owner(&name, owner);
+    /// Handles the outcomes of a round of reads. It has ended at `now_ms`, by the API server's clock.
+    pub(super) fn handle_answers(&mut self, query: Query, answers: &Cache, now_ms: u64) {
+        let answer = |read| answers.last(&read)?.answer();
+        let node = match answer(Read::node(self.node())) {
+            Some(Answer::Node(node)) => Some(&**node),
+            _ => None,
+        };
+        match (query, answer(Read::pods_on(self.node()))) {
+            (Query::Owners, _) => self.replacements.handle_owners(answers),
+            (Query::Kubernetes, Some(Answer::Pods(pods))) => self.handle_kubernetes(node, pods, now_ms),
+            (Query::Host, Some(Answer::Pods(pods))) => {
+                self.replacements.handle_host_pods(pods, &self.report);
+                if let Some(Answer::Leases(leases)) = answer(Read::CachedLeases) {
+                    self.handle_leases(node, pods, leases);
                 }
             }
+            (Query::Kubernetes | Query::Host, _) => return,
         }
+        self.must_evaluate = true;
     }
 
-    fn handle_leases(&mut self, host: &HostState) {
-        let node = self.report.node.clone();
-        let pods = host
-            .pods
-            .iter()
-            .filter_map(|pod| Some(pod.name.split_once('/')?.1));
-        let names = pods.chain([node.as_str()]).chain(host.hostname.as_deref());
-        self.has_leases |= host.leases.is_some();
-        for held in host
-            .leases
-            .iter()
-            .flatten()
-            .filter(|lease| lease.is_held_by(names.clone()))
-        {
+    fn handle_leases(&mut self, node: Option<&Node>, pods: &[Pod], leases: &[Lease]) {
+        let name = self.report.node.clone();
+        let hostname = node.and_then(|node| node.hostname.as_deref());
+        let pods = pods.iter().map(|pod| pod.id.name.as_str());
+        let names = pods.chain([name.as_str()]).chain(hostname);
+        self.has_leases = true;
+        for held in leases.iter().filter(|lease| lease.is_held_by(names.clone())) {
             if let Some(lease) = self.lease(&held.id.to_string()) {
                 lease.holder = Some(cut(&held.holder, MAX_TEXT));
                 self.has_changed = true;
@@ -682,13 +652,13 @@ impl OpenReport {
         }
     }
 
-    fn handle_kubernetes(&mut self, state: &KubernetesState) {
+    fn handle_kubernetes(&mut self, node: Option<&Node>, pods: &[Pod], now_ms: u64) {
         let started_ms = self.report.started_ms;
         let since_start = |at_ms: u64| at_ms.saturating_sub(started_ms);
         let before = self.report.clone();
         // An old value is from an earlier failure.
-        let not_ready_ms = state
-            .not_ready_at_ms
+        let not_ready_ms = node
+            .and_then(|node| node.not_ready_ms)
             .filter(|at| *at >= started_ms)
             .map(since_start);
         let seen = self
@@ -696,18 +666,19 @@ impl OpenReport {
             .kubernetes
             .get_or_insert_with(KubernetesReaction::default);
         seen.not_ready_ms = seen.not_ready_ms.or(not_ready_ms);
+        let deleted: BTreeMap<_, _> = pods
+            .iter()
+            .map(|pod| (pod.id.to_string(), pod.deleted_ms))
+            .collect();
         for (name, pod) in &mut self.report.pods {
-            let evicted_at = match state.pods.get(name) {
-                Some(evicted_at) => *evicted_at,
-                None => Some(state.read_at_ms),
-            };
+            let evicted_at = deleted.get(name).copied().unwrap_or(Some(now_ms));
             pod.kubernetes_ms = pod.kubernetes_ms.or(evicted_at.map(since_start));
         }
         if self.report != before {
             self.has_changed = true;
         }
         if let Some(seen) = &mut self.report.kubernetes {
-            seen.checked_ms = Some(since_start(state.read_at_ms));
+            seen.checked_ms = Some(since_start(now_ms));
         }
     }
 }

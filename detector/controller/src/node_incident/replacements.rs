@@ -5,9 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::pod::{PodPhase, WorkloadRef};
 use super::{
     CLOCK_TOLERANCE_MS, MAX_PODS, NodeIncident, Obstacle, PodReport, ReplacementState, WorkloadReport, cut,
 };
+use crate::cache::Cache;
+use crate::decide::owner::PodOwner;
+use detector_k8s::objects::{Pod, ReplicaSet};
+use detector_k8s::read::{Answer, Read};
+use detector_k8s::reply::Outcome;
 
 /// Maximum number of watches for one incident. All pods of Deployments need only one, and so do all of StatefulSets.
 const MAX_SELECTORS: usize = 4;
@@ -24,49 +30,6 @@ const ROUNDING_MS: u64 = 999;
 const CONTROLLER_MANAGER_LEASE: &str = "kube-system/kube-controller-manager";
 const SCHEDULER_LEASE: &str = "kube-system/kube-scheduler";
 
-/// The controller of a pod. Each pod of a StatefulSet is a workload of its own, because its replacement has its name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WorkloadRef {
-    /// Its `namespace/name`.
-    pub name: String,
-    /// Whether it is a ReplicaSet. Stewards may read only these.
-    pub is_replica_set: bool,
-    /// Name of its Deployment.
-    pub deployment: Option<String>,
-    /// Key and value of a label that all its pods have.
-    pub label: (String, String),
-}
-
-/// How far a pod has come.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PodPhase {
-    /// It has no node. The text is the scheduler's, if it has tried.
-    Pending(Option<String>),
-    /// It has a node. The text says why a container fails.
-    Starting(Option<String>),
-    /// It is Ready since this time, in ms since the epoch and rounded down to seconds.
-    Ready(u64),
-    /// Its owner does not count it: it is handed over, terminating or finished.
-    Leaving,
-}
-
-/// A pod, as a list or a watch shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatchedPod {
-    /// Its `namespace/name`.
-    pub name: String,
-    /// Its UID. A replacement may have the same name.
-    pub uid: String,
-    /// Name of its Node. Empty if it has none.
-    pub node: String,
-    /// Its workload, also after a handover.
-    pub workload: Option<WorkloadRef>,
-    /// When it was created, in ms since the epoch and rounded down to seconds.
-    pub created_ms: u64,
-    /// How far it has come.
-    pub phase: PodPhase,
-}
-
 /// Selects the pods of all namespaces whose label has one of these values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelSelector {
@@ -80,20 +43,11 @@ pub struct LabelSelector {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PodChange {
     /// All pods of this selector.
-    All(LabelSelector, Vec<WatchedPod>),
+    All(LabelSelector, Vec<Pod>),
     /// A new or changed pod.
-    Applied(WatchedPod),
+    Applied(Box<Pod>),
     /// A deleted pod.
-    Gone(WatchedPod),
-}
-
-/// What a ReplicaSet says about its pods.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OwnerState {
-    /// Number of pods that it wants. 0 if it is deleted.
-    pub replicas: usize,
-    /// Why it cannot create a pod.
-    pub failure: Option<String>,
+    Gone(Box<Pod>),
 }
 
 /// A pod that was created after the failure.
@@ -114,7 +68,8 @@ struct Workload {
     /// Its pods on other nodes that are older than the failure.
     survivors: BTreeSet<String>,
     new_pods: BTreeMap<String, NewPod>,
-    owner: Option<OwnerState>,
+    /// Its ReplicaSet, once it is read. A deleted one wants no pods.
+    owner: Option<ReplicaSet>,
     /// When the owner was last asked for, in ms since the epoch.
     asked_ms: u64,
 }
@@ -131,22 +86,19 @@ pub(super) struct Replacements {
 
 impl Replacements {
     /// Handles a list of the pods on the failed node.
-    pub(super) fn handle_host_pods(&mut self, pods: &[WatchedPod], report: &NodeIncident) {
-        // Finished pods can be many. They must not take the place of a moved one.
-        let is_wanted =
-            |pod: &&WatchedPod| pod.phase != PodPhase::Leaving || report.pods.contains_key(&pod.name);
-        for pod in pods.iter().filter(is_wanted) {
-            let Some(id) = pod
-                .workload
-                .as_ref()
-                .filter(|_| self.old_pods.len() < 2 * MAX_PODS)
-            else {
+    pub(super) fn handle_host_pods(&mut self, pods: &[Pod], report: &NodeIncident) {
+        for pod in pods {
+            let name = pod.id.to_string();
+            // Finished pods can be many. They must not take the place of a moved one.
+            let is_wanted = PodPhase::of(pod) != PodPhase::Leaving || report.pods.contains_key(&name);
+            let has_room = self.old_pods.len() < 2 * MAX_PODS;
+            let Some(id) = WorkloadRef::of(pod).filter(|_| is_wanted && has_room) else {
                 continue;
             };
-            self.workload_of.insert(pod.name.clone(), Some(id.name.clone()));
-            self.old_pods.insert(pod.uid.clone());
+            self.workload_of.insert(name, Some(id.name.clone()));
+            self.old_pods.insert(pod.id.uid.clone());
             self.workloads.entry(id.name.clone()).or_insert_with(|| Workload {
-                id: id.clone(),
+                id,
                 is_listed: false,
                 survivors: BTreeSet::new(),
                 new_pods: BTreeMap::new(),
@@ -201,9 +153,10 @@ impl Replacements {
 
     /// Handles what a watch shows now. `now_ms` counts from the epoch.
     pub(super) fn handle_change(&mut self, change: PodChange, report: &NodeIncident, now_ms: u64) {
+        let is_gone = matches!(change, PodChange::Gone(_));
         let (pods, is_live) = match change {
             PodChange::All(selector, pods) => {
-                let names: BTreeSet<&String> = pods.iter().map(|pod| &pod.name).collect();
+                let names: BTreeSet<String> = pods.iter().map(|pod| pod.id.to_string()).collect();
                 for workload in self.workloads.values_mut() {
                     let (key, value) = &workload.id.label;
                     if *key == selector.key && selector.values.contains(value) {
@@ -214,24 +167,18 @@ impl Replacements {
                 }
                 (pods, false)
             }
-            PodChange::Applied(pod) => (vec![pod], true),
-            PodChange::Gone(mut pod) => {
-                pod.phase = PodPhase::Leaving;
-                (vec![pod], true)
-            }
+            PodChange::Applied(pod) | PodChange::Gone(pod) => (vec![*pod], true),
         };
-        for mut pod in pods {
+        for pod in pods {
             // A new pod that was sent to the dead node replaces nothing.
             let is_on_dead_node = pod.node == report.node && report.heard_again_ms.is_none();
-            if is_on_dead_node || self.old_pods.contains(&pod.uid) {
-                pod.phase = PodPhase::Leaving;
-            }
-            if let Some(workload) = pod
-                .workload
-                .as_ref()
-                .and_then(|id| self.workloads.get_mut(&id.name))
-            {
-                workload.handle_pod(pod, is_live, report.started_ms, now_ms);
+            let phase = if is_gone || is_on_dead_node || self.old_pods.contains(&pod.id.uid) {
+                PodPhase::Leaving
+            } else {
+                PodPhase::of(&pod)
+            };
+            if let Some(workload) = WorkloadRef::of(&pod).and_then(|id| self.workloads.get_mut(&id.name)) {
+                workload.handle_pod(&pod, phase, is_live, report.started_ms, now_ms);
             }
         }
     }
@@ -241,7 +188,7 @@ impl Replacements {
         let reports = report.workloads.iter();
         let reports = reports.filter(|(_, workload)| workload.state == ReplacementState::NotCreated);
         let workloads = reports.filter_map(|(name, _)| self.workloads.get(name));
-        workloads.filter(|workload| workload.id.is_replica_set)
+        workloads.filter(|workload| workload.id.owner.is_replica_set())
     }
 
     /// Whether a ReplicaSet may say why a replacement is missing.
@@ -249,13 +196,13 @@ impl Replacements {
         self.lacking(report).next().is_some()
     }
 
-    /// Returns at most `limit` of these ReplicaSets. They take turns.
+    /// Returns the reads of at most `limit` of these ReplicaSets. They take turns.
     pub(super) fn take_owners_to_read(
         &mut self,
         report: &NodeIncident,
         limit: usize,
         now_ms: u64,
-    ) -> Vec<String> {
+    ) -> Vec<Read> {
         let mut lacking: Vec<&Workload> = self.lacking(report).collect();
         lacking.sort_by_key(|workload| workload.asked_ms);
         let names: Vec<String> = lacking
@@ -263,18 +210,33 @@ impl Replacements {
             .take(limit)
             .map(|workload| workload.id.name.clone())
             .collect();
-        for name in &names {
-            if let Some(workload) = self.workloads.get_mut(name) {
-                workload.asked_ms = now_ms;
-            }
-        }
-        names
+        let take = |name: &String| {
+            let workload = self.workloads.get_mut(name)?;
+            workload.asked_ms = now_ms;
+            Some(Read::ReplicaSet {
+                namespace: workload.id.namespace.clone(),
+                name: workload.id.owner.name.clone(),
+            })
+        };
+        names.iter().filter_map(take).collect()
     }
 
-    /// Handles the state of a ReplicaSet.
-    pub(super) fn handle_owner(&mut self, name: &str, owner: OwnerState) {
-        if let Some(workload) = self.workloads.get_mut(name) {
-            workload.owner = Some(owner);
+    /// Handles the ReplicaSets that could be read.
+    pub(super) fn handle_owners(&mut self, answers: &Cache) {
+        let without_deployment = |read: &Read| {
+            let mut outcome = answers.last(read)?.clone();
+            // The Deployment does not say why a pod is missing, so it is not worth a request.
+            if let Outcome::Done(Answer::ReplicaSet(set)) = &mut outcome {
+                set.owner = None;
+            }
+            Some(outcome)
+        };
+        for Workload { id, owner, .. } in self.workloads.values_mut() {
+            match PodOwner::of(&id.namespace, &id.owner, without_deployment) {
+                Some(PodOwner::Known(set, _)) => *owner = Some(set),
+                Some(PodOwner::Gone) => *owner = Some(ReplicaSet::default()),
+                Some(PodOwner::Unreadable) | None => {}
+            }
         }
     }
 
@@ -313,7 +275,8 @@ impl Replacements {
 
 impl Workload {
     /// `is_live`: the pod has changed just now, and is not from a list.
-    fn handle_pod(&mut self, pod: WatchedPod, is_live: bool, started_ms: u64, now_ms: u64) {
+    fn handle_pod(&mut self, pod: &Pod, phase: PodPhase, is_live: bool, started_ms: u64, now_ms: u64) {
+        let name = pod.id.to_string();
         let ready_at = |since_ms: u64| {
             let latest_ms = since_ms.saturating_add(ROUNDING_MS);
             // An event is late if the watch was interrupted.
@@ -321,30 +284,30 @@ impl Workload {
             if is_fresh { now_ms } else { now_ms.min(latest_ms) }
         };
         // Only the age can tell a Ready replacement from a survivor. For other pods, the clocks may differ.
-        let (ready_ms, tolerance_ms) = match pod.phase {
+        let (ready_ms, tolerance_ms) = match phase {
             PodPhase::Leaving => {
-                self.survivors.remove(&pod.name);
-                self.new_pods.remove(&pod.name);
+                self.survivors.remove(&name);
+                self.new_pods.remove(&name);
                 return;
             }
             PodPhase::Ready(since_ms) => (Some(ready_at(since_ms)), 0),
             PodPhase::Pending(_) | PodPhase::Starting(_) => (None, CLOCK_TOLERANCE_MS),
         };
-        if let Some(known) = self.new_pods.get_mut(&pod.name) {
-            (known.phase, known.ready_ms) = (pod.phase, known.ready_ms.or(ready_ms));
-        } else if self.survivors.contains(&pod.name)
+        if let Some(known) = self.new_pods.get_mut(&name) {
+            (known.phase, known.ready_ms) = (phase, known.ready_ms.or(ready_ms));
+        } else if self.survivors.contains(&name)
             || pod.created_ms.saturating_add(ROUNDING_MS + tolerance_ms) < started_ms
         {
             if self.survivors.len() < MAX_WORKLOAD_PODS {
-                self.survivors.insert(pod.name);
+                self.survivors.insert(name);
             }
         } else if self.new_pods.len() < MAX_WORKLOAD_PODS {
             let new = NewPod {
                 created_ms: pod.created_ms,
-                phase: pod.phase,
+                phase,
                 ready_ms,
             };
-            self.new_pods.insert(pod.name, new);
+            self.new_pods.insert(name, new);
         }
     }
 
@@ -379,17 +342,18 @@ impl Workload {
         let slowest = waiting.max_by_key(|(state, _, message)| (*state, message.is_some()));
         let owner = self.owner.as_ref();
         let has_enough =
-            owner.is_some_and(|owner| self.survivors.len() + self.new_pods.len() >= owner.replicas);
+            owner.is_some_and(|owner| self.survivors.len() + self.new_pods.len() >= owner.replicas as usize);
         let (state, reason, message) = if new_pods.len() < moved.len() && !has_enough {
             let unwritten = || moved.iter().filter(|pod| pod.written_ms.is_none());
-            let (reason, message) = if let Some(failure) = owner.and_then(|owner| owner.failure.as_ref()) {
-                (Some(Obstacle::of_failed_create(failure)), Some(failure))
-            } else if new_pods.len() + unwritten().count() >= moved.len() {
-                let why = unwritten().find_map(|pod| pod.why.as_ref());
-                (why.map(|_| Obstacle::NotReleased), why)
-            } else {
-                (no_leader(CONTROLLER_MANAGER_LEASE), None)
-            };
+            let (reason, message) =
+                if let Some(failure) = owner.and_then(|owner| owner.create_failure.as_ref()) {
+                    (Some(Obstacle::of_failed_create(failure)), Some(failure))
+                } else if new_pods.len() + unwritten().count() >= moved.len() {
+                    let why = unwritten().find_map(|pod| pod.why.as_ref());
+                    (why.map(|_| Obstacle::NotReleased), why)
+                } else {
+                    (no_leader(CONTROLLER_MANAGER_LEASE), None)
+                };
             (ReplacementState::NotCreated, reason, message)
         } else if new_pods.len() < moved.len() {
             slowest.unwrap_or((ReplacementState::NotNeeded, None, None))

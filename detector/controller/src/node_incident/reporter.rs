@@ -2,19 +2,21 @@
 //!
 //! All stewards see an incident, but only the first in the takeover order and those that act write the object.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::NodeIncident;
 use super::draft::Draft;
-use super::open_report::{Finding, OpenReport, Query, WRITE_PAUSES, due, instant};
+use super::open_report::{LONGEST_WRITE_PAUSE, OpenReport, Query, due, instant};
 use super::replacements::{LabelSelector, PodChange};
 use super::timeline::silence_ms;
+use crate::cache::Cache;
 use crate::incident::{IncidentRecord, Step};
 use detector_core::identity::IncidentId;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
+use detector_k8s::read::Read;
 
 /// Maximum number of incidents at once. Those that are too many are only in the incident log.
 pub(super) const MAX_OPEN: usize = 100;
@@ -44,8 +46,8 @@ pub enum ReportCommand {
     /// Read the stored objects, and write what [`Draft::plan`] says. [`IncidentReporter::handle_written`] or
     /// [`IncidentReporter::handle_failed_write`] ends this.
     Write(Box<Draft>),
-    /// Read this, and call [`IncidentReporter::handle_finding`].
-    Read(ReportId, Query),
+    /// Read these in turn until one fails, and call [`IncidentReporter::handle_answers`].
+    Read(ReportId, Vec<Read>),
     /// End the watches of this incident, and start these. They call [`IncidentReporter::handle_pod_change`].
     Watch(ReportId, Vec<LabelSelector>),
     /// All replacements of a workload were Ready after this time.
@@ -62,7 +64,7 @@ pub struct IncidentReporter {
     writing: Option<ReportId>,
     /// No write starts before this time, as the API server has refused the last one, or was too slow.
     retry_at: Instant,
-    reading: BTreeSet<ReportId>,
+    reading: BTreeMap<ReportId, Query>,
     recovered: Vec<Duration>,
     /// The node in the last drill, and when the drill ends.
     drill: Option<(String, Instant)>,
@@ -242,17 +244,16 @@ impl IncidentReporter {
 
     /// Handles a write that has failed. The steward tries again later.
     pub fn handle_failed_write(&mut self, now: Instant) {
-        self.retry_at = now + WRITE_PAUSES.1;
+        self.retry_at = now + LONGEST_WRITE_PAUSE;
         if let Some(open) = self.writing.take().and_then(|id| self.open.get_mut(&id)) {
             open.handle_failed_write(now);
         }
     }
 
-    /// Handles the end of a read. None: it has failed.
-    pub fn handle_finding(&mut self, id: ReportId, finding: Option<Finding>) {
-        self.reading.remove(&id);
-        if let (Some(open), Some(finding)) = (self.open.get_mut(&id), finding) {
-            open.handle_finding(finding);
+    /// Handles the outcomes of a [`ReportCommand::Read`]. `now_ms` counts from the epoch, by the API server's clock.
+    pub fn handle_answers(&mut self, id: ReportId, answers: &Cache, now_ms: u64) {
+        if let (Some(query), Some(open)) = (self.reading.remove(&id), self.open.get_mut(&id)) {
+            open.handle_answers(query, answers, now_ms);
         }
     }
 
@@ -291,7 +292,7 @@ impl IncidentReporter {
     }
 
     fn may_read(&self, id: ReportId) -> bool {
-        self.reading.len() < MAX_READS && !self.reading.contains(&id)
+        self.reading.len() < MAX_READS && !self.reading.contains_key(&id)
     }
 
     fn poll_read(&mut self, now: Instant) -> Option<ReportCommand> {
@@ -300,9 +301,9 @@ impl IncidentReporter {
             .iter()
             .map(|(id, open)| (due(self.may_read(*id), open.read_at()), *id));
         let (_, id) = times.min().filter(|(at, _)| *at <= now)?;
-        let query = self.open.get_mut(&id)?.take_query(now)?;
-        self.reading.insert(id);
-        Some(ReportCommand::Read(id, query))
+        let (query, reads) = self.open.get_mut(&id)?.take_query(now)?;
+        self.reading.insert(id, query);
+        Some(ReportCommand::Read(id, reads))
     }
 
     fn poll_write(&mut self, now: Instant) -> Option<ReportCommand> {

@@ -1,29 +1,17 @@
 //! The forced move, and the replacements of forced pods.
 
 use super::*;
-use crate::node_incident::{
-    Finding, HostState, PodChange, PodOutcome, PodPhase, ReplacementState, WatchedPod, WorkloadRef,
-    WriteReport,
-};
+use crate::node_incident::{PodChange, PodOutcome, ReplacementState, WriteReport};
 use detector_k8s::objects::fence::Proof;
 
 const DB: &str = "shop/db-0";
 
 /// The pod of a StatefulSet. `created_ms` counts from the first lost probe.
-fn db(uid: &str, node: &str, created_ms: i64, phase: PodPhase) -> WatchedPod {
-    WatchedPod {
-        name: DB.to_owned(),
-        uid: uid.to_owned(),
-        node: node.to_owned(),
-        workload: Some(WorkloadRef {
-            name: DB.to_owned(),
-            is_replica_set: false,
-            deployment: None,
-            label: ("pod-name".to_owned(), "db-0".to_owned()),
-        }),
-        created_ms: START_MS.saturating_add_signed(created_ms),
-        phase,
-    }
+fn db(uid: &str, node: &str, created_ms: i64, phase: PodPhase) -> Pod {
+    let mut pod = pod_of(("StatefulSet", "db"), "db-0", node, created_ms, phase);
+    pod.id.uid = uid.to_owned();
+    pod.labels = [("statefulset.kubernetes.io/pod-name".to_owned(), "db-0".to_owned())].into();
+    pod
 }
 
 fn proof(proof: Option<Proof>, waiting: &[&str], missing: &[&str]) -> Step {
@@ -65,15 +53,8 @@ impl World {
 
     fn list_db(&mut self, ms: u64) {
         self.written(ms);
-        let (id, _) = self.steward.reads.pop().unwrap();
-        let host = HostState {
-            hostname: None,
-            pods: vec![db("old", "node-1", -100_000, PodPhase::Ready(0))],
-            leases: Some(Vec::new()),
-        };
-        self.steward
-            .reporter
-            .handle_finding(id, Some(Finding::Host(host)));
+        let old = db("old", "node-1", -100_000, PodPhase::Ready(0));
+        self.steward.answer_host(ms, &Node::default(), &[old], &[]);
     }
 
     fn write(&mut self, ms: u64, write: WriteKind, enforced: bool) {
@@ -102,7 +83,7 @@ impl World {
             created_ms,
             PodPhase::Ready(START_MS + ms + 4_000),
         );
-        self.change(ms + 4_000, PodChange::Applied(ready));
+        self.change(ms + 4_000, PodChange::Applied(ready.into()));
         self.written(ms + 10_000);
         assert_eq!(self.objects.len(), 1);
         self.objects[0].report.clone()

@@ -12,12 +12,18 @@ mod stewards;
 
 use std::time::Duration;
 
-use super::{IncidentReporter, LabelSelector, NodeIncident, Query, ReportCommand, ReportId, StoredIncident};
+use super::pod::PodPhase;
+use super::{IncidentReporter, LabelSelector, NodeIncident, ReportCommand, ReportId, StoredIncident};
+use crate::cache::Cache;
 use crate::incident::{IncidentRecord, SCHEMA, Step};
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::time::Instant;
 use detector_core::verdict::{Causes, Evidence, Verdict};
 use detector_k8s::call::WriteKind;
+use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::{Node, Owner, Pod, PodRef};
+use detector_k8s::read::{Answer, Read};
+use detector_k8s::reply::Outcome;
 
 /// Date and time of the first lost probe, in ms since the epoch.
 const START_MS: u64 = 1_000_000;
@@ -42,7 +48,7 @@ struct Steward {
     node: String,
     incident: u64,
     boot: u64,
-    reads: Vec<(ReportId, Query)>,
+    reads: Vec<(ReportId, Vec<Read>)>,
     watch: (ReportId, Vec<LabelSelector>),
     recovered: Vec<Duration>,
 }
@@ -106,6 +112,30 @@ impl Steward {
         self.boot = old_boot;
     }
 
+    /// Ends a round of reads with these outcomes.
+    fn answer(&mut self, id: ReportId, ms: u64, outcomes: impl IntoIterator<Item = (Read, Outcome)>) {
+        let mut answers = Cache::default();
+        for (read, outcome) in outcomes {
+            answers.insert(read, outcome);
+        }
+        self.reporter.handle_answers(id, &answers, START_MS + ms);
+    }
+
+    /// Answers the last round of reads, which is about the host.
+    fn answer_host(&mut self, ms: u64, node: &Node, pods: &[Pod], leases: &[Lease]) {
+        let (id, reads) = self.reads.pop().unwrap();
+        let outcomes = reads.into_iter().map(|read| {
+            let answer = match &read {
+                Read::Node { name } if *name == self.node => Answer::Node(Box::new(node.clone())),
+                Read::PodsOn { node } if *node == self.node => Answer::Pods(pods.to_vec()),
+                Read::CachedLeases => Answer::Leases(leases.to_vec()),
+                other => panic!("{other:?}"),
+            };
+            (read, Outcome::Done(answer))
+        });
+        self.answer(id, ms, outcomes.collect::<Vec<_>>());
+    }
+
     /// Executes all that is due. Returns whether there was a write.
     fn run(&mut self, objects: &mut Vec<StoredIncident>, ms: u64) -> bool {
         let mut has_written = false;
@@ -126,7 +156,7 @@ impl Steward {
                     self.reporter.handle_written(stored, at(ms));
                     has_written = true;
                 }
-                ReportCommand::Read(id, query) => self.reads.push((id, query)),
+                ReportCommand::Read(id, reads) => self.reads.push((id, reads)),
                 ReportCommand::Watch(id, selectors) => self.watch = (id, selectors),
                 ReportCommand::Recovered(after) => self.recovered.push(after),
             }
@@ -155,6 +185,32 @@ impl World {
         let has_written = self.steward.run(&mut self.objects, ms);
         has_written.then(|| self.objects.last().unwrap().report.clone())
     }
+}
+
+/// A pod in the namespace `shop` whose UID is its name. `created_ms` counts from the first lost probe.
+fn pod_of((kind, owner): (&str, &str), name: &str, node: &str, created_ms: i64, phase: PodPhase) -> Pod {
+    let mut pod = Pod {
+        id: PodRef {
+            namespace: "shop".to_owned(),
+            name: name.to_owned(),
+            uid: name.to_owned(),
+        },
+        node: node.to_owned(),
+        owner: Some(Owner {
+            api_version: "apps/v1".to_owned(),
+            kind: kind.to_owned(),
+            name: owner.to_owned(),
+            uid: owner.to_owned(),
+        }),
+        created_ms: START_MS.saturating_add_signed(created_ms),
+        ..Pod::default()
+    };
+    match phase {
+        PodPhase::Pending(obstacle) | PodPhase::Starting(obstacle) => pod.obstacle = obstacle,
+        PodPhase::Ready(since_ms) => (pod.ready, pod.ready_ms) = (true, Some(since_ms)),
+        PodPhase::Leaving => pod.terminating = true,
+    }
+    pod
 }
 
 fn verdict(verdict: Verdict) -> Step {

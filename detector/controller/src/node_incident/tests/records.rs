@@ -1,11 +1,9 @@
 //! How the records of one steward become an object.
 
-use std::collections::BTreeMap;
-
 use super::*;
 use crate::node_incident::draft::object_name;
 use crate::node_incident::reporter::MAX_OPEN;
-use crate::node_incident::{Finding, KubernetesState, MAX_PODS, MAX_STEPS, PodOutcome};
+use crate::node_incident::{MAX_PODS, MAX_STEPS, PodOutcome};
 use detector_core::mode::Mode;
 use detector_core::verdict::Hold;
 
@@ -277,26 +275,30 @@ fn stall_has_its_start_its_last_error_and_its_end() {
 fn check(world: &mut World, ms: u64, pods: &[(&str, Option<u64>)], not_ready_ms: Option<u64>) -> bool {
     loop {
         world.written(ms);
-        let Some((id, query)) = world.steward.reads.pop() else {
+        let Some((id, reads)) = world.steward.reads.last() else {
             return false;
         };
-        let pods = pods
-            .iter()
-            .map(|(name, ms)| ((*name).to_owned(), ms.map(|ms| START_MS + ms)));
-        let state = KubernetesState {
-            not_ready_at_ms: not_ready_ms.map(|ms| START_MS + ms),
-            pods: BTreeMap::from_iter(pods),
-            read_at_ms: START_MS + ms,
-        };
-        let is_check = query == Query::Kubernetes("node-1".to_owned());
-        world
-            .steward
-            .reporter
-            .handle_finding(id, is_check.then_some(Finding::Kubernetes(state)));
-        if is_check {
-            return true;
+        if *reads == [Read::node("node-1"), Read::pods_on("node-1")] {
+            break;
         }
+        world.steward.answer(*id, ms, []);
+        world.steward.reads.pop();
     }
+    let pod = |(name, evicted_ms): &(&str, Option<u64>)| {
+        let name = name.strip_prefix("shop/").unwrap();
+        Pod {
+            deleted_ms: evicted_ms.map(|ms| START_MS + ms),
+            ..pod_of(("ReplicaSet", "web"), name, "node-1", 0, PodPhase::Ready(0))
+        }
+    };
+    let node = Node {
+        not_ready_ms: not_ready_ms.map(|ms| START_MS + ms),
+        ..Node::default()
+    };
+    world
+        .steward
+        .answer_host(ms, &node, &Vec::from_iter(pods.iter().map(pod)), &[]);
+    true
 }
 
 #[test]

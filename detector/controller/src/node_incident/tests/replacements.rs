@@ -1,29 +1,34 @@
 //! What came of the moved pods, and which Leases the host held.
 
 use super::*;
-use crate::node_incident::{
-    Finding, HostState, Obstacle, OwnerState, PodChange, PodPhase, ReplacementState, WatchedPod, WorkloadRef,
-    WorkloadReport,
-};
-use detector_k8s::objects::lease::{Lease, LeaseName};
+use crate::node_incident::{Obstacle, PodChange, ReplacementState, WorkloadReport};
+use detector_k8s::objects::ReplicaSet;
+use detector_k8s::objects::lease::LeaseName;
 
 const WEB: &str = "shop/web-5d";
 
 /// A pod of the Deployment `web`. `created_s` counts from the first lost probe.
-fn pod(name: &str, node: &str, created_s: i64, phase: PodPhase) -> WatchedPod {
-    WatchedPod {
-        name: format!("shop/{name}"),
-        uid: name.to_owned(),
-        node: node.to_owned(),
-        workload: Some(WorkloadRef {
-            name: WEB.to_owned(),
-            is_replica_set: true,
-            deployment: Some("web".to_owned()),
-            label: ("pod-template-hash".to_owned(), "5d".to_owned()),
-        }),
-        created_ms: START_MS.saturating_add_signed(created_s * 1_000),
-        phase,
+fn pod(name: &str, node: &str, created_s: i64, phase: PodPhase) -> Pod {
+    Pod {
+        labels: [("pod-template-hash".to_owned(), "5d".to_owned())].into(),
+        ..pod_of(("ReplicaSet", "web-5d"), name, node, created_s * 1_000, phase)
     }
+}
+
+/// The ReplicaSet of these pods.
+fn replica_set(uid: &str, replicas: u32, failure: Option<&str>) -> Outcome {
+    let deployment = Owner {
+        api_version: "apps/v1".to_owned(),
+        kind: "Deployment".to_owned(),
+        ..Owner::default()
+    };
+    Outcome::Done(Answer::ReplicaSet(ReplicaSet {
+        uid: uid.to_owned(),
+        owner: Some(deployment),
+        replicas,
+        create_failure: failure.map(str::to_owned),
+        ..ReplicaSet::default()
+    }))
 }
 
 fn ready(since_s: u64) -> PodPhase {
@@ -43,7 +48,7 @@ fn lease(name: &str, holder: &str) -> Lease {
 
 impl World {
     /// A death in which the pods `a` and `b` are handed over. The watch has shown a young survivor.
-    fn with_handovers(leases: Vec<Lease>) -> Self {
+    fn with_handovers(leases: &[Lease]) -> Self {
         let mut world = Self::new();
         world.steward.death(true, &["shop/a", "shop/b"]);
         for name in ["shop/a", "shop/b"] {
@@ -54,18 +59,14 @@ impl World {
     }
 
     /// Answers the read of the host, and the list that begins the watch.
-    fn list_pods(&mut self, ms: u64, leases: Vec<Lease>, mut others: Vec<WatchedPod>) {
+    fn list_pods(&mut self, ms: u64, leases: &[Lease], mut others: Vec<Pod>) {
         let old = ["a", "b"].map(|name| pod(name, "node-1", -100, PodPhase::Leaving));
         self.written(ms);
-        let (id, _) = self.steward.reads.pop().unwrap();
-        let host = HostState {
+        let node = Node {
             hostname: Some("host-1".to_owned()),
-            pods: old.to_vec(),
-            leases: Some(leases),
+            ..Node::default()
         };
-        self.steward
-            .reporter
-            .handle_finding(id, Some(Finding::Host(host)));
+        self.steward.answer_host(ms, &node, &old, leases);
         self.written(ms);
         others.extend(old);
         others.push(pod("survivor", "node-2", -2, PodPhase::Ready(START_MS - 1_000)));
@@ -85,21 +86,25 @@ impl World {
         } else {
             "node-2"
         };
-        self.change(ms, PodChange::Applied(pod(name, node, 0, phase)));
+        self.change(ms, PodChange::Applied(pod(name, node, 0, phase).into()));
     }
 
     /// Answers the read of the ReplicaSet, if there is one.
-    fn answer_owner(&mut self, ms: u64, replicas: usize, failure: Option<&str>) -> bool {
+    fn answer_owner(&mut self, ms: u64, replicas: u32, failure: Option<&str>) -> bool {
+        self.answer_owner_with(ms, replica_set("web-5d", replicas, failure))
+    }
+
+    fn answer_owner_with(&mut self, ms: u64, outcome: Outcome) -> bool {
         self.written(ms);
-        let Some((id, query)) = self.steward.reads.pop() else {
+        let Some((id, reads)) = self.steward.reads.pop() else {
             return false;
         };
-        assert_eq!(query, Query::Owners(vec![WEB.to_owned()]));
-        let failure = failure.map(str::to_owned);
-        let owners = vec![(WEB.to_owned(), OwnerState { replicas, failure })];
-        self.steward
-            .reporter
-            .handle_finding(id, Some(Finding::Owners(owners)));
+        let read = Read::ReplicaSet {
+            namespace: "shop".to_owned(),
+            name: "web-5d".to_owned(),
+        };
+        assert_eq!(reads, std::slice::from_ref(&read));
+        self.steward.answer(id, ms, [(read, outcome)]);
         true
     }
 
@@ -113,7 +118,7 @@ impl World {
 
 #[test]
 fn workload_has_recovered_when_the_watch_shows_its_last_replacement_ready() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     world.apply(450, "c", PodPhase::Starting(None));
     world.apply(460, "d", PodPhase::Starting(None));
     world.apply(620, "c", ready(0));
@@ -143,7 +148,7 @@ fn workload_has_recovered_when_the_watch_shows_its_last_replacement_ready() {
 
 #[test]
 fn pending_replacement_has_the_message_of_the_scheduler_also_after_the_return() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     world.apply(450, "c", ready(0));
     world.apply(460, "d", PodPhase::Pending(None));
     world.apply(
@@ -152,7 +157,10 @@ fn pending_replacement_has_the_message_of_the_scheduler_also_after_the_return() 
         PodPhase::Pending(Some("0/4 nodes are available".repeat(100))),
     );
     world.steward.see_return(1, 60_000);
-    world.change(61_000, PodChange::Gone(pod("d", "", 0, PodPhase::Pending(None))));
+    world.change(
+        61_000,
+        PodChange::Gone(pod("d", "", 0, PodPhase::Pending(None)).into()),
+    );
     let (report, web) = world.stored(70_000);
     assert_eq!(
         (report.recovered_ms, web.state, web.since_ms),
@@ -190,7 +198,7 @@ fn replica_set_says_why_a_replacement_is_not_created() {
             Obstacle::Refused,
         ),
     ] {
-        let mut world = World::with_handovers(Vec::new());
+        let mut world = World::with_handovers(&[]);
         assert!(world.answer_owner(1_437, 3, Some(message)));
         let (_, web) = world.stored(10_000);
         assert_eq!(
@@ -202,7 +210,7 @@ fn replica_set_says_why_a_replacement_is_not_created() {
 
 #[test]
 fn reads_have_growing_pauses_and_all_ends_with_the_incident() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     let seconds: Vec<u64> = (1..3_600)
         .filter(|s| world.answer_owner(s * 1_000 + 437, 3, None))
         .collect();
@@ -212,7 +220,7 @@ fn reads_have_growing_pauses_and_all_ends_with_the_incident() {
 
 #[test]
 fn workload_that_was_scaled_down_needs_no_replacement() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     world.answer_owner(1_437, 1, None);
     let (report, web) = world.stored(10_000);
     assert_eq!(
@@ -223,13 +231,42 @@ fn workload_that_was_scaled_down_needs_no_replacement() {
 }
 
 #[test]
+fn deleted_replica_set_wants_no_replacement() {
+    for outcome in [Outcome::Missing, replica_set("a later one of that name", 3, None)] {
+        let mut world = World::with_handovers(&[]);
+        assert!(world.answer_owner_with(1_437, outcome));
+        assert_eq!(world.stored(10_000).1.state, ReplacementState::NotNeeded);
+    }
+}
+
+#[test]
+fn leases_are_named_although_the_node_cannot_be_read() {
+    let mut world = World::new();
+    world.steward.death(true, &[]);
+    world.written(437);
+    let (id, reads) = world.steward.reads.pop().unwrap();
+    assert_eq!(
+        reads,
+        [Read::pods_on("node-1"), Read::CachedLeases, Read::node("node-1")]
+    );
+    let leases = vec![lease("kube-scheduler", "node-1_77")];
+    let outcomes = [Answer::Pods(Vec::new()), Answer::Leases(leases)].map(Outcome::Done);
+    world.steward.answer(id, 437, reads.into_iter().zip(outcomes));
+    let report = world.written(WRITE_MS).unwrap();
+    assert_eq!(
+        Vec::from_iter(report.leases.keys()),
+        ["kube-system/kube-scheduler"]
+    );
+}
+
+#[test]
 fn failed_handover_is_the_reason_and_later_the_delay() {
     let mut world = World::new();
     world.steward.death(true, &["shop/a"]);
     world
         .steward
         .record(400, failed(WriteKind::HandOver, "shop/a", "no answer"));
-    world.list_pods(437, Vec::new(), Vec::new());
+    world.list_pods(437, &[], Vec::new());
     let (_, web) = world.stored(WRITE_MS);
     assert_eq!(
         (web.reason, web.message.as_deref()),
@@ -248,7 +285,7 @@ fn failed_handover_is_the_reason_and_later_the_delay() {
 
 #[test]
 fn leases_of_the_host_and_its_pods_are_named_and_explain_a_delay() {
-    let mut world = World::with_handovers(vec![
+    let mut world = World::with_handovers(&[
         lease("kube-controller-manager", "host-1_5c0e"),
         lease("kube-scheduler", "node-1_77"),
         lease("operator", "a_12"),
@@ -296,7 +333,7 @@ fn leases_are_listed_at_most_three_times() {
     for seconds in 1..100 {
         world.written(seconds * 1_000);
         while let Some((id, _)) = world.steward.reads.pop() {
-            world.steward.reporter.handle_finding(id, None);
+            world.steward.answer(id, seconds * 1_000, []);
             tries += 1;
         }
     }
@@ -305,31 +342,31 @@ fn leases_are_listed_at_most_three_times() {
 
 #[test]
 fn next_steward_follows_the_replacements_and_dates_them_by_their_condition() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     world.answer_owner(1_437, 3, Some("exceeded quota"));
     world.stored(3_000);
     world.steward = Steward::new(true);
     world.steward.see_death(0, 20_000);
-    world.list_pods(20_500, Vec::new(), Vec::new());
+    world.list_pods(20_500, &[], Vec::new());
     let (_, web) = world.stored(25_000);
     assert_eq!((web.reason, web.delayed_by), (Some(Obstacle::Quota), None));
     world.steward = Steward::new(true);
     world.steward.see_death(0, 30_000);
     let replacements = vec![pod("c", "node-2", 0, ready(4)), pod("d", "node-3", 0, ready(7))];
-    world.list_pods(30_500, Vec::new(), replacements);
+    world.list_pods(30_500, &[], replacements);
     assert_eq!(world.stored(40_000).0.recovered_ms, Some(7_999));
 }
 
 #[test]
 fn pod_of_a_later_scale_up_is_no_replacement() {
-    let mut world = World::with_handovers(Vec::new());
+    let mut world = World::with_handovers(&[]);
     world.apply(450, "c", ready(0));
     world.apply(
         460,
         "d",
         PodPhase::Starting(Some("container c: ErrImagePull".to_owned())),
     );
-    world.change(9_000, PodChange::Applied(pod("e", "node-2", 8, ready(8))));
+    world.change(9_000, PodChange::Applied(pod("e", "node-2", 8, ready(8)).into()));
     let (report, web) = world.stored(20_000);
     assert_eq!(
         (report.recovered_ms, web.ready, web.reason),
