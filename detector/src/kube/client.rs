@@ -20,7 +20,6 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::Client;
 use kube::client::{Body, ClientBuilder, ConfigExt};
-use kube::config::KubeConfigOptions;
 use thiserror::Error;
 use tokio::sync::watch;
 use tower::{BoxError, ServiceBuilder};
@@ -34,6 +33,7 @@ use detector_core::time::{Instant, Wall};
 use detector_k8s::http::{self, Http};
 use detector_k8s::rights::PING_PATH;
 use detector_k8s::view::{Page, SliceView};
+use detector_support::credential_plugin::Plugin;
 pub use detector_support::exchange::Reply;
 use detector_support::exchange::request;
 use detector_support::operator::OperatorApi;
@@ -124,6 +124,7 @@ enum ConnectionUse {
 /// One address of an API server or of a load balancer.
 pub struct Server {
     config: kube::Config,
+    plugin: Option<Plugin>,
     throttle: Arc<Throttle>,
     calls: Mutex<Client>,
     watches: Mutex<Client>,
@@ -142,10 +143,14 @@ pub struct Server {
 }
 
 impl Server {
-    fn new(config: kube::Config, throttle: &Arc<Throttle>) -> Result<Self, ConnectError> {
+    fn new(
+        config: kube::Config,
+        plugin: Option<Plugin>,
+        throttle: &Arc<Throttle>,
+    ) -> Result<Self, ConnectError> {
         Ok(Self {
-            calls: Mutex::new(build(&config, ConnectionUse::Calls)?),
-            watches: Mutex::new(build(&config, ConnectionUse::Watches)?),
+            calls: Mutex::new(build(&config, plugin.as_ref(), ConnectionUse::Calls)?),
+            watches: Mutex::new(build(&config, plugin.as_ref(), ConnectionUse::Watches)?),
             renewed: watch::Sender::new(0),
             healthy: AtomicBool::new(true),
             late_at: AtomicU64::new(0),
@@ -155,6 +160,7 @@ impl Server {
             clock: ApiClock::default(),
             throttle: Arc::clone(throttle),
             config,
+            plugin,
         })
     }
 
@@ -163,7 +169,7 @@ impl Server {
     /// # Errors
     /// Certificates or credentials cannot be used any more.
     pub fn with_own_connections(&self) -> Result<Self, ConnectError> {
-        Self::new(self.config.clone(), &self.throttle)
+        Self::new(self.config.clone(), self.plugin.clone(), &self.throttle)
     }
 
     /// Its address.
@@ -197,7 +203,7 @@ impl Server {
             (&self.calls, ConnectionUse::Calls),
             (&self.watches, ConnectionUse::Watches),
         ] {
-            match build(&self.config, purpose) {
+            match build(&self.config, self.plugin.as_ref(), purpose) {
                 Ok(client) => *slot.lock().unwrap_or_else(PoisonError::into_inner) = client,
                 Err(error) => {
                     tracing::error!(%error, "cannot prepare new connections to an API server; the old ones stay in use");
@@ -428,6 +434,7 @@ impl Server {
 /// All API servers: the configured address, and the single servers that the cluster lists.
 pub struct Servers {
     base: kube::Config,
+    plugin: Option<Plugin>,
     throttle: Arc<Throttle>,
     all: Mutex<Vec<Arc<Server>>>,
 }
@@ -450,7 +457,7 @@ impl Servers {
         kubeconfig: Option<&Path>,
         limit: Limit,
     ) -> Result<Arc<Self>, ConnectError> {
-        let base = match kubeconfig {
+        let (base, plugin) = match kubeconfig {
             Some(path) => {
                 let problem = |error: &dyn std::error::Error| ConnectError::Kubeconfig {
                     path: path.display().to_string(),
@@ -458,17 +465,23 @@ impl Servers {
                 };
                 let file = kubeconfig::read_file(path).map_err(|error| problem(error.as_ref()))?;
                 let file = file.ok_or_else(|| problem(&io::Error::other("there is no such file")))?;
-                kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default())
-                    .await
-                    .map_err(|error| problem(&error))?
+                let config = kubeconfig::select(file, None).map_err(|error| problem(error.as_ref()))?;
+                let plugin = Plugin::start(&config.auth_info).map_err(|error| problem(error.as_ref()))?;
+                (config, plugin)
             }
-            None => kube::Config::incluster()
-                .map_err(|error| ConnectError::InCluster(error_with_causes(&error)))?,
+            None => {
+                let config = kube::Config::incluster();
+                (
+                    config.map_err(|error| ConnectError::InCluster(error_with_causes(&error)))?,
+                    None,
+                )
+            }
         };
         let throttle = Throttle::new(limit);
-        let first = Arc::new(Server::new(base.clone(), &throttle)?);
+        let first = Arc::new(Server::new(base.clone(), plugin.clone(), &throttle)?);
         Ok(Arc::new(Self {
             base,
+            plugin,
             throttle,
             all: Mutex::new(vec![first]),
         }))
@@ -596,7 +609,7 @@ impl Servers {
             match known {
                 Some(known) if all.iter().any(|server| Arc::ptr_eq(server, known)) => {}
                 Some(known) => all.push(Arc::clone(known)),
-                None => match Server::new(config, &self.throttle) {
+                None => match Server::new(config, self.plugin.clone(), &self.throttle) {
                     Ok(server) => {
                         // The server is not among the first until it has answered.
                         server.healthy.store(false, Ordering::Relaxed);
@@ -637,7 +650,11 @@ fn ping_request() -> Http {
     http::get(String::from(PING_PATH))
 }
 
-fn build(config: &kube::Config, purpose: ConnectionUse) -> Result<Client, ConnectError> {
+fn build(
+    config: &kube::Config,
+    plugin: Option<&Plugin>,
+    purpose: ConnectionUse,
+) -> Result<Client, ConnectError> {
     let problem = |error: &dyn std::error::Error| ConnectError::Credentials {
         server: config.cluster_url.to_string(),
         problem: error_with_causes(error),
@@ -652,7 +669,7 @@ fn build(config: &kube::Config, purpose: ConnectionUse) -> Result<Client, Connec
     if purpose == ConnectionUse::Calls {
         connector.set_tcp_user_timeout(Some(WRITE_TIMEOUT));
     }
-    let https = tls::connector(config, connector).map_err(|error| problem(error.as_ref()))?;
+    let https = tls::connector(config, plugin, connector).map_err(|error| problem(error.as_ref()))?;
     let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(Duration::from_secs(30))
@@ -661,7 +678,9 @@ fn build(config: &kube::Config, purpose: ConnectionUse) -> Result<Client, Connec
         .build::<_, Body>(https);
     let stack = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(config.auth_layer().map_err(|error| problem(&error))?)
+        .option_layer(kubeconfig::auth_layer(config).map_err(|error| problem(error.as_ref()))?)
+        .layer(config.extra_headers_layer().map_err(|error| problem(&error))?)
+        .option_layer(plugin.cloned())
         .map_err(BoxError::from)
         .service(client);
     Ok(ClientBuilder::new(stack, config.default_namespace.clone()).build())

@@ -1,16 +1,22 @@
 //! IO: reads kubeconfig files as kubectl does. kube parses them, but is stricter than kubectl about some spellings.
 
+mod yaml;
+
 use std::env;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, ensure};
 use kube::Config;
 use kube::client::middleware::AuthLayer;
 use kube::client::{AuthError, ConfigExt as _};
-use kube::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, Cluster, Kubeconfig};
 use secrecy::{ExposeSecret as _, SecretString};
+
+use crate::encoding::decode_any;
+use crate::tls;
+pub use yaml::documents;
 
 /// The files that kubectl would read: that of `--kubeconfig`, those of `$KUBECONFIG`, or `~/.kube/config`.
 #[must_use]
@@ -44,26 +50,13 @@ pub fn read(files: &[PathBuf]) -> anyhow::Result<Option<Kubeconfig>> {
 /// # Errors
 /// The file cannot be read, or is invalid.
 pub fn read_file(path: &Path) -> anyhow::Result<Option<Kubeconfig>> {
-    let mut file = match Kubeconfig::read_from(path) {
-        Ok(file) => file,
-        Err(KubeconfigError::ReadConfig(error, _)) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(KubeconfigError::ReadConfig(error, _)) => return Err(error.into()),
-        // The parser's message quotes the lines around the error, which may hold a token.
-        Err(KubeconfigError::Parse(error)) => {
-            let place = error
-                .location()
-                .map(|at| format!(" at line {}, column {}", at.line(), at.column()));
-            bail!(
-                "invalid YAML, or a field of the wrong type{}",
-                place.unwrap_or_default()
-            );
-        }
-        Err(error) => return Err(anyhow!(error)),
+    let mut file = match fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => yaml::parse(&decode_any(&bytes?))?,
     };
     // kubectl writes an empty text for a field that has no value. It must not hide the value of the next file.
     drop_empty(&mut file.current_context);
     (file.kind, file.api_version) = (None, None);
-    // kube has put the file's directory before each relative path, also before an empty one.
     let directory = path.parent().unwrap_or(path);
     for cluster in file
         .clusters
@@ -82,39 +75,73 @@ pub fn read_file(path: &Path) -> anyhow::Result<Option<Kubeconfig>> {
     Ok(Some(file))
 }
 
-/// The layer that adds the user's token to each request. It runs the credential plugin, if there is one.
+/// Selects a context of a kubeconfig, or the current one.
 ///
 /// # Errors
-/// There is no token. kube's own message about a plugin would quote its environment and its output, which hold secrets.
+/// The context or its cluster does not exist, or a field of the cluster is invalid.
+pub fn select(mut file: Kubeconfig, context: Option<&String>) -> anyhow::Result<Config> {
+    file.current_context = context.cloned().or(file.current_context);
+    // kube would refuse a whole bundle of authorities for one damaged block.
+    let bundle = match current_cluster(&mut file) {
+        Some(cluster) => tls::load(
+            "certificate-authority",
+            cluster.certificate_authority_data.take().as_deref(),
+            cluster.certificate_authority.take().as_deref(),
+        )?,
+        None => None,
+    };
+    let mut config = Config::try_from(file)?;
+    config.root_cert = bundle.as_deref().map(tls::authorities);
+    if let Some(cluster) = config
+        .auth_info
+        .exec
+        .as_mut()
+        .and_then(|exec| exec.cluster.as_mut())
+    {
+        cluster.certificate_authority_data = bundle;
+    }
+    Ok(config)
+}
+
+fn current_cluster(file: &mut Kubeconfig) -> Option<&mut Cluster> {
+    let name = file.current_context.as_ref()?;
+    let context = file.contexts.iter().find(|named| named.name == *name)?;
+    let name = &context.context.as_ref()?.cluster;
+    file.clusters
+        .iter_mut()
+        .find(|named| named.name == *name)?
+        .cluster
+        .as_mut()
+}
+
+/// The layer that adds the user's token or password to each request. A [credential plugin](crate::credential_plugin) is a
+/// layer of its own.
+///
+/// # Errors
+/// The token cannot be read, or is invalid.
 pub fn auth_layer(config: &Config) -> anyhow::Result<Option<AuthLayer>> {
-    config.auth_layer().map_err(|error| {
-        let Some(exec) = &config.auth_info.exec else {
-            return error.into();
-        };
-        let (problem, advice) = match error {
-            kube::Error::Auth(AuthError::AuthExecStart(error)) => (
-                format!("cannot start: {error}"),
-                exec.install_hint.clone().unwrap_or_default(),
-            ),
-            kube::Error::Auth(AuthError::AuthExecRun { out, .. }) => (
-                format!("failed ({})", out.status),
-                String::from_utf8_lossy(&out.stderr).into_owned(),
-            ),
-            kube::Error::Auth(AuthError::AuthExecParse(_)) => {
-                ("printed no valid ExecCredential".to_owned(), String::new())
-            }
-            other => return other.into(),
-        };
-        let command = exec.command.as_deref().unwrap_or_default();
-        let text = format!("the credential plugin {command:?} {problem}\n{advice}");
-        anyhow::Error::msg(text.trim_end().to_owned())
+    let mut config = config.clone();
+    config.auth_info.exec = None;
+    // kube panics on such a token.
+    let provider = config.auth_info.auth_provider.as_ref();
+    let token = provider.and_then(|provider| provider.config.get("id-token"));
+    ensure!(
+        token.is_none_or(|token| !token.contains(char::is_control)),
+        "the id-token has a line break or another control character; allowed: one line"
+    );
+    config.auth_layer().map_err(|error| match error {
+        // kube's message would quote the command's arguments and output.
+        kube::Error::Auth(AuthError::AuthExecRun { out, .. }) => {
+            anyhow!("the cmd-path of the auth-provider failed ({})", out.status)
+        }
+        other => other.into(),
     })
 }
 
 fn mend_cluster(cluster: &mut Cluster, directory: &Path) {
     drop_empty(&mut cluster.tls_server_name);
     drop_empty(&mut cluster.proxy_url);
-    drop_empty_path(&mut cluster.certificate_authority, directory);
+    resolve(&mut cluster.certificate_authority, directory);
     cluster.certificate_authority_data = cluster.certificate_authority_data.as_deref().and_then(unwrapped);
     // kube panics without a scheme. kubectl chooses plain HTTP, which API servers do not serve.
     if let Some(server) = &mut cluster.server
@@ -126,13 +153,28 @@ fn mend_cluster(cluster: &mut Cluster, directory: &Path) {
 }
 
 fn mend_user(user: &mut AuthInfo, directory: &Path) {
-    drop_empty(&mut user.username);
+    for text in [
+        &mut user.username,
+        &mut user.impersonate,
+        &mut user.impersonate_uid,
+    ] {
+        drop_empty(text);
+    }
+    // A command without a directory is looked up in PATH.
+    if let Some(exec) = &mut user.exec
+        && exec
+            .command
+            .as_ref()
+            .is_some_and(|command| command.contains(MAIN_SEPARATOR))
+    {
+        resolve(&mut exec.command, directory);
+    }
     for path in [
         &mut user.client_certificate,
         &mut user.client_key,
         &mut user.token_file,
     ] {
-        drop_empty_path(path, directory);
+        resolve(path, directory);
     }
     user.client_certificate_data = user.client_certificate_data.as_deref().and_then(unwrapped);
     for secret in [&mut user.client_key_data, &mut user.token] {
@@ -165,8 +207,14 @@ fn drop_empty(field: &mut Option<String>) {
     field.take_if(|text| text.is_empty());
 }
 
-fn drop_empty_path(field: &mut Option<String>, directory: &Path) {
-    field.take_if(|path| Path::new(path) == directory);
+/// Drops an empty path. A relative one starts at the directory of the kubeconfig.
+fn resolve(field: &mut Option<String>, directory: &Path) {
+    drop_empty(field);
+    if let Some(path) = field
+        && let Some(whole) = directory.join(&path).to_str()
+    {
+        whole.clone_into(path);
+    }
 }
 
 /// Base64 or a token without the line breaks that `base64` and YAML add. None: it is empty.

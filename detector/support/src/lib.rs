@@ -1,6 +1,7 @@
 //! What the daemon and the client both need around their IO. It builds for Linux, macOS and Windows.
 
 // The way to an API server.
+pub mod credential_plugin;
 pub mod exchange;
 pub mod kubeconfig;
 pub mod operator;

@@ -8,6 +8,7 @@ mod command_line;
 mod documents;
 mod gate;
 mod incidents;
+mod kubeconfig;
 mod kubernetes;
 mod limits;
 mod metrics;

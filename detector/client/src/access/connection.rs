@@ -10,27 +10,23 @@ use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
 use hyper_util::rt::TokioExecutor;
 use kube::client::retry::RetryPolicy;
 use kube::client::{Body, ClientBuilder, ConfigExt};
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, ServiceExt, service_fn};
 
 use super::proxy::{INVALID, Protocol, Proxy, port};
+use detector_support::credential_plugin::Plugin;
 use detector_support::{kubeconfig, tls};
 
 /// Time limit of a connection and of a pause in an answer. The server may be far away.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Selects a context of a kubeconfig, or the current one.
-pub(super) async fn configure(file: Kubeconfig, context: Option<&String>) -> anyhow::Result<Config> {
-    let options = KubeConfigOptions {
-        context: context.cloned(),
-        ..KubeConfigOptions::default()
-    };
-    let config = Config::from_custom_kubeconfig(file, &options).await;
-    config.map_err(|error| match error {
-        KubeconfigError::ParseProxyUrl(_) => anyhow!("proxy-url or HTTPS_PROXY {INVALID}"),
-        other => other.into(),
+pub(super) fn configure(file: Kubeconfig, context: Option<&String>) -> anyhow::Result<Config> {
+    kubeconfig::select(file, context).map_err(|error| match error.downcast_ref() {
+        Some(KubeconfigError::ParseProxyUrl(_)) => anyhow!("proxy-url or HTTPS_PROXY {INVALID}"),
+        _ => error,
     })
 }
 
@@ -43,7 +39,7 @@ pub(super) fn client(config: &Config, proxy: Option<Proxy>) -> anyhow::Result<Cl
     let mut first_hop = Config::new(config.cluster_url.clone());
     first_hop.root_cert.clone_from(&config.root_cert);
     first_hop.accept_invalid_certs = config.accept_invalid_certs;
-    let first_hop = tls::connector(&first_hop, tcp)?;
+    let first_hop = tls::connector(&first_hop, None, tcp)?;
     let stream = service_fn(move |server: Uri| {
         let (first_hop, proxy) = (first_hop.clone(), proxy.clone());
         async move {
@@ -70,7 +66,8 @@ pub(super) fn client(config: &Config, proxy: Option<Proxy>) -> anyhow::Result<Cl
             stream.context(proxy.to_string()).map_err(BoxError::from)
         }
     });
-    let mut connector = TimeoutConnector::new(tls::connector(config, stream)?);
+    let plugin = Plugin::start(&config.auth_info)?;
+    let mut connector = TimeoutConnector::new(tls::connector(config, plugin.as_ref(), stream)?);
     connector.set_connect_timeout(Some(TIMEOUT));
     connector.set_read_timeout(Some(TIMEOUT));
     connector.set_write_timeout(config.write_timeout);
@@ -81,6 +78,7 @@ pub(super) fn client(config: &Config, proxy: Option<Proxy>) -> anyhow::Result<Cl
         .layer(RetryLayer::new(RetryPolicy::server_retry()))
         .option_layer(kubeconfig::auth_layer(config)?)
         .layer(config.extra_headers_layer()?)
+        .option_layer(plugin)
         .map_err(BoxError::from)
         .service(client);
     Ok(ClientBuilder::new(stack, config.default_namespace.clone()).build())

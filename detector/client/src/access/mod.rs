@@ -1,7 +1,7 @@
 //! IO: the way to the API server, by kubectl's rules.
 //!
 //! ```text
-//!  kubeconfig, flags ─▶ credentials (kube, or oidc) ─▶ TLS ─▶ proxy ─▶ API server
+//!  kubeconfig, flags ─▶ credentials (kube, a plugin, or oidc) ─▶ TLS ─▶ proxy ─▶ API server
 //! ```
 
 mod connection;
@@ -87,7 +87,7 @@ impl Access {
         let (mut config, selected) = if let Some(file) = kubeconfig::read(&files)? {
             let selected = Selected::of(&file, context);
             (
-                connection::configure(file, context).await.context(name.clone())?,
+                connection::configure(file, context).context(name.clone())?,
                 selected,
             )
         } else {

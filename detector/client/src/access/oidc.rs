@@ -196,7 +196,7 @@ impl Oidc {
                 url.scheme_str() == Some("https"),
                 "tokens need TLS; allowed: https://"
             );
-            // kube reads authorities only from a kubeconfig.
+            // The authorities are read like those of a cluster.
             let provider = json!({
                 "server": format!("https://{}", url.authority().context("there is no host")?),
                 "certificate-authority": self.setting("idp-certificate-authority"),
@@ -207,7 +207,7 @@ impl Oidc {
                 "contexts": [{"name": "idp", "context": {"cluster": "idp"}}],
                 "current-context": "idp",
             }))?;
-            let config = connection::configure(file, None).await?;
+            let config = connection::configure(file, None)?;
             let client = connection::client(&config, Proxy::from_environment(&url, environment)?)?;
             let path = url.path_and_query().map_or("/", |path| path.as_str());
             let request = request.uri(path).header(ACCEPT, "application/json");

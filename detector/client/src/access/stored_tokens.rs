@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use kube::config::Kubeconfig;
 use serde_json::Value;
 
 use detector_support::encoding::decode_any;
+use detector_support::kubeconfig;
 
 /// The tokens of a login. A missing one is empty.
 #[derive(Clone, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct StoredTokens {
 impl StoredTokens {
     fn find(&self) -> Option<(&Path, Tokens)> {
         let (path, user) = self.files.iter().find_map(|path| {
-            let mut users = Kubeconfig::read_from(path).ok()?.auth_infos.into_iter();
+            let mut users = kubeconfig::read_file(path).ok()??.auth_infos.into_iter();
             Some((path, users.find(|user| user.name == self.user)?))
         })?;
         Some((path, Tokens::of(&user.auth_info?.auth_provider?.config)))
@@ -97,8 +97,7 @@ fn rewrite(path: &Path, old: &Tokens, new: &Tokens) -> anyhow::Result<()> {
 
 /// Changes only the tokens in the text, so that comments and unknown fields stay. A missing token stays missing.
 fn with_tokens(text: &str, old: &Tokens, new: &Tokens) -> anyhow::Result<String> {
-    // An error of the parser would quote lines with secrets.
-    let parse = |text: &str| serde_saphyr::from_multiple(text).ok().map(Value::Array);
+    let parse = |text: &str| kubeconfig::documents(text).map(Value::Array);
     let (mut text, mut expected) = (text.to_owned(), parse(text).context("it is not YAML")?);
     for (old, new) in [(&old.id, &new.id), (&old.refresh, &new.refresh)] {
         if !old.is_empty() {

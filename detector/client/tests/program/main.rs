@@ -6,6 +6,7 @@
     reason = "these tests have threads and read the clock, and they fail by panicking"
 )]
 
+mod authorities;
 mod completion;
 mod credentials;
 mod impersonation;
@@ -14,6 +15,7 @@ mod old_state;
 mod plan;
 mod proxy;
 mod servers;
+mod spellings;
 
 use std::fs;
 use std::path::PathBuf;
@@ -34,7 +36,9 @@ impl Laptop {
     fn new(api: &Server, mut cluster: Value, user: &Value) -> Self {
         let fields = cluster.as_object_mut().unwrap();
         fields.entry("server").or_insert(api.url().into());
-        fields.insert("certificate-authority-data".into(), servers::authority().into());
+        fields
+            .entry("certificate-authority-data")
+            .or_insert(servers::authority().into());
         let laptop = Self(tempfile::tempdir().unwrap());
         fs::create_dir(laptop.0.path().join(".kube")).unwrap();
         let config = json!({

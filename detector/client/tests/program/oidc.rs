@@ -172,6 +172,20 @@ fn tokens_are_saved_in_the_file_that_has_the_user_even_if_it_stays_locked() {
 }
 
 #[test]
+fn tokens_are_saved_in_a_file_with_a_repeated_key() {
+    let (api, provider) = (Server::api(), Provider::public());
+    let laptop = Laptop::new(&api, json!({}), &provider.user(&[]));
+    let read = || fs::read_to_string(laptop.kubeconfig()).unwrap();
+    fs::write(
+        laptop.kubeconfig(),
+        read().replacen('{', "{current-context: old,", 1),
+    )
+    .unwrap();
+    assert_eq!(run(&mut laptop.status()).unwrap(), "");
+    assert!(read().contains("refresh+1"));
+}
+
+#[test]
 fn failed_refresh_says_why() {
     let (api, provider) = (Server::api(), Provider::public());
     let without_tls = provider.server.url().replace("https", "http");

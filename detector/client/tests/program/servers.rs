@@ -11,15 +11,18 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::PrivateKeyDer;
+use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::sign::{self, SingleCertAndKey};
+use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().unwrap());
 
 /// A connection to this address stays on loopback. Unlike for 127.0.0.1, `HTTPS_PROXY` applies to it.
 pub(crate) const HOST: &str = "0.0.0.0";
 
-/// The certificate of all servers. It is its own authority.
+/// The usual certificate of a server. It is its own authority.
 static CERTIFICATE: LazyLock<CertifiedKey<KeyPair>> = LazyLock::new(|| {
     rcgen::generate_simple_self_signed([HOST, "127.0.0.1", "localhost"].map(String::from)).unwrap()
 });
@@ -33,24 +36,75 @@ trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 type Stream = Box<dyn Duplex>;
 
-async fn with_tls(stream: Stream) -> io::Result<Stream> {
-    let key = PrivateKeyDer::Pkcs8(CERTIFICATE.signing_key.serialize_der().into());
-    let config = ServerConfig::builder().with_no_client_auth();
-    let config = config
-        .with_single_cert(vec![CERTIFICATE.cert.der().clone()], key)
+/// Asks for a client certificate, and takes any.
+#[derive(Debug)]
+struct AnyClient;
+
+impl ClientCertVerifier for AnyClient {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer,
+        _: &[CertificateDer],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
+}
+
+/// The key need not be that of the certificate.
+fn acceptor(pair: &CertifiedKey<KeyPair>) -> TlsAcceptor {
+    let config = ServerConfig::builder();
+    let key = PrivateKeyDer::Pkcs8(pair.signing_key.serialize_der().into());
+    let key = config
+        .crypto_provider()
+        .key_provider
+        .load_private_key(key)
         .unwrap();
-    Ok(Box::new(
-        TlsAcceptor::from(Arc::new(config)).accept(stream).await?,
-    ))
+    let identity = SingleCertAndKey::from(sign::CertifiedKey::new(vec![pair.cert.der().clone()], key));
+    let config = config.with_client_cert_verifier(Arc::new(AnyClient));
+    TlsAcceptor::from(Arc::new(config.with_cert_resolver(Arc::new(identity))))
 }
 
 /// A request, with its headers in lower case.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Request {
+    pub(crate) method: String,
     /// The path, or the address that a proxy is asked for.
     pub(crate) target: String,
     headers: Vec<(String, String)>,
     pub(crate) body: String,
+    /// The client's certificate, in DER.
+    pub(crate) certificate: Option<Vec<u8>>,
 }
 
 impl Request {
@@ -70,11 +124,12 @@ impl Request {
         }
         let headers = head.lines().filter_map(|line| line.split_once(": "));
         let mut request = Self {
+            method: head.split(' ').next().unwrap().to_owned(),
             target: head.split(' ').nth(1).unwrap().to_owned(),
             headers: headers
                 .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
                 .collect(),
-            body: String::new(),
+            ..Self::default()
         };
         let length = request.header("content-length").parse().unwrap_or(0);
         stream.take(length).read_to_string(&mut request.body).await?;
@@ -118,12 +173,26 @@ impl Server {
 
     /// An HTTPS server. `answer` gives the status code and the body.
     pub(crate) fn https(answer: impl Fn(&Request) -> (u16, Value) + Send + Sync + 'static) -> Self {
-        let answer = Arc::new(answer);
+        Self::with_certificate(&CERTIFICATE, answer)
+    }
+
+    /// The same with another certificate.
+    pub(crate) fn with_certificate(
+        pair: &CertifiedKey<KeyPair>,
+        answer: impl Fn(&Request) -> (u16, Value) + Send + Sync + 'static,
+    ) -> Self {
+        let (answer, acceptor) = (Arc::new(answer), acceptor(pair));
         Self::listen(move |server, stream| {
-            let answer = Arc::clone(&answer);
+            let (answer, acceptor) = (Arc::clone(&answer), acceptor.clone());
             async move {
-                let mut stream = with_tls(stream).await?;
-                let request = Request::read(&mut stream).await?;
+                let stream = acceptor.accept(stream).await?;
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                let certificate = chain.first().map(|der| der.to_vec());
+                let mut stream: Stream = Box::new(stream);
+                let request = Request {
+                    certificate,
+                    ..Request::read(&mut stream).await?
+                };
                 let (code, body) = answer(&request);
                 server.requests.lock().unwrap().push(request);
                 let head = "date: Thu, 01 Jan 2026 00:00:00 GMT\r\nconnection: close";
@@ -145,7 +214,7 @@ impl Server {
     pub(crate) fn proxy(scheme: &'static str) -> Self {
         Self::listen(move |server, mut stream| async move {
             if scheme == "https" {
-                stream = with_tls(stream).await?;
+                stream = Box::new(acceptor(&CERTIFICATE).accept(stream).await?);
             }
             let target = match scheme {
                 "socks5" => accept_socks(&mut stream).await?,
