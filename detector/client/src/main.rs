@@ -11,6 +11,7 @@ use std::thread;
 use anyhow::Context;
 use clap::Command;
 use detector_client::cluster;
+use detector_options::usage;
 use detector_support::text;
 
 fn command() -> Command {
@@ -50,7 +51,10 @@ fn run() -> anyhow::Result<ExitCode> {
         let words: Vec<_> = words.map(|word| word.to_string_lossy().into_owned()).collect();
         return print(&completion::for_kubectl(command(), &words));
     }
-    let matches = command().get_matches();
+    let matches = match usage::parse(command(), &Vec::from_iter(std::env::args_os())) {
+        Ok(matches) => matches,
+        Err(code) => return Ok(code),
+    };
     if let Some(("completion", options)) = matches.subcommand() {
         return print(&completion::script(command(), options));
     }

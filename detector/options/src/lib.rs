@@ -5,6 +5,7 @@ pub mod plan;
 pub mod raw;
 pub mod steward;
 mod table;
+pub mod usage;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -89,6 +89,25 @@ fn version_is_printed() {
 }
 
 #[test]
+fn wrong_argument_is_quoted_as_text() {
+    for words in [
+        &["a\u{202e}\nerror: b"][..],
+        &["status", "--a\u{202e}\nerror: b"],
+        &["plan", "--a\u{202e}\nerror: b"],
+        &["status", "--output", "a\u{202e}\nerror: b"],
+    ] {
+        let output = Command::new(PROGRAM).args(words).output().unwrap();
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{error}");
+        assert!(error.contains("a\u{fffd}\u{fffd}error: b"), "{error}");
+        assert!(
+            !error.contains('\u{202e}') && !error.contains("\nerror"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn syntax_error_is_named_by_its_place_and_shows_no_token() {
     let laptop = Laptop::new(&Server::api(), json!({}), &json!({}));
     let config = "users:\n- name: u\n  user:\n    token: secret\n   username: jane\n";
