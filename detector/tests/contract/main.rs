@@ -4,6 +4,7 @@
 //! repair the change and not the test. A new version of a format gets new expectations beside the old ones.
 
 mod agreement;
+mod chart_values;
 mod command_line;
 mod documents;
 mod gate;
