@@ -657,16 +657,8 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
     }
 }
 
-#[test]
-fn doctor_keeps_its_features_and_levels() {
-    let levels = [
-        (Level::Fine, "fine"),
-        (Level::Degraded, "degraded"),
-        (Level::CannotRun, "cannot_run"),
-    ];
-    for (level, name) in levels {
-        assert_eq!(serde_json::to_value(level).unwrap(), name);
-    }
+/// A host on which `doctor` finds no problem.
+pub(crate) fn healthy_host() -> (Config, Facts) {
     let wanted = Config {
         node_name: None,
         port: 273,
@@ -720,6 +712,20 @@ fn doctor_keeps_its_features_and_levels() {
         clocksource: Some("tsc".to_owned()),
         agent: Ok(Some(serde_json::from_value(status).unwrap())),
     };
+    (wanted, facts)
+}
+
+#[test]
+fn doctor_keeps_its_features_and_levels() {
+    let levels = [
+        (Level::Fine, "fine"),
+        (Level::Degraded, "degraded"),
+        (Level::CannotRun, "cannot_run"),
+    ];
+    for (level, name) in levels {
+        assert_eq!(serde_json::to_value(level).unwrap(), name);
+    }
+    let (wanted, facts) = healthy_host();
     let findings = serde_json::to_value(diagnose(&wanted, &facts)).unwrap();
     let findings = findings.as_array().unwrap();
     for feature in [

@@ -2,6 +2,7 @@
 //!
 //! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 
+mod events;
 mod figures;
 mod keys;
 mod reference;
@@ -10,6 +11,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use detector::doctor;
 use detector::host::rules::Problem;
 use detector_core::names::{GATE, PREFIX};
 
@@ -29,6 +31,7 @@ const PAGES: &[(&str, &[Part])] = &[
         &[
             ("set keys", || Ok(keys::set_by_users())),
             ("written keys", || Ok(keys::written())),
+            ("events", || Ok(events::of_stewards())),
         ],
     ),
     (
@@ -43,6 +46,10 @@ const PAGES: &[(&str, &[Part])] = &[
             ("pods", reference::pods),
             ("gates", reference::gates),
         ],
+    ),
+    (
+        "deploy/troubleshooting.md",
+        &[("doctor", || Ok(doctor_with_a_small_buffer()))],
     ),
     ("tests/lab/measured/README.md", figures::PARTS),
 ];
@@ -60,6 +67,23 @@ fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String
     let head = format!("| {} |\n{}|\n", header.join(" | "), "|---".repeat(header.len()));
     let rows = rows.into_iter().map(|row| format!("| {} |\n", row.join(" | ")));
     head + &rows.collect::<String>()
+}
+
+/// The output of `detector doctor` on a host with one problem. Of the lines that are fine, it has only the first.
+fn doctor_with_a_small_buffer() -> String {
+    let (config, mut facts) = crate::documents::healthy_host();
+    facts.receive_buffer = Ok(212_992);
+    let output = doctor::render(&doctor::diagnose(&config, &facts));
+    let lines = output.lines().enumerate();
+    let mut lines = Vec::from_iter(lines.map(|(index, line)| {
+        if index > 0 && line.contains("  ok  ") {
+            "…"
+        } else {
+            line
+        }
+    }));
+    lines.dedup();
+    format!("```text\n{}\n```\n", lines.join("\n"))
 }
 
 /// The page with `content` between the marks of this part.

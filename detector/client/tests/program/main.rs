@@ -10,12 +10,15 @@ mod authorities;
 mod completion;
 mod credentials;
 mod impersonation;
+#[path = "../../src/cluster/manual.rs"]
+mod manual;
 mod oidc;
 mod old_state;
 mod plan;
 mod proxy;
 mod servers;
 mod spellings;
+mod uninstall;
 
 use std::fs;
 use std::path::PathBuf;
