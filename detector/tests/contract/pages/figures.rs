@@ -172,7 +172,7 @@ pub(super) fn headline() -> Result<String> {
         ("Node declared dead", DETECTION, "idle/tc/verdict"),
         ("No endpoint on it is ready", FAILOVER, "ours/endpoints"),
         ("Replacement pods Ready", FAILOVER, "ours/ready"),
-        ("Open connections to it reset", CONNECTIONS, "hang/learned"),
+        ("Open connections to it ended", CONNECTIONS, "hang/learned"),
     ];
     let rows = rows.into_iter().map(|(label, source, series)| {
         let seconds = Run::load(source)?.figure(series, "p50_ms")? / 1000.0;
