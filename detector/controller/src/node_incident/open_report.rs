@@ -358,13 +358,7 @@ impl OpenReport {
             | WriteKind::Evict
             | WriteKind::Unfence
             | WriteKind::Event => {}
-            WriteKind::Ledger
-            | WriteKind::Taint
-            | WriteKind::Slice
-            | WriteKind::Untaint
-            | WriteKind::DegradedTaint
-            | WriteKind::DegradedUntaint
-            | WriteKind::Condition => self.report.add_step(step, at_ms),
+            _ => self.report.add_step(step, at_ms),
         }
     }
 

@@ -76,7 +76,7 @@ fn reasons_in(path: &Path) -> Result<BTreeSet<String>> {
         let code = source
             .split("mod tests {")
             .next()
-            .filter(|code| code.contains("create_event"));
+            .filter(|code| code.contains("Event::"));
         let texts = code.unwrap_or_default().split('"');
         reasons.extend(texts.filter(|text| is_reason(text)).map(str::to_owned));
     }
