@@ -15,10 +15,14 @@ use detector::{datapath, disk, doctor, gate, refusals, status};
 use detector_client::cluster;
 use detector_client::kube::{give_back, plan};
 use detector_core::roster;
+use detector_options::usage;
 use detector_support::{saved_file, text};
 
 fn main() -> ExitCode {
-    let matches = command().get_matches_from(cluster::arguments(std::env::args_os().collect()));
+    let matches = match usage::parse(command(), &cluster::arguments(std::env::args_os().collect())) {
+        Ok(matches) => matches,
+        Err(code) => return code,
+    };
     let action = match action(&matches, environment) {
         Ok(action) => action,
         Err(invalid) => {
