@@ -669,7 +669,8 @@ fn build(
     if purpose == ConnectionUse::Calls {
         connector.set_tcp_user_timeout(Some(WRITE_TIMEOUT));
     }
-    let https = tls::connector(config, plugin, connector).map_err(|error| problem(error.as_ref()))?;
+    let https = tls::connector(config, plugin.map(Plugin::certificate), connector)
+        .map_err(|error| problem(error.as_ref()))?;
     let client = hyper_util::client::legacy::Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(Duration::from_secs(30))

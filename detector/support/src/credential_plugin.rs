@@ -184,6 +184,12 @@ impl Plugin {
         }))
     }
 
+    /// Its current certificate, for [`tls::connector`].
+    #[must_use]
+    pub fn certificate(&self) -> Arc<dyn ResolvesClientCert> {
+        Arc::new(self.clone())
+    }
+
     fn last(&self) -> Arc<Credential> {
         Arc::clone(&self.last.lock().unwrap_or_else(PoisonError::into_inner))
     }

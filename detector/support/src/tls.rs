@@ -15,20 +15,23 @@ use kube::Config;
 use kube::client::ConfigExt as _;
 use kube::config::AuthInfo;
 use secrecy::ExposeSecret as _;
+use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore};
 
-use crate::credential_plugin::Plugin;
-
 const NO_CERTIFICATE: &str = "has no certificate; allowed: PEM, with the line BEGIN CERTIFICATE";
 
-/// Adds TLS to the connections of `inner`. `plugin` is that of the user in `config`.
+/// Adds TLS to the connections of `inner`. `plugin` gives the certificate of the credential plugin in `config`.
 ///
 /// # Errors
 /// A certificate or the key cannot be read or used. The error names the field of the kubeconfig.
-pub fn connector<C>(config: &Config, plugin: Option<&Plugin>, inner: C) -> anyhow::Result<HttpsConnector<C>> {
+pub fn connector<C>(
+    config: &Config,
+    plugin: Option<Arc<dyn ResolvesClientCert>>,
+    inner: C,
+) -> anyhow::Result<HttpsConnector<C>> {
     let mut anonymous = config.clone();
     anonymous.auth_info = AuthInfo::default();
     let mut tls = anonymous.rustls_client_config()?;
@@ -44,7 +47,7 @@ pub fn connector<C>(config: &Config, plugin: Option<&Plugin>, inner: C) -> anyho
         tls.dangerous().set_certificate_verifier(Arc::new(verifier));
     }
     if let Some(plugin) = plugin {
-        tls.client_auth_cert_resolver = Arc::new(plugin.clone());
+        tls.client_auth_cert_resolver = plugin;
     } else if let Some(identity) = identity(&config.auth_info)? {
         tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
     }

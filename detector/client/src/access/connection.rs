@@ -67,7 +67,11 @@ pub(super) fn client(config: &Config, proxy: Option<Proxy>) -> anyhow::Result<Cl
         }
     });
     let plugin = Plugin::start(&config.auth_info)?;
-    let mut connector = TimeoutConnector::new(tls::connector(config, plugin.as_ref(), stream)?);
+    let mut connector = TimeoutConnector::new(tls::connector(
+        config,
+        plugin.as_ref().map(Plugin::certificate),
+        stream,
+    )?);
     connector.set_connect_timeout(Some(TIMEOUT));
     connector.set_read_timeout(Some(TIMEOUT));
     connector.set_write_timeout(config.write_timeout);

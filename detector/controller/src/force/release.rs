@@ -38,6 +38,9 @@ enum ReleaseWrite {
     Unfence,
 }
 
+const HOST_IS_BACK: &str =
+    "it is heard again, but it was fenced: reset it, as a clean shutdown could write to its old volumes";
+
 /// The kinds of these writes.
 const KINDS: [WriteKind; 2] = [WriteKind::FenceWanted, WriteKind::Unfence];
 
@@ -104,11 +107,10 @@ impl Rule for Release {
             let call = node.change(change(write, node, member, context));
             let write = match write {
                 ReleaseWrite::Untaint | ReleaseWrite::Withdraw => Write::new(WriteKind::Unfence, call),
-                ReleaseWrite::Unfence => Write::new(WriteKind::Unfence, call).then(Event::normal("NodeUnfenced", "it runs a new boot")),
-                ReleaseWrite::AskForReboot => Write::new(WriteKind::FenceWanted, call).then(Event::alarm(
-                    "FencedHostIsBack",
-                    "it is heard again, but it was fenced: reset it, as a clean shutdown could write to its old volumes",
-                )),
+                ReleaseWrite::Unfence => Write::new(WriteKind::Unfence, call)
+                    .then(Event::normal("NodeUnfenced", "it runs a new boot")),
+                ReleaseWrite::AskForReboot => Write::new(WriteKind::FenceWanted, call)
+                    .then(Event::alarm("FencedHostIsBack", HOST_IS_BACK)),
             };
             return context.ensure(incident, write);
         }

@@ -24,7 +24,7 @@ use detector_k8s::objects::ledger::{LedgerEntry, Progress};
 /// Longest wait of a repeated patch before the start of the first confirmation, and after it.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
 
-/// What this steward has done since the ledger names it.
+/// This steward's work on a node since the ledger names it.
 #[derive(Clone, Debug)]
 pub(super) struct Work {
     since: Instant,

@@ -67,7 +67,7 @@ const MAX_IDS: usize = 16;
 /// Maximum number of pods that are counted, although the report has no room for them.
 const MAX_OMITTED_PODS: usize = 4_096;
 
-/// What a round of reads is to find out.
+/// The question that a round of reads answers.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Query {
     /// What Kubernetes has done by itself.

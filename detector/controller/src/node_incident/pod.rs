@@ -1,4 +1,4 @@
-//! Whose replacement a pod is, and how far it has come.
+//! The workload and the phase of a pod, as the incident report sees them.
 
 use detector_core::names;
 use detector_k8s::objects::{Owner, Pod};

@@ -50,7 +50,7 @@ impl Write {
     }
 }
 
-/// What has come of this steward's handovers of one pod.
+/// The result of this steward's handovers of one pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offer {
     NotSent,
