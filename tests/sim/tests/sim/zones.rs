@@ -1,7 +1,7 @@
 //! All hosts of a zone fail at one instant. By chance, many living observers then miss most of their subjects.
 
 use detector_core::verdict::Verdict;
-use detector_sim::cluster::{Cluster, Fault, SECOND, Setup};
+use detector_sim::cluster::{Fault, SECOND, Setup};
 use detector_sim::scenario::{SETTLED, settled};
 use detector_sim::seeds;
 
@@ -25,6 +25,7 @@ fn slowest_verdict(seed: u64, nodes: u32, hosts: &[u32]) -> u64 {
     times.into_iter().max().unwrap_or_default()
 }
 
+#[expect(clippy::print_stdout, reason = "the manual quotes these times")]
 fn check_lost_zone(nodes: u32, seed_count: u64) {
     seeds::each(seed_count, |seed| {
         let zone: Vec<u32> = (2..nodes).step_by(3).collect();
