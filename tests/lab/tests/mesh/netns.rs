@@ -29,12 +29,14 @@ fn namespaces_talk_over_a_bridge_until_a_cable_is_pulled() -> Result<()> {
         udp_socket(&one, "10.77.0.2:7000")?,
         udp_socket(&two, "10.77.0.3:7000")?,
     );
-    to.set_read_timeout(Some(Duration::from_millis(300)))?;
+    // A new link can lose the first ARP request. The kernel keeps the packet, and asks again after a second.
+    to.set_read_timeout(Some(Duration::from_secs(10)))?;
     let mut bytes = [0; 8];
 
     from.send_to(b"hello", "10.77.0.3:7000")?;
     assert_eq!(to.recv_from(&mut bytes)?, (5, "10.77.0.2:7000".parse()?));
 
+    to.set_read_timeout(Some(Duration::from_millis(300)))?;
     bridge.set_link("two", false)?;
     from.send_to(b"lost", "10.77.0.3:7000")?;
     assert!(
