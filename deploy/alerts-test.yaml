@@ -117,6 +117,27 @@ tests:
               description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
               runbook: deploy/databases.md#bring-the-node-back
 
+  # Two stewards see the same lost zone.
+  - interval: 1m
+    input_series:
+      - series: node_failure_detector_outage_nodes{lost_zones="b", instance="s1"}
+        values: 10x3
+      - series: node_failure_detector_outage_nodes{lost_zones="b", instance="s2"}
+        values: 10x3
+    alert_rule_test:
+      - alertname: NodeFailureDetectorOutage
+        eval_time: 0m
+      - alertname: NodeFailureDetectorOutage
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              lost_zones: b
+            exp_annotations:
+              summary: "Zone b is lost: 10 nodes are silent."
+              description: "`kubectl detector status` says how many of their pods run again, and why the others wait."
+              runbook: deploy/remediation.md#several-nodes-at-once
+
   # Two stewards know the same suspect.
   - interval: 1m
     input_series:

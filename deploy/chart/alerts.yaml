@@ -61,6 +61,16 @@ groups:
           description: Often, an admission webhook is slow or down. `kubectl detector explain NODE` shows the last error.
           runbook: deploy/troubleshooting.md#writes-fail
 
+      - alert: NodeFailureDetectorOutage
+        expr: max by (lost_zones) (node_failure_detector_outage_nodes) > 1
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ if $labels.lost_zones }}Zone {{ $labels.lost_zones }} is lost: {{ end }}{{ $value }} nodes are silent."
+          description: "`kubectl detector status` says how many of their pods run again, and why the others wait."
+          runbook: deploy/remediation.md#several-nodes-at-once
+
       - alert: NodeFailureDetectorBudgetIsUsedUp
         expr: max(node_failure_detector_budget_used) >= max(node_failure_detector_budget_limit)
         for: 5m

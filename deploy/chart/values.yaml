@@ -143,6 +143,9 @@ steward:
     #   protect-nodes: ""
     # Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)
     #   rebalance: off
+    # What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once
+    # no kubelet of theirs has renewed its Lease for a whole period), or on (nothing)
+    #   hold-storms: off
     # Seconds after a host's death when existing connections to its pods end, 1-3600. New ones are refused at once. Pods
     # without a replacement, such as databases, keep them until Kubernetes has seen the death, too.
     #   end-connections-after: 10

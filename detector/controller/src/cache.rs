@@ -35,6 +35,7 @@ pub(crate) type Reader = (Task, Option<WriteKind>);
 pub(crate) struct Reading {
     pub(crate) sent: Moment,
     pub(crate) arrived_at: Instant,
+    pub(crate) tries: u32,
     pub(crate) outcome: Outcome,
 }
 
@@ -69,6 +70,7 @@ impl Cache {
             Arc::new(Reading {
                 sent,
                 arrived_at,
+                tries: 1,
                 outcome,
             }),
         );
@@ -132,7 +134,7 @@ impl Cache {
         &mut self,
         read: Read,
         request: RequestId,
-        outcome: Outcome,
+        (tries, outcome): (u32, Outcome),
         arrived_at: Instant,
     ) -> BTreeSet<Reader> {
         let open = self.open.get_mut(&read);
@@ -150,6 +152,7 @@ impl Cache {
                 Arc::new(Reading {
                     sent,
                     arrived_at,
+                    tries,
                     outcome,
                 }),
             );
@@ -210,7 +213,7 @@ mod tests {
         let (mut cache, later) = (reading(), START + AGE * 4);
         assert!(cache.join(&READ, within(later), SECOND), "the API server is slow");
         let failure = Outcome::GaveUp("no answer".into());
-        let waiters = cache.end(READ, RequestId(1), failure.clone(), later);
+        let waiters = cache.end(READ, RequestId(1), (1, failure.clone()), later);
         assert_eq!(waiters, [FIRST, SECOND].into());
         assert_eq!(outcome(&cache, &READ, within(later)), Some(&failure));
         let next = within(later + Duration::from_millis(1));
@@ -221,7 +224,7 @@ mod tests {
     #[test]
     fn answer_is_reused_until_it_is_too_old() {
         let mut cache = reading();
-        cache.end(READ, RequestId(1), Outcome::Missing, START);
+        cache.end(READ, RequestId(1), (1, Outcome::Missing), START);
         assert_eq!(
             outcome(&cache, &READ, within(START + AGE)),
             Some(&Outcome::Missing)
@@ -237,14 +240,14 @@ mod tests {
         let (mut cache, round) = (reading(), Fresh::After(call(1)));
         assert!(!cache.join(&READ, round, SECOND));
         cache.start(READ, call(2), SECOND);
-        cache.end(READ, RequestId(1), Outcome::Missing, START);
+        cache.end(READ, RequestId(1), (1, Outcome::Missing), START);
         assert_eq!(
             outcome(&cache, &READ, round),
             None,
             "it arrived in the round, but is older"
         );
         let refused = Outcome::Refused("403".into());
-        cache.end(READ, RequestId(2), refused.clone(), START);
+        cache.end(READ, RequestId(2), (1, refused.clone()), START);
         assert_eq!(outcome(&cache, &READ, round), Some(&refused));
     }
 
@@ -252,8 +255,8 @@ mod tests {
     fn late_answer_replaces_no_newer_one() {
         let mut cache = reading();
         cache.start(READ, call(2), SECOND);
-        cache.end(READ, RequestId(2), Outcome::Missing, START);
-        let waiters = cache.end(READ, RequestId(1), Outcome::Refused("403".into()), START);
+        cache.end(READ, RequestId(2), (1, Outcome::Missing), START);
+        let waiters = cache.end(READ, RequestId(1), (1, Outcome::Refused("403".into())), START);
         assert_eq!(waiters, [FIRST].into());
         assert_eq!(cache.last(&READ), Some(&Outcome::Missing));
     }
@@ -264,7 +267,10 @@ mod tests {
         cache.join(&READ, within(START), SECOND);
         assert_eq!(cache.leave(|_, reader| reader == FIRST), []);
         assert_eq!(cache.leave(|_, reader| reader == SECOND), [RequestId(1)]);
-        assert_eq!(cache.end(READ, RequestId(1), Outcome::Stale, START), [].into());
+        assert_eq!(
+            cache.end(READ, RequestId(1), (1, Outcome::Stale), START),
+            [].into()
+        );
         assert_eq!(cache.last(&READ), None);
     }
 }

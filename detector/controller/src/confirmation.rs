@@ -74,6 +74,14 @@ impl Confirmation {
         matches!(self.state, State::Dead(until) if now <= until)
     }
 
+    /// Whether the observers have found the node dead, and the Node has been read since the start.
+    pub(super) const fn has_found_dead(&self) -> bool {
+        matches!(
+            (self.state, self.node_check),
+            (State::Dead(_), NodeCheck::Seen(_))
+        )
+    }
+
     /// Does the next step. Returns until when deletes are allowed, if they are allowed now. `may_start`: a
     /// confirmation that is due may start.
     pub(super) fn step(

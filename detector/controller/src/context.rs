@@ -18,7 +18,10 @@ use crate::queue::{Event, Level, Purpose, Queue, Write};
 use crate::schedule;
 use crate::settings::Config;
 use crate::stores::nodes::Nodes;
+use crate::stores::outage::{ALONE_WAIT, DIED_APART, LEASES_AWAITED, Outage};
+use crate::stores::pace::Pace;
 use crate::stores::slices::{LastEndpoints, SliceIndex};
+use crate::stores::stragglers::Stragglers;
 use crate::stores::verdicts::Verdicts;
 use crate::stores::webhooks::Webhooks;
 use crate::task::{Incident, Moment, RuleId, Task};
@@ -34,6 +37,7 @@ use detector_k8s::change::reachable_condition;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EventObject, OwnTaint};
 use detector_k8s::read::Read;
+use detector_k8s::tries::Latency;
 
 /// Everything that the rules share.
 pub(super) struct Context {
@@ -59,6 +63,13 @@ pub(super) struct Context {
     pub(super) rank: u32,
     /// The members that are suspected or worse, each with the time of its suspicion or verdict.
     pub(super) suspected: Vec<(MemberId, Instant)>,
+    /// When the judge last began to suspect each member.
+    pub(super) suspected_at: BTreeMap<MemberId, Instant>,
+    /// How long the API server takes for the calls that no webhook sees.
+    pub(super) latency: Latency,
+    pub(super) outage: Outage,
+    pub(super) stragglers: Stragglers,
+    pub(super) pace: Pace,
     pub(super) verdicts: Verdicts,
     pub(super) nodes: Nodes,
     pub(super) slices: SliceIndex,
@@ -86,6 +97,11 @@ impl Context {
             stewards: Vec::new(),
             rank: u32::MAX,
             suspected: Vec::new(),
+            suspected_at: BTreeMap::new(),
+            latency: Latency::default(),
+            outage: Outage::default(),
+            stragglers: Stragglers::default(),
+            pace: Pace::default(),
             verdicts: Verdicts::default(),
             nodes: Nodes::default(),
             slices: SliceIndex::default(),
@@ -115,6 +131,8 @@ impl Context {
             *self.size.zones.entry(member.zone.clone()).or_default() += 1;
         }
         let members = &self.members;
+        self.suspected_at
+            .retain(|subject, _| members.contains_key(subject));
         self.verdicts.keep(|subject| members.contains_key(&subject));
     }
 
@@ -138,6 +156,19 @@ impl Context {
         let mut doubtful = self.suspected_nodes();
         doubtful.extend(self.ledger.entries().iter().map(|entry| entry.node.as_str()));
         self.slices.last_on(node, &doubtful)
+    }
+
+    /// Until when the verdict on the newest suspicion of this member is to be expected, unless it waits for a report.
+    pub(super) fn verdict_expected_until(&self, subject: MemberId) -> Instant {
+        let suspected_at = self.suspected_at.get(&subject);
+        suspected_at.map_or(Instant(0), |at| {
+            *at + self.config.profile.window + schedule::VERDICT_SPREAD
+        })
+    }
+
+    /// The time that a slow API server adds to a wait for this number of calls in a row.
+    pub(super) fn slowness(&self, calls: u32) -> Duration {
+        schedule::slowness(self.latency.at(self.now)) * calls
     }
 
     /// Runs a step of this rule.
@@ -203,6 +234,41 @@ impl Context {
         with_key.count() <= OBSERVERS
             && self.nodes.get(subject).is_some_and(|node| !node.is_lost)
             && self.lost_members().any(|lost| lost != subject)
+    }
+
+    /// Whether pods of this dead node may be deleted after a confirmation. Hosts behind the same firewall still probe each
+    /// other, so none of them says that it lives. Only the Lease of its kubelet shows that.
+    pub(super) fn may_delete(&self, subject: MemberId) -> bool {
+        if !self.outage.is_small() || self.is_quorum_reduced(subject) {
+            return false;
+        }
+        let outage = &self.outage;
+        let is_lost = |member: MemberId| self.nodes.get(member).is_none_or(|node| node.is_lost);
+        let is_silent =
+            |member| outage.silent_kubelets.contains_key(&member) && self.now < outage.listed_until;
+        let own_sign = outage.members.get(&subject);
+        let mut others = outage.members.iter().filter(|(member, _)| **member != subject);
+        // A kubelet can be down on a living host. So only an earlier death shows that the other host is not probing this one.
+        let is_alone = others.clone().all(|(member, sign)| {
+            is_lost(*member) && own_sign.is_none_or(|own| own.since(*sign) > DIED_APART)
+        });
+        if is_lost(subject) {
+            return true;
+        }
+        if is_alone {
+            return self.reached(outage.changed_at + ALONE_WAIT);
+        }
+        outage.awaited_until.set(self.now + LEASES_AWAITED);
+        match own_sign {
+            Some(_) => is_silent(subject),
+            // It has said goodbye, so its Lease is not followed.
+            None => others.all(|(member, _)| is_silent(*member) || is_lost(*member)),
+        }
+    }
+
+    /// Whether each steward in the roster lets nodes lose their traffic and their pods without a place in the budget.
+    pub(super) fn handles_groups(&self) -> bool {
+        !self.stewards.is_empty() && self.stewards.iter().all(|steward| steward.id.handles_groups())
     }
 
     /// Whether no steward in the roster would remove our taint from a fenced host.
@@ -487,11 +553,11 @@ impl Context {
             Call::Slice {
                 namespace,
                 name,
-                positions,
+                endpoints,
                 ..
             } => {
                 self.slices
-                    .note_dry_run(&(namespace.clone(), name.clone()), positions);
+                    .note_dry_run(&(namespace.clone(), name.clone()), endpoints.keys().copied());
             }
             // No store shows the result of the others.
             _ => {}

@@ -9,8 +9,8 @@
 //!
 //! Reversible writes come first, deletes last:
 //!
-//! 1. Enter the Node in the [`ledger`]. The API server refuses the write if the ledger has changed.
-//! 2. Set the taint and the endpoints to not ready, and let agents refuse connections, all at the same time ([`node`]).
+//! 1. Enter the Node in the [`ledger`], and set the taint. The API server refuses the entry if the ledger has changed.
+//! 2. Set the endpoints to not ready, and let agents refuse connections ([`node`]).
 //! 3. Hand the [`pods`] over to their Deployments, so that their ReplicaSets create replacements.
 //! 4. Mark the pods that get a replacement.
 //! 5. After the confirmation, mark the others, and delete the pods that cannot be handed over.
@@ -35,6 +35,7 @@
 //! | [`node`] | The remediation of one node: ledger entry, taint, endpoints, Leases and recovery |
 //! | [`rules`] | The table of the rules that run beside it, and the small ones |
 //! | [`failure`] | What all of them know about a failed node |
+//! | [`group`] | Several nodes that fail together: the Leases of their kubelets, and the pace of their handovers |
 //! | [`pods`] | The writes about pods |
 //! | [`force`] | The forced move of pods that must run only once |
 //! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
@@ -57,6 +58,7 @@ mod confirmation;
 mod context;
 mod failure;
 mod force;
+mod group;
 mod node;
 mod pods;
 mod queue;

@@ -5,6 +5,8 @@ use crate::cache::LONGEST_AGE;
 use crate::context::Context;
 use crate::force;
 use crate::force::gate_notices::GateNotices;
+use crate::group::kubelets::Kubelets;
+use crate::group::pace::ReplacementCount;
 use crate::incident::Step;
 use crate::ledger::budget;
 use crate::ledger::history::Suspect;
@@ -42,6 +44,8 @@ pub struct Remediator {
     rebalancer: Rebalancer,
     stuck_pods: StuckPods,
     gate_notices: GateNotices,
+    kubelets: Kubelets,
+    replacements: ReplacementCount,
     reported_members: ReportedMembers,
     /// When the rules about the whole cluster must run again.
     timer: Instant,
@@ -59,6 +63,8 @@ impl Remediator {
             rebalancer: Rebalancer::default(),
             stuck_pods: StuckPods::default(),
             gate_notices: GateNotices::default(),
+            kubelets: Kubelets::default(),
+            replacements: ReplacementCount::default(),
             reported_members: ReportedMembers::default(),
             timer: Instant(0),
             swept_at: wall.at,
@@ -163,6 +169,11 @@ impl Remediator {
                     let incident =
                         subject.map_or_else(Incident::default, |subject| self.incident_of(subject));
                     self.context.queue.record(&incident, Step::Held { hold }, *at);
+                }
+            }
+            JudgeEvent::Outage { members, extent } => {
+                if self.context.outage.set(members, *extent, now) {
+                    self.remediations.touch_all();
                 }
             }
             JudgeEvent::ConfirmationResult {
@@ -281,6 +292,9 @@ impl Remediator {
                 self.rebalancer.step(context);
                 self.stuck_pods.step(context);
                 self.gate_notices.step(context);
+                if self.kubelets.step(context) | self.replacements.step(context) {
+                    self.remediations.touch_all();
+                }
             });
             self.write_ledger();
             self.context.report_stalls();
@@ -407,8 +421,17 @@ impl Remediator {
     /// Stores the answer to a call, and schedules the tasks that have waited for it.
     fn store_answer(&mut self, id: RequestId, call: Pending, tries: u32, outcome: Outcome) {
         let Pending {
-            incident, purpose, ..
+            incident,
+            purpose,
+            sent_at,
+            ..
         } = call;
+        if matches!(purpose, Purpose::Ledger(_) | Purpose::Read(Read::Node { .. }, _))
+            && !matches!(outcome, Outcome::Stale | Outcome::GaveUp(_))
+        {
+            let now = self.context.now;
+            self.context.latency.note(now.since(sent_at) / tries.max(1), now);
+        }
         if let Outcome::Done(Answer::Node(node)) = &outcome {
             self.context.nodes.end_reading(incident.subject);
             self.handle_node(Node::clone(node));
@@ -426,15 +449,17 @@ impl Remediator {
                 self.handle_ledger_news(news);
             }
             Purpose::Read(read, _) => {
-                for (task, _) in context.cache.end(read, id, outcome, context.now) {
+                for (task, _) in context.cache.end(read, id, (tries, outcome), context.now) {
                     self.wake(task);
                 }
             }
-            Purpose::Write { task, event, .. } => {
+            Purpose::Write {
+                task, event, others, ..
+            } => {
                 if let Some(event) = event {
                     context.create_event(&incident, *event);
                 }
-                self.wake(task);
+                task.and_for(&others).for_each(|task| self.wake(task));
             }
             Purpose::Event => {}
         }
@@ -471,6 +496,10 @@ impl Remediator {
         };
         for subject in self.context.ledger.members_in_flight() {
             self.record_entry(subject, !is_dry_run);
+            if self.context.ledger.get(subject).is_none() {
+                // Its taint follows at once.
+                self.remediations.touch(subject);
+            }
         }
         self.context.call_ledger(call, LedgerCall::Write);
     }

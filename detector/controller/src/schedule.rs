@@ -58,6 +58,20 @@ pub const TAINT_ENTRY_DELAY: Duration = Duration::from_millis(100);
 /// those before it have not written.
 pub const SLOW_TURN: Duration = Duration::from_secs(2);
 
+/// A verdict follows its suspicion within a window and this time, unless it waits for a report.
+pub const VERDICT_SPREAD: Duration = Duration::from_millis(100);
+
+/// The time that one call adds to the waits, if calls take so long. Each wait has room for a fast one. The limit keeps an
+/// outage of the API server from delaying a takeover for long.
+#[must_use]
+pub fn slowness(latency: Duration) -> Duration {
+    if latency > WRITE_TIMEOUT / 4 {
+        latency.min(RETRY * 2)
+    } else {
+        Duration::ZERO
+    }
+}
+
 /// Rank of `own` in the takeover order. This is the order of the roster, but stewards on suspected nodes come
 /// last. A steward that is not in the roster comes after all others.
 #[must_use]

@@ -18,6 +18,8 @@ pub struct Settings {
     pub scope: Scope,
     /// Whether pods are moved back to a node that has lost them.
     pub rebalances: bool,
+    /// Whether nothing is done while more than a third of the members are silent, whatever their kubelets show.
+    pub holds_storms: bool,
     /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
     /// refuse no connections at all.
     pub end_connections_after: Option<Duration>,

@@ -49,7 +49,10 @@ pub(crate) fn write(
         (OwnTaint::Degraded, TaintChange::Add) => (add, RequiredVerdict::StartsNoPod),
         (OwnTaint::Degraded, TaintChange::Remove) => (remove, RequiredVerdict::StartsPods),
     };
-    let is_due = !is_busy(own, incident, context)
+    // The first taint does not wait for the read at the suspicion. The version in the write covers a watch that hangs.
+    let is_urgent = kind == WriteKind::Taint;
+    let is_due = !context.queue.is_writing(context.task(incident), &[add, remove])
+        && (is_urgent || !is_busy(own, incident, context))
         && (own == OwnTaint::Degraded || is_read_after_conflict(kind, incident, context))
         && context.is_due(incident, kind, &incident.node);
     let Some(node) = context.nodes.get(incident.subject).filter(|_| is_due) else {

@@ -51,6 +51,16 @@ pub(crate) struct Task {
     pub(crate) rule: RuleId,
 }
 
+impl Task {
+    /// This task, and those of its rule for these incidents.
+    pub(crate) fn and_for(self, others: &[Incident]) -> impl Iterator<Item = Self> {
+        let others = others
+            .iter()
+            .map(move |&Incident { subject, .. }| Self { subject, ..self });
+        std::iter::once(self).chain(others)
+    }
+}
+
 /// A time, and the last call up to it. Many things happen at one time, so only the call tells their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {

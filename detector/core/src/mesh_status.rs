@@ -25,6 +25,9 @@ pub const VERSION: u32 = 1;
 /// Maximum number of members and links together. The text then has less than 900 kB, and a ConfigMap may have 1 MiB.
 const MAX_ROWS: usize = 4_000;
 
+/// Maximum number of names in [`MeshStatus::lost_zones`].
+pub const MAX_LOST_ZONES: usize = 16;
+
 /// Shortest interval between two writes of the document.
 pub const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -58,6 +61,9 @@ pub struct MeshStatus {
     /// Why all verdicts are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
+    /// The zones whose members are all silent, if there are zones. At most [`MAX_LOST_ZONES`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost_zones: Vec<String>,
     /// Names of the Nodes with a steward that this one hears, and of its own.
     pub stewards: Vec<String>,
     /// Number of all members.
@@ -96,6 +102,9 @@ pub struct MemberStatus {
     /// Why a verdict about this member is on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
+    /// Whether at least two observers miss it, and it has said no goodbye.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub silent: bool,
     /// Number of its observers.
     pub observers: usize,
     /// Number of observers that hear it.
@@ -186,6 +195,23 @@ pub struct MeshFacts<'a> {
     pub wall_ms: u64,
 }
 
+/// The zones whose members are all silent.
+#[must_use]
+pub fn lost_zones(status: &StewardStatus, roster: &Roster) -> Vec<String> {
+    let mut is_lost: BTreeMap<&str, bool> = BTreeMap::new();
+    for subject in &status.subjects {
+        if let Some(member) = roster.members.get(&subject.subject) {
+            *is_lost.entry(&member.zone).or_insert(true) &= subject.silent;
+        }
+    }
+    let lost = is_lost
+        .into_iter()
+        .filter(|(zone, is_lost)| *is_lost && !zone.is_empty());
+    lost.take(MAX_LOST_ZONES)
+        .map(|(zone, _)| zone.to_owned())
+        .collect()
+}
+
 impl MeshStatus {
     /// Creates the document from the status of a steward.
     #[must_use]
@@ -212,6 +238,7 @@ impl MeshStatus {
                 verdict: subject.verdict,
                 causes: subject.causes,
                 hold: subject.hold,
+                silent: subject.silent,
                 observers: subject.observers,
                 heard_by: subject.heard_by,
                 message_ms: subject.message_ms,
@@ -231,6 +258,7 @@ impl MeshStatus {
             mode: facts.mode,
             paused: facts.is_paused,
             hold: status.hold,
+            lost_zones: lost_zones(status, roster),
             stewards,
             members: roster.members.len(),
             long_windows: nodes.values().filter(|node| node.long_window.is_some()).count(),

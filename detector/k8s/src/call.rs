@@ -61,16 +61,14 @@ pub enum Call {
         /// The change.
         change: NodeChange,
     },
-    /// Set endpoints of one EndpointSlice to not ready, if each of them still belongs to this node.
+    /// Set endpoints of one EndpointSlice to not ready, if each of them still belongs to its node.
     Slice {
         /// Namespace of the EndpointSlice.
         namespace: String,
         /// Name of the EndpointSlice.
         name: String,
-        /// Name of the Node. The API server compares it with the endpoint at each position.
-        node: String,
-        /// Positions of the endpoints in the EndpointSlice, in ascending order.
-        positions: Vec<usize>,
+        /// The name of the Node of each endpoint, by its position in the EndpointSlice. The API server compares them.
+        endpoints: BTreeMap<usize, String>,
         /// Whether `serving` becomes false too. The admission policy of a build that never writes it refuses that.
         with_serving: bool,
     },
@@ -301,13 +299,12 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
         Call::Slice {
             namespace,
             name,
-            node,
-            positions,
+            endpoints,
             with_serving,
         } => patch(
             namespaced("apis/discovery.k8s.io/v1", namespace, "endpointslices", name),
             JSON_PATCH,
-            slice_body(node, positions, *with_serving),
+            slice_body(endpoints, *with_serving),
         ),
         Call::Mark {
             pod,

@@ -1,5 +1,7 @@
 //! What stewards change in Nodes, pods and EndpointSlices, and the patches that say so.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use crate::http::{Http, JSON, MERGE, STRATEGIC, namespaced, node_path, patch, time};
@@ -114,8 +116,8 @@ pub(crate) fn taints_body(uid: &str, resource_version: &str, taints: &[Taint]) -
 
 /// JSON patch of an EndpointSlice. It fails as a whole if one of the endpoints does not belong to this node any
 /// more.
-pub(crate) fn slice_body(node: &str, positions: &[usize], with_serving: bool) -> Value {
-    let each = positions.iter().flat_map(|position| {
+pub(crate) fn slice_body(endpoints: &BTreeMap<usize, String>, with_serving: bool) -> Value {
+    let each = endpoints.iter().flat_map(|(position, node)| {
         let endpoint = format!("/endpoints/{position}");
         // `add` also replaces an old value. A missing condition would count as true.
         let clear =

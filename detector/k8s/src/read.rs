@@ -1,11 +1,15 @@
 //! The reads of a steward. All that a new one needs is in this file: its variant, its path and its answer.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::de::DeserializeOwned;
 
 use crate::http::{config_map, lease_path, namespaced, node_path, segment};
-use crate::objects::lease::{LIST_PATH, Lease, NODE_LEASES};
+use crate::objects::lease::{Heartbeat, LIST_PATH, Lease, NODE_LEASES};
 use crate::objects::ledger::LedgerObject;
-use crate::objects::{Attachment, Deployment, EndpointSlice, Labels, Node, Pod, ReplicaSet, Volume};
+use crate::objects::{
+    Attachment, Deployment, EndpointSlice, Labels, Node, Pod, ReplicaSet, TEMPLATE_HASH, Volume,
+};
 use crate::scope::Scope;
 use crate::view::{
     AttachmentView, ClaimView, ConfigMapView, DeploymentView, LeaseView, NamespaceView, NodeView, Page,
@@ -33,6 +37,13 @@ pub enum Read {
         /// Name of the namespace.
         namespace: String,
     },
+    /// The pods with the phase `Running` that have one of these values in [`TEMPLATE_HASH`].
+    RunningPods {
+        /// The values.
+        hashes: BTreeSet<String>,
+    },
+    /// The Leases that the kubelets renew.
+    KubeletLeases,
     /// The Leases of all leader elections.
     Leases,
     /// The same from the API server's cache, which also answers while etcd elects a new leader. They may be out of date.
@@ -127,6 +138,8 @@ pub enum Answer {
     Attachments(Vec<Attachment>),
     /// The last renewal of a kubelet's Lease, by the kubelet's wall clock, in ms since the epoch.
     Renewal(u64),
+    /// The Lease of each kubelet, by the name of its Node.
+    Heartbeats(BTreeMap<String, Heartbeat>),
     /// A ReplicaSet or a ReplicationController.
     ReplicaSet(ReplicaSet),
     /// A Deployment.
@@ -187,6 +200,11 @@ impl Read {
             Self::Node { name } => node_path(name),
             Self::PodsOn { node } => format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", segment(node)),
             Self::PodsIn { namespace } => format!("/api/v1/namespaces/{}/pods", segment(namespace)),
+            Self::RunningPods { hashes } => format!(
+                "/api/v1/pods?fieldSelector=status.phase%3DRunning&labelSelector={TEMPLATE_HASH}+in+%28{}%29",
+                Vec::from_iter(hashes.iter().map(|hash| segment(hash))).join("%2C")
+            ),
+            Self::KubeletLeases => format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases"),
             Self::Leases => LIST_PATH.to_owned(),
             Self::CachedLeases => format!("{LIST_PATH}&resourceVersion=0"),
             Self::Namespace { name } => format!("/api/v1/namespaces/{}", segment(name)),
@@ -214,6 +232,8 @@ impl Read {
         match self {
             Self::Ledger => String::from("ledger"),
             Self::Leases | Self::CachedLeases => String::from("leases"),
+            Self::RunningPods { .. } => String::from("pods"),
+            Self::KubeletLeases => NODE_LEASES.to_owned(),
             Self::Attachments { .. } => String::from("volumeattachments"),
             Self::KubeletLease { node } => format!("{NODE_LEASES}/{node}"),
             Self::Node { name }
@@ -234,11 +254,15 @@ impl Read {
         Ok(match self {
             Self::Ledger => Answer::Ledger(parse::<ConfigMapView>(body)?.ledger()),
             Self::Node { .. } => Answer::Node(Box::new(parse::<NodeView>(body)?.node(scope))),
-            Self::PodsOn { .. } | Self::PodsIn { .. } => {
+            Self::PodsOn { .. } | Self::PodsIn { .. } | Self::RunningPods { .. } => {
                 Answer::Pods(items(body)?.map(|view: PodView| view.pod()).collect())
             }
             Self::Leases | Self::CachedLeases => {
                 Answer::Leases(items(body)?.map(|view: LeaseView| view.lease()).collect())
+            }
+            Self::KubeletLeases => {
+                let named = |view: LeaseView| (view.metadata.name.clone(), view.heartbeat());
+                Answer::Heartbeats(items(body)?.map(named).collect())
             }
             Self::Namespace { .. } => {
                 let namespace = parse::<NamespaceView>(body)?;

@@ -167,8 +167,7 @@ mod tests {
         Call::Slice {
             namespace: String::new(),
             name: String::new(),
-            node: String::new(),
-            positions: vec![0],
+            endpoints: [(0, String::new())].into(),
             with_serving: true,
         }
     }

@@ -22,8 +22,8 @@ const OPTIONS: &[&str] = &[
 /// The validated options of `detector plan`.
 #[derive(Debug)]
 pub struct PlanConfig {
-    /// Name of the Node. Empty: all nodes.
-    pub node: String,
+    /// The nodes to plan for.
+    pub subject: Subject,
     /// Saved lists of objects. Empty: ask the API server.
     pub files: Vec<PathBuf>,
     /// Access to Kubernetes. None: the service account of the pod.
@@ -34,6 +34,19 @@ pub struct PlanConfig {
     pub force: Option<Force>,
     /// Whether to print JSON lines instead of a table.
     pub json: bool,
+}
+
+/// The nodes that a plan is about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Subject {
+    /// The Node with this name.
+    Node(String),
+    /// All Nodes, each on its own.
+    EachNode,
+    /// The Nodes with these names, all at once.
+    Nodes(Vec<String>),
+    /// The Nodes of this zone, all at once.
+    Zone(String),
 }
 
 /// Defines `detector plan`.
@@ -56,8 +69,22 @@ pub fn node() -> Arg {
 #[must_use]
 pub fn cluster_command() -> Command {
     Command::new("plan")
-        .about("Print what stewards would do with the pods of a node if it died now")
-        .arg(node().required(false).required_unless_present("all-nodes"))
+        .about("Print what stewards would do with the pods of a node, or of a whole zone, if it died now")
+        .arg(
+            node()
+                .required(false)
+                .required_unless_present_any(["all-nodes", "zone"])
+                .action(ArgAction::Append)
+                .help("Name of the Node. With several, it prints what the loss of all at once would do."),
+        )
+        .arg(
+            Arg::new("zone")
+                .long("zone")
+                .value_name("NAME")
+                .value_parser(clap::builder::NonEmptyStringValueParser::new())
+                .conflicts_with_all(["node", "all-nodes"])
+                .help("Print what the loss of this zone would do: to Services, stewards and etcd, and whether the pods fit elsewhere"),
+        )
         .arg(
             Arg::new("all-nodes")
                 .long("all-nodes")
@@ -77,7 +104,7 @@ pub fn cluster_command() -> Command {
                      `kubectl cluster-info dump`, directories, or - for standard input. Up to 2 GiB in all, and 128 MiB \
                      in a YAML file. \
                      `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,leases,csidrivers,volumeattachments -A -o json` \
-                     prints all that is needed, except for resourceclaims.",
+                     prints all that is needed, except for resourceclaims, and endpointslices for several nodes.",
                 ),
         )
         .arg(
@@ -101,8 +128,15 @@ pub fn config(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<PlanConfig, ConfigError> {
     let raw = raw(Role::Steward, matches, environment)?;
+    let nodes: Vec<String> = matches.get_many("node").into_iter().flatten().cloned().collect();
+    let subject = match (matches.get_one::<String>("zone"), nodes.as_slice()) {
+        (Some(zone), _) => Subject::Zone(zone.clone()),
+        (None, []) => Subject::EachNode,
+        (None, [node]) => Subject::Node(node.clone()),
+        (None, _) => Subject::Nodes(nodes),
+    };
     Ok(PlanConfig {
-        node: matches.get_one::<String>("node").cloned().unwrap_or_default(),
+        subject,
         files: matches.get_many("from").into_iter().flatten().cloned().collect(),
         kubeconfig: steward::kubeconfig(&raw)?,
         scope: steward::scope(&raw)?,

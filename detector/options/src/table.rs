@@ -113,6 +113,14 @@ pub const TABLE: &[OptionSpec] = &[
         "Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)",
     ),
     option(
+        "hold-storms",
+        Role::Steward,
+        Kind::OneOf(&["off", "on"]),
+        "off",
+        "What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once no kubelet \
+         of theirs has renewed its Lease for a whole period), or on (nothing)",
+    ),
+    option(
         "refuse-connections",
         Role::Both,
         Kind::OneOf(&["auto", "on", "off"]),

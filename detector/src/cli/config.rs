@@ -245,6 +245,7 @@ impl StewardConfig {
             })?,
             scope: scope(raw)?,
             rebalances: raw.get("rebalance", |text| one_of(text, &SWITCH))?,
+            holds_storms: raw.get("hold-storms", |text| one_of(text, &SWITCH))?,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
             release_leases: raw.get("release-leases", parse::leases)?,

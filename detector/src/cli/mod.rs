@@ -360,7 +360,7 @@ mod tests {
         ));
         assert!(matches!(
             run(&["plan", "n2", "--from=a,b"]),
-            Ok(Action::Plan(config)) if config.node == "n2" && config.files.len() == 2
+            Ok(Action::Plan(config)) if config.subject == detector_options::plan::Subject::Node("n2".into()) && config.files.len() == 2
         ));
         assert!(matches!(run(&["version"]), Ok(Action::Version)));
     }

@@ -258,7 +258,7 @@ async fn load_identity(
             let key = HostKey(clock::random_key()?);
             let entry = StewardEntry {
                 id: MemberId::of_steward(&format!("{} {:016x}", common.node_name, clock::random()?))
-                    .keeping_fences(),
+                    .with_marks(),
                 node: common.node_name.clone(),
                 address: (ip, config.steward_port).into(),
                 key: key.public(),
@@ -393,6 +393,10 @@ impl StewardOutput for StewardService {
 
     fn suspects(&mut self, suspects: Vec<Suspect>) {
         self.metrics.set_suspects(suspects);
+    }
+
+    fn outage(&mut self, nodes: usize, lost_zones: &[String]) {
+        self.metrics.set_outage(nodes, lost_zones);
     }
 
     fn fences(&mut self, fenced: usize, wanted: usize) {

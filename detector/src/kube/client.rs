@@ -32,6 +32,7 @@ use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::time::{Instant, Wall};
 use detector_k8s::http::{self, Http};
 use detector_k8s::rights::PING_PATH;
+use detector_k8s::tries::Latency;
 use detector_k8s::view::{Page, SliceView};
 use detector_support::credential_plugin::Plugin;
 pub use detector_support::exchange::Reply;
@@ -69,10 +70,6 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum number of servers besides the configured address. They are enough if one of them dies.
 const MAX_SERVERS: usize = 3;
-
-/// A server counts as slow for this time after an answer that took longer than [`WRITE_TIMEOUT`]. Without an answer, it
-/// is then probably not dead, and new connections would make it even slower.
-const SLOW_MEMORY: Duration = Duration::from_secs(30);
 
 /// Time limit of a list. It is enough for a whole list of 5,000 objects.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -131,8 +128,7 @@ pub struct Server {
     /// Number of times that the connections were replaced.
     renewed: watch::Sender<u64>,
     healthy: AtomicBool,
-    /// When the last late answer arrived, as [`Instant`]. 0: there was none.
-    late_at: AtomicU64,
+    latency: Mutex<Latency>,
     /// When the last request was sent that got an answer, as [`Instant`].
     reached_at: AtomicU64,
     /// Whether the server was [`FAR`] at its last pings.
@@ -153,7 +149,7 @@ impl Server {
             watches: Mutex::new(build(&config, plugin.as_ref(), ConnectionUse::Watches)?),
             renewed: watch::Sender::new(0),
             healthy: AtomicBool::new(true),
-            late_at: AtomicU64::new(0),
+            latency: Mutex::default(),
             reached_at: AtomicU64::new(0),
             is_far: AtomicBool::new(false),
             extra_pings: tokio::sync::Mutex::default(),
@@ -286,9 +282,7 @@ impl Server {
             let response = client.send(request).await?;
             let wall = clock::wall();
             self.clock.handle_headers(response.headers(), wall);
-            if wall.at.since(began) > WRITE_TIMEOUT {
-                self.late_at.store(wall.at.0, Ordering::Relaxed);
-            }
+            (self.latency.lock().unwrap_or_else(PoisonError::into_inner)).note(wall.at.since(began), wall.at);
             let reply = Reply::read(response).await?;
             Ok((End::of_answer(reply.code, reply.retry_after), reply))
         };
@@ -425,9 +419,15 @@ impl Server {
         Err(format!("{}: {problem}", self.address()))
     }
 
+    /// How long its slow answers have recently taken.
+    #[must_use]
+    pub fn latency(&self) -> Duration {
+        (self.latency.lock().unwrap_or_else(PoisonError::into_inner)).at(clock::now())
+    }
+
+    /// Without an answer, such a server is probably not dead, and new connections would make it even slower.
     fn is_slow(&self) -> bool {
-        let late_at = Instant(self.late_at.load(Ordering::Relaxed));
-        late_at != Instant(0) && clock::now().since(late_at) < SLOW_MEMORY
+        self.latency() > WRITE_TIMEOUT
     }
 }
 

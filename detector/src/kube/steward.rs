@@ -28,7 +28,7 @@ use detector_controller::stores::verdicts;
 use detector_controller::{Config, Remediator, Settings};
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
-use detector_core::mesh_status::{MeshFacts, MeshStatus};
+use detector_core::mesh_status::{self, MeshFacts, MeshStatus};
 use detector_core::mode::Mode;
 use detector_core::names;
 use detector_core::profile::Profile;
@@ -52,7 +52,7 @@ const CHANNEL: usize = 4_096;
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which [`StewardInput::Status`] is sent.
-pub const STATUS_INTERVAL: Duration = detector_core::mesh_status::WRITE_INTERVAL;
+pub const STATUS_INTERVAL: Duration = mesh_status::WRITE_INTERVAL;
 
 /// Receiver of the output: requests to the judge, new rosters, and records of incidents.
 pub trait StewardOutput: Send {
@@ -70,6 +70,8 @@ pub trait StewardOutput: Send {
     fn budget_used(&mut self, nodes: usize);
     /// Sets the numbers of Nodes that are fenced, and of Nodes whose pods wait for a proof.
     fn fences(&mut self, fenced: usize, wanted: usize);
+    /// Sets the number of silent nodes, and the zones that have no other.
+    fn outage(&mut self, nodes: usize, lost_zones: &[String]);
     /// The workloads that are suspect now.
     fn suspects(&mut self, suspects: Vec<Suspect>);
     /// All replacements of a workload were Ready after this time.
@@ -174,7 +176,7 @@ pub async fn run(
             biased;
             // 1. Events of the judge. A host that is heard again must stop its remediation at once.
             input = inputs.recv() => match input {
-                Some(input) => steward.handle_input(input),
+                Some(input) => steward.handle_input(input, &mut output),
                 None => break,
             },
             // 2. Answers to calls. The next step of a remediation waits for them.
@@ -233,7 +235,7 @@ impl RemediationLoop {
         wall.at
     }
 
-    fn handle_input(&mut self, input: StewardInput) {
+    fn handle_input(&mut self, input: StewardInput, output: &mut impl StewardOutput) {
         let now = self.read_clocks();
         match input {
             StewardInput::JudgeEvent(judgement) => {
@@ -252,7 +254,11 @@ impl RemediationLoop {
                 }
             }
             StewardInput::Steward(steward) => self.publisher.handle_heard(steward, now),
-            StewardInput::Status(status) => self.publish_status(status, now),
+            StewardInput::Status(status) => {
+                let silent = status.subjects.iter().filter(|subject| subject.silent);
+                output.outage(silent.count(), &mesh_status::lost_zones(&status, &self.members));
+                self.publish_status(status, now);
+            }
         }
     }
 

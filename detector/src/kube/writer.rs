@@ -232,7 +232,7 @@ impl Writer {
             return None;
         }
         *tries = tried + 1;
-        let limit = tries::time_limit(&request.call, tried);
+        let limit = tries::time_limit(&request.call, tried, server.latency());
         Some(match turn {
             Err(reason) => Err(reason),
             // Only a write can hang in a webhook.

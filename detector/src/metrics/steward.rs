@@ -20,8 +20,8 @@ use serde::Serialize;
 
 use super::silences::SilenceMetric;
 use super::table::{
-    ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN, RECOVERY,
-    SILENCES, STALLED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
+    ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN, OUTAGE,
+    RECOVERY, SILENCES, STALLED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
 };
 use super::{Labels, register_version};
 
@@ -83,6 +83,7 @@ pub struct StewardMetrics {
     budget_limit: Gauge,
     fenced: Gauge,
     fence_wanted: Gauge,
+    outage: Family<Labels, Gauge>,
     suspect: Family<Labels, Gauge>,
     writes: Family<Labels, Counter>,
     write_time: Family<Labels, Histogram>,
@@ -114,6 +115,7 @@ impl StewardMetrics {
             budget_limit: Gauge::default(),
             fenced: Gauge::default(),
             fence_wanted: Gauge::default(),
+            outage: Family::default(),
             suspect: Family::default(),
             writes: Family::default(),
             write_time: Family::new_with_constructor(|| Histogram::new(WRITE_BUCKETS)),
@@ -155,6 +157,7 @@ impl StewardMetrics {
         BUDGET_LIMIT.register(registry, metrics.budget_limit.clone());
         FENCED.register(registry, metrics.fenced.clone());
         FENCE_WANTED.register(registry, metrics.fence_wanted.clone());
+        OUTAGE.register(registry, metrics.outage.clone());
         SUSPECTS.register(registry, metrics.suspect.clone());
         WRITES.register(registry, metrics.writes.clone());
         WRITE_TIME.register(registry, metrics.write_time.clone());
@@ -207,6 +210,17 @@ impl StewardMetrics {
     pub fn set_fences(&self, fenced: usize, wanted: usize) {
         self.fenced.set(i64::try_from(fenced).unwrap_or(i64::MAX));
         self.fence_wanted.set(i64::try_from(wanted).unwrap_or(i64::MAX));
+    }
+
+    /// Sets the number of silent nodes, and the zones that are lost. With fewer than two nodes, the series ends.
+    pub fn set_outage(&self, nodes: usize, lost_zones: &[String]) {
+        self.outage.clear();
+        if nodes > 1 {
+            let series = self
+                .outage
+                .get_or_create(&OUTAGE.labels([&lost_zones.join(", ")]));
+            series.set(i64::try_from(nodes).unwrap_or(i64::MAX));
+        }
     }
 
     /// Sets the suspect workloads. The series of all others end.

@@ -191,6 +191,13 @@ pub(super) const FENCE_WANTED: Metric = metric(
     &[],
     "Nodes that wait for a proof, or for a reset after one",
 );
+pub(super) const OUTAGE: Metric = metric(
+    "node_failure_detector_outage_nodes",
+    Kind::Gauge,
+    Role::Steward,
+    &["lost_zones"],
+    "Nodes that are silent, while there are several, with the zones that have no other node",
+);
 pub(super) const SUSPECTS: Metric = metric(
     "node_failure_detector_suspect_workload",
     Kind::Gauge,
@@ -229,7 +236,7 @@ pub(super) const STALLED: Metric = metric(
 );
 
 /// All metrics.
-pub const TABLE: [Metric; 24] = [
+pub const TABLE: [Metric; 25] = [
     BUILD,
     MEMBERS,
     ECHO,
@@ -248,6 +255,7 @@ pub const TABLE: [Metric; 24] = [
     BUDGET_LIMIT,
     FENCED,
     FENCE_WANTED,
+    OUTAGE,
     SUSPECTS,
     WRITES,
     WRITE_TIME,

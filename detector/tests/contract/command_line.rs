@@ -18,13 +18,14 @@ use detector_controller::plan::{PlannedAction, PlannedPod};
 use detector_core::mode::Mode;
 use detector_core::profile::Profile;
 use detector_k8s::scope::{Labels, Scope};
+use detector_options::plan::Subject;
 
 const AGENT: &[&str] = &["agent"];
 const STEWARD: &[&str] = &["steward"];
 const BOTH: &[&str] = &["agent", "steward"];
 
 /// Each option by its name in flag and file, with its variable, its roles, and a value that it refuses.
-const OPTIONS: [(&str, &str, &[&str], &str); 34] = [
+const OPTIONS: [(&str, &str, &[&str], &str); 35] = [
     ("node-name", "DETECTOR_NODE_NAME", BOTH, ""),
     ("profile", "DETECTOR_PROFILE", BOTH, "slow"),
     ("port", "DETECTOR_PORT", BOTH, "0"),
@@ -39,6 +40,7 @@ const OPTIONS: [(&str, &str, &[&str], &str); 34] = [
         "pool = database",
     ),
     ("rebalance", "DETECTOR_REBALANCE", STEWARD, "yes"),
+    ("hold-storms", "DETECTOR_HOLD_STORMS", STEWARD, "yes"),
     ("refuse-connections", "DETECTOR_REFUSE_CONNECTIONS", BOTH, "yes"),
     (
         "end-connections-after",
@@ -483,7 +485,16 @@ fn plan_keeps_its_options_and_words() {
         other => panic!("{words:?}: {other:?}"),
     };
     let config = asked(&[]);
-    assert_eq!((config.node.as_str(), config.files.len()), ("n1", 0));
+    assert_eq!(
+        (config.subject, config.files.len()),
+        (Subject::Node("n1".into()), 0)
+    );
+    assert_eq!(
+        asked(&["n2"]).subject,
+        Subject::Nodes(vec!["n1".into(), "n2".into()])
+    );
+    let zone = parse(&["plan", "--zone", "b"], &[]);
+    assert!(matches!(zone, Ok(Action::Plan(config)) if config.subject == Subject::Zone("b".into())));
     assert_eq!((config.kubeconfig, config.json), (None, false));
     assert_eq!(config.scope, Scope::default());
     let config = asked(&[

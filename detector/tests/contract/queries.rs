@@ -93,9 +93,9 @@ fn check(query: &Query) {
     for label in labels(expression) {
         assert!(known.contains(label), "no label {label}: {expression}");
     }
-    // `{{ $value }}` is no label. Functions follow after `|`.
-    let shown = between(&query.text, "{{", "}}").map(str::trim);
-    for label in shown.filter(|shown| !shown.starts_with("$value")) {
+    // `{{ $value }}` is no label, nor is the end of an `if`. Functions follow after `|`.
+    let shown = between(&query.text, "{{", "}}").map(|shown| shown.trim().trim_start_matches("if "));
+    for label in shown.filter(|shown| !shown.starts_with("$value") && *shown != "end") {
         assert!(known.contains(label), "no label {label}: {expression}");
     }
 }

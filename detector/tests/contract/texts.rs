@@ -51,6 +51,7 @@ fn rebooting_entry() -> LedgerEntry {
         reboot: true,
         deaf: true,
         waits: true,
+        awaits_turn: false,
         verdict_ms: 1_767_225_600_000,
         unknown: serde_json::Map::new(),
     }
@@ -69,6 +70,7 @@ fn dead_entry() -> LedgerEntry {
         reboot: false,
         deaf: false,
         waits: false,
+        awaits_turn: false,
         verdict_ms: 1_767_225_600_001,
         unknown: serde_json::Map::new(),
     }

@@ -18,6 +18,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Range;
 
 use detector_controller::api::ApiEvent;
 use detector_controller::double::{ApiServer, Faults, key};
@@ -70,6 +71,10 @@ pub struct Api {
     sets: BTreeMap<String, ReplicaSetState>,
     /// When each Ready pod became Ready, by its UID. The pods of [`Self::deploy`] have the time 0.
     ready_since: BTreeMap<String, u64>,
+    /// The times in which the API server was down.
+    outages: Vec<Range<u64>>,
+    /// Number of pods that fit on a Node. None: all do.
+    capacity: Option<usize>,
     work: Queue<Work>,
     deletions: Vec<Deletion>,
     forced: Vec<Deletion>,
@@ -129,6 +134,11 @@ impl Api {
     /// The faults of the API server. They also apply to the pods that a ReplicaSet creates.
     pub fn faults(&mut self) -> &mut Faults {
         &mut self.server.faults
+    }
+
+    /// From now on, the scheduler puts at most so many pods on a Node. None: any number.
+    pub const fn set_capacity(&mut self, pods: Option<usize>) {
+        self.capacity = pods;
     }
 
     /// A Node.

@@ -251,6 +251,12 @@ impl Cluster {
         self.check_bounds();
     }
 
+    /// Whether there is an API server.
+    #[must_use]
+    pub const fn has_api(&self) -> bool {
+        self.api.is_some()
+    }
+
     /// Runs only the API server and its controllers until this time. The mesh is no longer simulated, as all
     /// stewards are dead.
     ///

@@ -41,7 +41,7 @@ pub fn boot(rng: &mut Rng) -> BootId {
 /// Id of a steward's process. It depends on the host and the number of earlier starts.
 #[must_use]
 pub fn steward_id(host: u32, start: u32) -> MemberId {
-    MemberId::of_steward(&format!("steward-{host}-{start}")).keeping_fences()
+    MemberId::of_steward(&format!("steward-{host}-{start}")).with_marks()
 }
 
 /// A roster with members on the hosts `0..nodes`. They are assigned to `zones` zones in turn.

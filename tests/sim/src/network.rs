@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 
 use crate::rng::Rng;
 
+/// The side of a partition that reaches no host of the other sides, but still the API server.
+pub const FIREWALLED: u32 = u32::MAX;
+
 /// A socket of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Port {
@@ -265,7 +268,7 @@ impl Network {
     #[must_use]
     pub fn reaches_outside(&self, host: u32) -> bool {
         let uplink = &self.uplinks[host as usize];
-        !uplink.is_cut && uplink.side == 0 && uplink.loss_in.max(uplink.loss_out) < 1.0
+        !uplink.is_cut && matches!(uplink.side, 0 | FIREWALLED) && uplink.loss_in.max(uplink.loss_out) < 1.0
     }
 
     /// Sends a packet at `now`. Returns the time of its arrival, or None if it is lost.

@@ -11,7 +11,7 @@ use super::incident_list::{IncidentList, from};
 use super::paragraph::{hang, wrap};
 use super::status::is_stale;
 use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
-use super::{host_reports, output, print, taints};
+use super::{host_reports, outage, output, print, taints};
 use detector_controller::node_incident::API_VERSION;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::Verdict;
@@ -50,7 +50,9 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
         None => None,
     };
     let incident = find(&list, subject).map_err(|error| {
-        let why = mesh.as_ref().and_then(|mesh| why_none(mesh, subject));
+        let why = mesh
+            .as_ref()
+            .and_then(|mesh| why_none(mesh, subject, &list.incidents));
         why.map_or(error, anyhow::Error::msg)
     })?;
     let text = if is_json(matches) {
@@ -61,7 +63,13 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
         let state = mesh.as_ref().and_then(|mesh| present_problem(mesh, node));
         let state = state.map(|state| format!("{node} is {state}"));
         let taints = taints::read_one(&api, node, &list.incidents).await;
-        let lines = state.into_iter().chain(taints.iter().map(ToString::to_string));
+        let outage = mesh
+            .as_ref()
+            .and_then(|mesh| outage_of(mesh, node, &list.incidents));
+        let lines = state
+            .into_iter()
+            .chain(outage)
+            .chain(taints.iter().map(ToString::to_string));
         let now: String = lines.map(|line| hang("- ", &line)).collect();
         let title = if now.is_empty() { "" } else { "\nTHE NODE NOW\n" };
         explain(incident) + &host_reports::read(&api, &aligned(incident).report).await + title + &now
@@ -101,11 +109,21 @@ async fn current_mesh(api: &ClusterApi) -> Option<MeshStatus> {
 }
 
 /// Why a node that has a problem now has no incident. None: it has no problem.
-fn why_none(mesh: &MeshStatus, node: &str) -> Option<String> {
+fn why_none(mesh: &MeshStatus, node: &str, incidents: &[NamedIncident]) -> Option<String> {
+    if let Some(outage) = outage_of(mesh, node, incidents) {
+        return Some(format!(
+            "no incident of {node:?} yet, but it is not alone: {outage}"
+        ));
+    }
     let problem = present_problem(mesh, node)?;
     Some(format!(
         "no incident of {node:?} yet, but it is {problem}. See `kubectl detector status`"
     ))
+}
+
+/// The story of the outage that this node is part of.
+fn outage_of(mesh: &MeshStatus, node: &str, incidents: &[NamedIncident]) -> Option<String> {
+    outage::tell(mesh, incidents).filter(|_| outage::silent_nodes(mesh).contains(&node))
 }
 
 /// The verdict of a node with its grounds, to follow "it is". None: it is `Alive`, or not listed.
@@ -304,14 +322,19 @@ mod tests {
     fn silent_node_without_an_incident_is_explained_by_the_hold() {
         let mut mesh = crate::cluster::fixture::mesh(3);
         mesh.hold = Some(detector_core::verdict::Hold::Storm);
-        assert_eq!(why_none(&mesh, "n1"), None);
+        assert_eq!(why_none(&mesh, "n1", &[]), None);
         let node = mesh.nodes.get_mut("n1").unwrap();
         (node.verdict, node.heard_by) = (Verdict::Partial, 0);
-        let why = why_none(&mesh, "n1").unwrap();
+        let why = why_none(&mesh, "n1", &[]).unwrap();
         assert!(
             why.contains("0 of 2 observers hear it, and no node is declared dead while more than a third"),
             "{why}"
         );
+        for name in ["n1", "n2"] {
+            mesh.nodes.get_mut(name).unwrap().silent = true;
+        }
+        let why = why_none(&mesh, "n1", &[]).unwrap();
+        assert!(why.contains("it is not alone: 2 of 3 nodes are silent"), "{why}");
     }
 
     #[test]

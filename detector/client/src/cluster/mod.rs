@@ -16,6 +16,7 @@ mod incident_list;
 mod installation;
 #[cfg(test)]
 mod manual;
+mod outage;
 mod paragraph;
 mod plan;
 mod report;

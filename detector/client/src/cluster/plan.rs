@@ -98,6 +98,100 @@ mod tests {
         Ok(())
     }
 
+    /// Six nodes in three zones, with room for two cores each. Zone `b` has `node-2` and `node-5`.
+    fn zones(steward_nodes: [u8; 3]) -> String {
+        let node = |number: u8| {
+            let zone = ["c", "a", "b"].get(usize::from(number % 3));
+            json!({"apiVersion": "v1", "kind": "Node",
+                "metadata": {"name": format!("node-{number}"), "uid": format!("n{number}"), "labels": {"topology.kubernetes.io/zone": zone}},
+                "status": {"conditions": [{"type": "Ready", "status": "True"}], "allocatable": {"cpu": "2", "pods": "110"}}})
+        };
+        let pod = |namespace: &str, name: &str, node: u8, cpu: &str, labels| {
+            let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web-578c958dbb", "uid": "r", "controller": true});
+            let owners = Vec::from_iter((namespace == "shop").then_some(owner));
+            let spread = json!({"topologyKey": "topology.kubernetes.io/zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}});
+            json!({"apiVersion": "v1", "kind": "Pod",
+                "metadata": {"namespace": namespace, "name": name, "uid": name, "labels": labels, "ownerReferences": owners},
+                "spec": {"nodeName": format!("node-{node}"), "containers": [{"resources": {"requests": {"cpu": cpu}}}],
+                    "topologySpreadConstraints": Vec::from_iter(name.contains("spread").then_some(spread))},
+                "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}})
+        };
+        let slice = |service: &str, nodes: [&str; 2]| {
+            json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "endpoints": nodes.map(|node| json!({"nodeName": node})),
+                "metadata": {"namespace": "shop", "name": service, "labels": {"kubernetes.io/service-name": service}}})
+        };
+        let mut items: Vec<_> = (1..=6).map(node).collect();
+        for (number, node) in (1..).zip(steward_nodes) {
+            let steward = json!({"app.kubernetes.io/component": "steward"});
+            items.push(pod(
+                names::NAMESPACE,
+                &format!("steward-{number}"),
+                node,
+                "0",
+                steward,
+            ));
+            items.push(pod(
+                "kube-system",
+                &format!("etcd-{number}"),
+                node,
+                "0",
+                json!({"component": "etcd"}),
+            ));
+        }
+        items.extend([1, 3, 4, 6].map(|node| pod("shop", &format!("web-{node}"), node, "900m", json!({}))));
+        items.extend(
+            [
+                ("web-small", "1100m"),
+                ("web-large", "1200m"),
+                ("web-spread", "100m"),
+            ]
+            .map(|(name, cpu)| pod("shop", name, 5, cpu, json!({}))),
+        );
+        items.extend([
+            slice("web", ["node-1", "node-2"]),
+            slice("search", ["node-2", "node-5"]),
+        ]);
+        items.extend(
+            ["kube-system", names::NAMESPACE]
+                .map(|name| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})),
+        );
+        format!(
+            "{SHOP}---\n{}\n",
+            json!({"apiVersion": "v1", "kind": "List", "items": items})
+        )
+    }
+
+    #[test]
+    fn manual_shows_the_plan_for_a_zone() -> anyhow::Result<()> {
+        assert_shown("plan of a zone", &plan(&zones([1, 2, 3]), "--zone=b")?);
+        let error = plan(&zones([1, 2, 3]), "--zone=d")
+            .err()
+            .map(|error| error.to_string());
+        assert_eq!(
+            error.as_deref(),
+            Some("--zone: no Node is in zone \"d\"; allowed: a, b, c")
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn plan_for_several_nodes_depends_on_their_share_and_on_the_stewards() -> anyhow::Result<()> {
+        for (stewards, nodes, reaction, moved, left) in [
+            ([1, 2, 3], "node-2 node-5", "at_once", 4, 2),
+            ([1, 3, 5], "node-2 node-5 node-6", "after_leases", 5, 2),
+            ([1, 2, 5], "node-2 node-5", "none", 0, 1),
+            ([2, 5, 6], "node-2 node-5 node-6", "none", 0, 0),
+            ([1, 2, 3], "node-2 node-4 node-5 node-6", "none", 0, 2),
+        ] {
+            let plan: serde_json::Value =
+                serde_json::from_str(&plan(&zones(stewards), &format!("{nodes} --output=json"))?)?;
+            let found = ["/reaction", "/moved_pods", "/stewards/left", "/etcd/left"]
+                .map(|path| plan.pointer(path).cloned());
+            assert_eq!(json!(found), json!([reaction, moved, left, left]), "{nodes}");
+        }
+        Ok(())
+    }
+
     #[test]
     fn manual_shows_the_plans_for_a_shop() -> anyhow::Result<()> {
         for (name, flags) in [

@@ -11,9 +11,11 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
 use super::api::ClusterApi;
+use super::incident_list::IncidentList;
 use super::installation::{Component, Installation, Workload};
+use super::paragraph::hang;
 use super::taints::{self, Situation, StayingTaint};
-use super::{gates, is_closed_pipe, output, pause, print, print_error};
+use super::{gates, is_closed_pipe, outage, output, pause, print, print_error};
 use detector_core::long_window::WindowReason;
 use detector_core::mesh_status::{MemberStatus, MeshStatus, write_interval};
 use detector_core::mode::Mode;
@@ -54,6 +56,9 @@ pub(super) fn command() -> Command {
 struct StatusReport {
     /// What is wrong with the installation itself.
     problems: Vec<String>,
+    /// What is lost, if several nodes are silent, and what has become of their pods.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outage: Option<String>,
     /// Names of the Nodes without an agent. They have no verdict.
     unobserved: Vec<String>,
     /// Our taints, and why each stays.
@@ -123,6 +128,20 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
         }
         _ => Vec::new(),
     };
+    let outage = match mesh
+        .as_ref()
+        .filter(|mesh| !outage::silent_nodes(mesh).is_empty())
+    {
+        // Without the incidents, the story says that the pods are not counted.
+        Some(mesh) => outage::tell(
+            mesh,
+            &IncidentList::from_cluster(api)
+                .await
+                .unwrap_or_default()
+                .incidents,
+        ),
+        None => None,
+    };
     let situation = Situation {
         installation: &installation,
         mesh: mesh.as_ref(),
@@ -130,6 +149,7 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
     };
     Ok(StatusReport {
         problems,
+        outage,
         unobserved,
         taints: taints::read_all(api, &situation).await,
         age_s: mesh.as_ref().map(|mesh| age(mesh, now_ms).as_secs()),
@@ -151,8 +171,9 @@ fn are_on_dead_nodes(waiting: &[String], mesh: Option<&MeshStatus>) -> bool {
     // During a hold, a dead node gets no verdict.
     let is_held = mesh.is_some_and(|mesh| mesh.hold.is_some());
     let is_dead = |name| {
-        mesh.and_then(|mesh| mesh.nodes.get(name))
-            .is_some_and(|node| node.verdict == Verdict::Dead || (is_held && node.heard_by == 0))
+        mesh.and_then(|mesh| mesh.nodes.get(name)).is_some_and(|node| {
+            node.verdict == Verdict::Dead || (is_held && (node.silent || node.heard_by == 0))
+        })
     };
     !waiting.is_empty() && waiting.iter().all(is_dead)
 }
@@ -267,6 +288,7 @@ impl StatusReport {
             .iter()
             .map(|problem| format!("PROBLEM  {}\n", problem.replace('\n', " ")))
             .collect();
+        text.extend(self.outage.iter().map(|outage| hang("OUTAGE   ", outage)));
         let taints = self.taints.iter().map(|taint| format!("{taint}\n"));
         let Some(mesh) = &self.mesh else {
             return text + &taints.collect::<String>();
@@ -368,7 +390,7 @@ fn row(name: &str, node: &MemberStatus) -> [String; 7] {
         loss => format!("{:.0} %", loss * 1e2),
     });
     // The figures of a silent host are those from before its silence.
-    let is_heard = |_: &String| node.heard_by > 0 && node.verdict != Verdict::Dead;
+    let is_heard = |_: &String| node.heard_by > 0 && !node.silent && node.verdict != Verdict::Dead;
     [
         name.to_owned(),
         format!("{:?}", node.verdict),
@@ -392,7 +414,9 @@ pub(super) fn remark(node: &MemberStatus) -> String {
         node.long_window
             .map(|window| format!("its window is {} ms", window.ms)),
     );
-    if node.heard_by < node.observers && node.verdict != Verdict::Dead {
+    if node.silent && node.verdict != Verdict::Dead {
+        remarks.push(String::from("its observers miss it"));
+    } else if node.heard_by < node.observers && node.verdict != Verdict::Dead {
         remarks.push(format!(
             "{} of {} observers hear it",
             node.heard_by, node.observers

@@ -1,5 +1,6 @@
 //! IO: `detector plan`. It reads what decides about the pods of a node, from an API server or from files.
 
+mod group;
 mod overview;
 mod report;
 
@@ -25,8 +26,9 @@ use detector_k8s::read::Read;
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
 use detector_k8s::view::{LeaseView, NodeView, Page, ResourceClaimView};
-use detector_options::plan::PlanConfig;
+use detector_options::plan::{PlanConfig, Subject};
 use detector_support::operator::OperatorApi;
+use group::{GroupPlan, Inventory};
 pub use report::PlanReport;
 
 /// Number of requests at once.
@@ -92,6 +94,9 @@ trait Source {
     /// None: they could not be read.
     async fn nodes(&self, scope: &Scope) -> anyhow::Result<Option<Vec<Node>>>;
 
+    /// What a plan for several nodes needs.
+    async fn inventory(&self) -> anyhow::Result<Inventory>;
+
     /// The Nodes that can use the devices of a ResourceClaim. None: it could not be read.
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>>;
 
@@ -155,17 +160,44 @@ async fn make_all(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(
     Ok(overview::texts(&plans, config.json)?)
 }
 
+/// The texts of a plan for several nodes at once.
+async fn make_group(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(String, String)> {
+    let inventory = source.inventory().await?;
+    let lost = inventory.select(&config.subject)?;
+    let nodes = inventory.nodes_without(&lost, &config.scope);
+    let mut reads = Reads {
+        nodes: OnceCell::from(Some(nodes.clone())),
+        ..Reads::default()
+    };
+    let mut plans = Vec::new();
+    for name in lost {
+        let plan = make(&name, source, &config.scope, None, &mut reads).await?;
+        plans.push((name, plan));
+    }
+    let plan = GroupPlan::new(&plans, &nodes, &inventory);
+    let output = if config.json {
+        plan.json()?
+    } else {
+        plan.text(&config.subject)
+    };
+    Ok((output, overview::hints(&plans)))
+}
+
 /// What `plan --from` prints: the text for standard output, and that for standard error.
 ///
 /// # Errors
 /// As for [`from_files`].
 pub fn texts_from_files(config: &PlanConfig) -> anyhow::Result<(String, String)> {
-    if !config.node.is_empty() {
-        let plan = from_files(&config.node, &config.files, &config.scope, config.force.as_ref())?;
+    if let Subject::Node(node) = &config.subject {
+        let plan = from_files(node, &config.files, &config.scope, config.force.as_ref())?;
         return Ok(plan.texts(config.json)?);
     }
     let files = SavedFiles::read(&config.files).map_err(anyhow::Error::msg)?;
-    at_once(make_all(&files.objects().map_err(anyhow::Error::msg)?, config))
+    let saved = files.objects().map_err(anyhow::Error::msg)?;
+    match config.subject {
+        Subject::EachNode => at_once(make_all(&saved, config)),
+        _ => at_once(make_group(&saved, config)),
+    }
 }
 
 /// The same without `--from`.
@@ -176,11 +208,14 @@ pub async fn texts_from_cluster(
     config: &PlanConfig,
     api: &impl OperatorApi,
 ) -> anyhow::Result<(String, String)> {
-    if config.node.is_empty() {
-        return make_all(&Cluster(api), config).await;
+    match &config.subject {
+        Subject::Node(node) => {
+            let plan = from_cluster(node, api, &config.scope, config.force.as_ref()).await?;
+            Ok(plan.texts(config.json)?)
+        }
+        Subject::EachNode => make_all(&Cluster(api), config).await,
+        Subject::Nodes(_) | Subject::Zone(_) => make_group(&Cluster(api), config).await,
     }
-    let plan = from_cluster(&config.node, api, &config.scope, config.force.as_ref()).await?;
-    Ok(plan.texts(config.json)?)
 }
 
 /// Saved objects answer without a wait, so they need no runtime.
@@ -238,6 +273,16 @@ impl Source for SavedObjects<'_> {
         self.nodes(scope).map(Some).map_err(anyhow::Error::msg)
     }
 
+    async fn inventory(&self) -> anyhow::Result<Inventory> {
+        let nodes = self.node_views().map_err(anyhow::Error::msg)?;
+        let (pods, slices) = (self.pod_views(), self.slice_views());
+        Ok(Inventory {
+            nodes,
+            pods: pods.map_err(anyhow::Error::msg)?,
+            slices: slices.map_err(anyhow::Error::msg)?,
+        })
+    }
+
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {
         self.resource_claim(namespace, name).map_err(anyhow::Error::msg)
     }
@@ -278,6 +323,14 @@ impl<A: OperatorApi> Source for Cluster<'_, A> {
     async fn nodes(&self, scope: &Scope) -> anyhow::Result<Option<Vec<Node>>> {
         let nodes = list::<NodeView>(self.0, NODES_PATH).await?;
         Ok(nodes.map(|nodes| nodes.iter().map(|view| view.node(scope)).collect()))
+    }
+
+    async fn inventory(&self) -> anyhow::Result<Inventory> {
+        Ok(Inventory {
+            nodes: list(self.0, NODES_PATH).await?.unwrap_or_default(),
+            pods: list(self.0, "/api/v1/pods?limit=500").await?,
+            slices: list(self.0, "/apis/discovery.k8s.io/v1/endpointslices?limit=500").await?,
+        })
     }
 
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {

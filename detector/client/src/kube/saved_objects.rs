@@ -2,7 +2,7 @@
 
 mod files;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::Deserialize;
@@ -18,7 +18,7 @@ use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{LeaseView, ResourceClaimView};
+use detector_k8s::view::{LeaseView, NodeView, PodView, ResourceClaimView, SliceView};
 pub use files::SavedFiles;
 
 /// How deep lists may be in other lists. `kubectl` prints one, and people join several.
@@ -49,8 +49,10 @@ pub struct SavedObjects<'a> {
     pods: BTreeMap<String, (String, SavedObject<'a>)>,
     /// The other objects that decide about pods, by path.
     others: BTreeMap<String, SavedObject<'a>>,
-    /// Names of the Nodes among them.
-    nodes: BTreeSet<String>,
+    /// The Nodes among them, by name.
+    nodes: BTreeMap<String, SavedObject<'a>>,
+    /// EndpointSlices by namespace and name.
+    slices: BTreeMap<String, SavedObject<'a>>,
     /// Leases by namespace and name.
     leases: BTreeMap<String, SavedObject<'a>>,
     /// ResourceClaims by namespace and name.
@@ -160,7 +162,9 @@ impl<'a> SavedObjects<'a> {
             (own.api_version.as_str(), own.kind.as_str()) == ("storage.k8s.io/v1", "VolumeAttachment");
         let is_resource_claim =
             own.api_version.starts_with("resource.k8s.io/") && own.kind == "ResourceClaim";
-        if !(is_pod || is_lease || is_attachment || is_resource_claim)
+        let is_slice =
+            (own.api_version.as_str(), own.kind.as_str()) == ("discovery.k8s.io/v1", "EndpointSlice");
+        if !(is_pod || is_slice || is_lease || is_attachment || is_resource_claim)
             && read_call(&own, String::new(), String::new()).is_none()
         {
             return Ok(());
@@ -177,6 +181,8 @@ impl<'a> SavedObjects<'a> {
             self.pods.insert(format!("{namespace}/{name}"), (node, object));
         } else if is_lease {
             self.leases.insert(format!("{namespace}/{name}"), object);
+        } else if is_slice {
+            self.slices.insert(format!("{namespace}/{name}"), object);
         } else if is_resource_claim {
             self.resource_claims.insert(format!("{namespace}/{name}"), object);
         } else if is_attachment {
@@ -185,7 +191,7 @@ impl<'a> SavedObjects<'a> {
             self.others.insert(build_request(&call, "").path, object);
             self.has_namespaces |= matches!(call, Call::Read(Read::Namespace { .. }));
             if let Call::Read(Read::Node { name }) = call {
-                self.nodes.insert(name);
+                self.nodes.insert(name, object);
             }
         }
         Ok(())
@@ -230,7 +236,7 @@ impl<'a> SavedObjects<'a> {
     /// Whether an object or a pod shows that there is a node with this name.
     #[must_use]
     pub fn has_node(&self, name: &str) -> bool {
-        self.nodes.contains(name) || self.pods.values().any(|(node, _)| node == name)
+        self.nodes.contains_key(name) || self.pods.values().any(|(node, _)| node == name)
     }
 
     /// All Nodes.
@@ -239,12 +245,44 @@ impl<'a> SavedObjects<'a> {
     /// As for [`Self::answer`].
     pub fn nodes(&self, scope: &Scope) -> Result<Vec<Node>, String> {
         let mut nodes = Vec::new();
-        for name in self.nodes.iter().cloned() {
+        for name in self.nodes.keys().cloned() {
             if let Outcome::Done(Answer::Node(node)) = self.answer(&Call::Read(Read::Node { name }), scope)? {
                 nodes.push(*node);
             }
         }
         Ok(nodes)
+    }
+
+    /// All Nodes, with the fields that stewards do not keep.
+    ///
+    /// # Errors
+    /// As for [`Self::answer`].
+    pub fn node_views(&self) -> Result<Vec<NodeView>, String> {
+        self.nodes
+            .iter()
+            .map(|(name, node)| node.view("Node", name))
+            .collect()
+    }
+
+    /// The same for all pods. None: the files have none.
+    ///
+    /// # Errors
+    /// As for [`Self::answer`].
+    pub fn pod_views(&self) -> Result<Option<Vec<PodView>>, String> {
+        let pods = self.pods.iter().map(|(name, (_, pod))| pod.view("Pod", name));
+        self.has_pods().then(|| pods.collect()).transpose()
+    }
+
+    /// The same for all EndpointSlices. None: the files have none.
+    ///
+    /// # Errors
+    /// As for [`Self::answer`].
+    pub fn slice_views(&self) -> Result<Option<Vec<SliceView>>, String> {
+        let slices = self
+            .slices
+            .iter()
+            .map(|(name, slice)| slice.view("EndpointSlice", name));
+        (!self.slices.is_empty()).then(|| slices.collect()).transpose()
     }
 
     /// All Leases. None: the files have none, so they were not saved.

@@ -53,6 +53,9 @@ pub enum DeleteWait {
 }
 
 impl DeleteWait {
+    /// Why each delete waits while more than a third of the members are silent. It is stored too.
+    pub const IN_STORM: &'static str = "its delete waits until at most a third of the nodes are silent";
+
     /// Why the pod stays for now, in incident records and `NodeIncident` objects. These are stored, so a text must not
     /// change. None: the wait is too short to report.
     #[must_use]

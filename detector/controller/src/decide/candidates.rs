@@ -81,7 +81,7 @@ impl<'a> Candidates<'a> {
         fit
     }
 
-    /// Verdicts count too, because a node that waits for the budget has no taint yet.
+    /// Verdicts count too, because a dead node may have no taint yet.
     fn starts_pods(self, id: MemberId, node: &Node) -> bool {
         let verdicts = self.verdicts;
         !node.is_lost

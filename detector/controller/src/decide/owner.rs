@@ -1,6 +1,6 @@
 //! The ReplicaSet of a pod and its Deployment. They decide how the pod is moved, and if it may return.
 
-use detector_k8s::objects::{Deployment, Owner, ReplicaSet};
+use detector_k8s::objects::{Deployment, Owner, Pod, ReplicaSet};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -56,6 +56,16 @@ pub(super) fn read_of(namespace: &str, owner: &Owner) -> Option<Read> {
     } else {
         (owner.is_replication_controller()).then_some(Read::ReplicationController { namespace, name })
     }
+}
+
+/// The read of a pod's ReplicaSet, and that of the Deployment which its name suggests.
+pub(crate) fn likely_reads(pod: &Pod) -> Option<(Read, Read)> {
+    let (namespace, set) = (&pod.id.namespace, pod.owner.as_ref()?);
+    let deployment = Read::Deployment {
+        namespace: namespace.clone(),
+        name: pod.deployment_name()?.to_owned(),
+    };
+    Some((read_of(namespace, set)?, deployment))
 }
 
 /// The read of the Deployment of `set`, which is the answer to `read`.

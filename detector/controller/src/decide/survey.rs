@@ -275,7 +275,7 @@ impl Survey {
     }
 
     /// The controller of a pod. None: an answer is missing, or it has another kind of controller.
-    pub(super) fn owner(&self, pod: &Pod) -> Option<PodOwner> {
+    pub(crate) fn owner(&self, pod: &Pod) -> Option<PodOwner> {
         PodOwner::of(&pod.id.namespace, pod.owner.as_ref()?, |read| {
             self.outcome(read).cloned()
         })

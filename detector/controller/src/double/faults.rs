@@ -91,7 +91,7 @@ impl<'a> Access<'a> {
         match call {
             Call::Read(Read::Ledger) => new(Verb::Read, R::ConfigMaps, names::NAMESPACE, names::LEDGER),
             Call::Read(Read::Node { name }) => new(Verb::Read, R::Nodes, "", name),
-            Call::Read(Read::PodsOn { .. }) => new(Verb::Read, R::Pods, "", ""),
+            Call::Read(Read::PodsOn { .. } | Read::RunningPods { .. }) => new(Verb::Read, R::Pods, "", ""),
             Call::Read(Read::PodsIn { namespace }) => new(Verb::Read, R::Pods, namespace, ""),
             Call::Read(Read::Leases | Read::CachedLeases) => new(Verb::Read, R::Leases, "", ""),
             Call::ReleaseLease { lease, .. } => new(Update, R::Leases, &lease.namespace, &lease.name),
@@ -101,6 +101,7 @@ impl<'a> Access<'a> {
             Call::Read(Read::Driver { name }) => new(Verb::Read, R::Drivers, "", name),
             Call::Read(Read::Attachments { .. }) => new(Verb::Read, R::Attachments, "", ""),
             Call::Read(Read::KubeletLease { node }) => new(Verb::Read, R::Leases, NODE_LEASES, node),
+            Call::Read(Read::KubeletLeases) => new(Verb::Read, R::Leases, NODE_LEASES, ""),
             Call::ChangeNode { node, change, .. } => match change {
                 NodeChange::Fence { .. } | NodeChange::Untaint { .. } => new(Update, R::Nodes, "", node),
                 NodeChange::Request { .. } | NodeChange::SetReadyUnknown { .. } => {

@@ -9,7 +9,7 @@ use detector_core::names;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::change::{CostChange, NodeChange, PodChange, reachable_condition};
-use detector_k8s::objects::lease::{Lease, LeaseName};
+use detector_k8s::objects::lease::{Heartbeat, Lease, LeaseName};
 use detector_k8s::objects::ledger::{Ledger, LedgerObject};
 use detector_k8s::objects::webhook::ServiceName;
 use detector_k8s::objects::{
@@ -207,6 +207,17 @@ impl ApiServer {
                 Ok(Answer::Leases(self.leases.values().cloned().collect()))
             }
             Call::Read(Read::KubeletLease { node }) => get(&self.heartbeats, node).map(Answer::Renewal),
+            Call::Read(Read::KubeletLeases) => {
+                let lease = |&renewed_ms| Heartbeat {
+                    renewed_ms,
+                    duration_s: 40,
+                };
+                let leases = self.heartbeats.iter().map(|(node, at)| (node.clone(), lease(at)));
+                Ok(Answer::Heartbeats(leases.collect()))
+            }
+            Call::Read(Read::RunningPods { hashes }) => Ok(self.list_pods(|pod| {
+                (pod.ready || pod.marked) && pod.template_hash().is_some_and(|hash| hashes.contains(hash))
+            })),
             Call::Read(Read::Driver { name }) => {
                 require(self.drivers.contains(name), Rejection::Missing).map(|()| Answer::Nothing)
             }
@@ -259,10 +270,9 @@ impl ApiServer {
             Call::Slice {
                 namespace,
                 name,
-                node,
-                positions,
+                endpoints,
                 with_serving,
-            } => self.patch_slice(&key(namespace, name), node, positions, *with_serving),
+            } => self.patch_slice(&key(namespace, name), endpoints, *with_serving),
             Call::Mark {
                 pod,
                 ready_in,
@@ -418,12 +428,17 @@ impl ApiServer {
         Ok(Answer::Nothing)
     }
 
-    fn patch_slice(&mut self, key: &str, node: &str, positions: &[usize], with_serving: bool) -> Executed {
+    fn patch_slice(
+        &mut self,
+        key: &str,
+        endpoints: &BTreeMap<usize, String>,
+        with_serving: bool,
+    ) -> Executed {
         let mut slice = get(&self.slices, key)?;
         self.admit(with_serving)?;
-        for &position in positions {
+        for (&position, node) in endpoints {
             match slice.endpoints.get_mut(position) {
-                Some(Some(endpoint)) if endpoint.node == node => {
+                Some(Some(endpoint)) if endpoint.node == *node => {
                     endpoint.ready = false;
                     endpoint.serving &= !with_serving;
                 }

@@ -157,7 +157,7 @@ fn write_after_the_time_limit_is_executed_only_if_it_is_late() {
         (Effect::Hang, TryEnd::Again, None),
         (Effect::Fail, TryEnd::Again, None),
     ] {
-        let found = Try::new(&delete(id("shop", "a")), 0, Some(&effect), 0);
+        let found = Try::new(&delete(id("shop", "a")), 0, Duration::ZERO, Some(&effect), 0);
         assert!(found.takes < long);
         assert_eq!((found.end, found.late), (end, late), "{effect:?}");
     }

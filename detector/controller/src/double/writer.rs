@@ -30,10 +30,11 @@ pub enum TryEnd {
 }
 
 impl Try {
-    /// The try of a call that meets this effect, after `tried` failed ones. `random` varies the pause after a failure.
+    /// The try of a call that meets this effect, after `tried` failed ones. `latency` is what the writer has measured, and
+    /// `random` varies the pause after a failure.
     #[must_use]
-    pub fn new(call: &Call, tried: u32, effect: Option<&Effect>, random: u64) -> Self {
-        let limit = time_limit(call, tried);
+    pub fn new(call: &Call, tried: u32, latency: Duration, effect: Option<&Effect>, random: u64) -> Self {
+        let limit = time_limit(call, tried, latency);
         let ends = |takes, end| Self {
             takes,
             end,

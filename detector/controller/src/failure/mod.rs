@@ -168,6 +168,12 @@ impl FailedNode {
         self.progress = Progress::Leaving;
     }
 
+    /// Until when this node and those that have died with it wait for each other at most. A slow API server adds the
+    /// time of two entries in the ledger and of the reads.
+    pub(crate) fn stragglers_end(&self, wait: Duration, context: &Context) -> Instant {
+        self.failed_at + wait + context.slowness(5)
+    }
+
     /// When the first confirmation starts.
     pub(crate) fn confirmation_due(&self, profile: &Profile) -> Instant {
         schedule::confirmation_due(

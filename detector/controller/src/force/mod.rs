@@ -25,9 +25,9 @@ use crate::context::Context;
 use crate::failure::FailedNode;
 use crate::queue::{Event, Write};
 use detector_k8s::call::{Call, WriteKind};
-use detector_k8s::objects::OwnTaint;
 use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::ledger::Progress;
+use detector_k8s::objects::{Node, OwnTaint};
 
 pub(super) use forced_move::ForcedMove;
 pub(super) use release::{Release, has_records, keeps_taint};
@@ -42,14 +42,18 @@ pub(super) fn release_lease(lease: &Lease) -> Write {
     Write::new(WriteKind::Lease, call).then(Event::warning("LeaseReleased", note))
 }
 
-/// Whether the forced move is on, and this boot has had its place in the budget and has our taint.
+/// Whether the forced move is on, and this boot has had its place in the budget and has our taint. While more than a third of
+/// the members are silent, only a move that is committed goes on.
 pub(super) fn may_move(node: &FailedNode, context: &Context) -> bool {
     let subject = node.incident.subject;
     let has_had_budget = context.ledger.get(subject).is_some_and(|entry| {
-        entry.boot == node.incident.boot && (Progress::Tainted..Progress::Revoked).contains(&entry.progress)
+        entry.boot == node.incident.boot
+            && !entry.awaits_turn
+            && (Progress::Tainted..Progress::Revoked).contains(&entry.progress)
     });
     context.config.settings.force.is_some()
         && has_had_budget
+        && (context.outage.is_small() || context.nodes.get(subject).is_some_and(Node::is_fenced))
         && context.hold_of(subject).is_none()
         && context.nodes.has_taint(subject, OwnTaint::Dead)
 }

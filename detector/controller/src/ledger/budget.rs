@@ -1,4 +1,4 @@
-//! How many nodes may be in remediation at once, and how many degraded nodes may have our taint. Both are
+//! How many dead nodes may have their pods deleted or forced at once, and how many degraded nodes may have our taint. Both are
 //! counted anew each time, so no old state can block them.
 
 use std::collections::BTreeMap;
@@ -169,6 +169,7 @@ mod tests {
             reboot: false,
             deaf: false,
             waits: false,
+            awaits_turn: false,
             verdict_ms: 0,
             unknown: serde_json::Map::new(),
         }

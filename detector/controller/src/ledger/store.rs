@@ -103,6 +103,11 @@ impl LedgerStore {
         self.changes_of(subject).next().is_some()
     }
 
+    /// Whether a change of this member's entry is in the write in flight, or waits only for its end.
+    pub(crate) fn is_writing(&self, subject: MemberId) -> bool {
+        self.in_flight.is_some() && self.is_busy(subject)
+    }
+
     fn changes_of(&self, subject: MemberId) -> impl Iterator<Item = &LedgerChange> {
         let all = std::iter::once(&self.queued).chain(&self.in_flight);
         all.filter_map(move |changes| changes.get(&subject))
@@ -129,9 +134,21 @@ impl LedgerStore {
         }
     }
 
-    /// Whether the budget allows this entry.
+    /// Whether the budget allows this entry, beside those that are queued.
     pub(crate) fn allows(&self, size: &ClusterSize, entry: &LedgerEntry, is_dry_run: bool) -> bool {
-        is_allowed(self.basis(is_dry_run), size, entry)
+        let ledger = self.basis(is_dry_run);
+        let stored = ledger
+            .entries
+            .iter()
+            .filter(|other| !self.queued.contains_key(&other.subject));
+        let queued = self.queued.values().filter_map(|change| match change {
+            LedgerChange::Put(other) => Some(other),
+            LedgerChange::Remove => None,
+        });
+        let others = stored
+            .chain(queued)
+            .filter(|other| other.subject != entry.subject);
+        budget::allows(size, entry, ledger.get(entry.subject), others)
     }
 
     /// Queues a change.

@@ -5,7 +5,7 @@
 //!
 //! No endpoint is patched before its pod and its namespace are known not to have opted out, however long these reads take.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::RequiredVerdict;
@@ -26,6 +26,67 @@ const AFTER_MARKS: Duration = Duration::from_secs(2);
 
 /// Shortest pause before the pods are listed again, because their opt-outs are still unknown.
 const LIST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The endpoints of one node that one EndpointSlice must lose.
+#[derive(Debug)]
+pub(crate) struct Patch {
+    slice: SliceKey,
+    with_serving: bool,
+    positions: Vec<usize>,
+}
+
+/// The patches that all nodes want in one turn.
+#[derive(Debug, Default)]
+pub(crate) struct Patches(Vec<(Patch, Incident)>);
+
+impl Patches {
+    pub(crate) fn add(&mut self, patches: Vec<Patch>, incident: &Incident) {
+        self.0
+            .extend(patches.into_iter().map(|patch| (patch, incident.clone())));
+    }
+
+    /// Sends one patch for each EndpointSlice. Nodes that are only observed get their own, which is only recorded.
+    pub(crate) fn send(self, context: &mut Context) {
+        let mut merged: BTreeMap<_, (BTreeMap<usize, String>, Vec<Incident>)> = BTreeMap::new();
+        for (patch, incident) in self.0 {
+            let key = (
+                patch.slice,
+                patch.with_serving,
+                context.is_dry_run_on(incident.subject),
+            );
+            let (endpoints, incidents) = merged.entry(key).or_default();
+            endpoints.extend(
+                patch
+                    .positions
+                    .into_iter()
+                    .map(|position| (position, incident.node.clone())),
+            );
+            if incidents.last() != Some(&incident) {
+                incidents.push(incident);
+            }
+        }
+        for ((slice, with_serving, _), (endpoints, mut others)) in merged {
+            let Some(incident) = others.pop() else {
+                continue;
+            };
+            context.slices.start_patching(&slice);
+            let (namespace, name) = slice;
+            let call = Call::Slice {
+                namespace,
+                name,
+                endpoints,
+                with_serving,
+            };
+            let precondition = incident.requires(RequiredVerdict::NeedsRemediation, Instant::NEVER);
+            context.ensure(
+                &incident,
+                Write::new(WriteKind::Slice, call)
+                    .only_if(precondition)
+                    .also_for(others),
+            );
+        }
+    }
+}
 
 /// The patches for one node in remediation.
 #[derive(Clone, Debug)]
@@ -77,20 +138,20 @@ impl EndpointPatches {
         self.until = now + AFTER_MARKS;
     }
 
-    /// Patches each EndpointSlice in which the node still serves. It leaves out the EndpointSlices in `spared`, and the
-    /// pods that may have opted out. Without `may_repeat`, it only sends first patches.
-    pub(crate) fn step(
+    /// A patch for each EndpointSlice in which the node still serves. It leaves out the EndpointSlices in `spared`, and the
+    /// pods that may have opted out. Without `may_repeat`, it only has first patches.
+    pub(crate) fn due(
         &mut self,
         spared: &BTreeSet<SliceKey>,
         pods: &NodePods,
         may_repeat: bool,
         incident: &Incident,
-        context: &mut Context,
-    ) {
+        context: &Context,
+    ) -> Vec<Patch> {
+        let mut patches = Vec::new();
         if context.now > self.until {
-            return;
+            return patches;
         }
-        let mut calls = Vec::new();
         for slice in context.slices.on(&incident.node) {
             let key = (slice.namespace.clone(), slice.name.clone());
             let name = format!("{}/{}", slice.namespace, slice.name);
@@ -116,20 +177,13 @@ impl EndpointPatches {
             };
             let positions = context.slices.positions(slice, &incident.node, serves);
             if !positions.is_empty() {
-                let call = Call::Slice {
-                    namespace: slice.namespace.clone(),
-                    name: slice.name.clone(),
-                    node: incident.node.clone(),
-                    positions,
+                patches.push(Patch {
+                    slice: key,
                     with_serving,
-                };
-                calls.push((key, call));
+                    positions,
+                });
             }
         }
-        for (key, call) in calls {
-            context.slices.start_patching(&key);
-            let precondition = incident.requires(RequiredVerdict::NeedsRemediation, Instant::NEVER);
-            context.ensure(incident, Write::new(WriteKind::Slice, call).only_if(precondition));
-        }
+        patches
     }
 }

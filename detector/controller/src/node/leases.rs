@@ -94,6 +94,7 @@ impl NodeLeases {
             .iter()
             .any(|lease| context.is_due(&node.incident, KIND, &lease.id.to_string()))
             && context.reached(due.max(*read_at + RENEWAL_WAIT))
+            && context.outage.is_small()
             && !context.is_quorum_reduced(node.incident.subject)
     }
 

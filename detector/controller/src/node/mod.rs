@@ -17,13 +17,15 @@ use crate::context::Context;
 use crate::failure::{FailedNode, Phase};
 use crate::force;
 use crate::incident::Step;
+use crate::node::endpoints::Patches;
 use crate::node::ownership::{Activity, Ownership};
 use crate::node::recovery::Recovery;
 use crate::node::refusals::NodeRefusals;
 use crate::node::work::Work;
 use crate::pods::NodePods;
+use crate::stores::stragglers::{HANDOVERS_WAIT, PATCHES_WAIT, Stragglers};
 use crate::suspects;
-use crate::taints;
+use crate::taints::{self, TaintChange};
 use crate::task::Incident;
 use detector_core::judge::JudgeEvent;
 use detector_core::time::Instant;
@@ -204,8 +206,44 @@ impl NodeRemediation {
         self.ownership.set_hold(Some(Hold::Budget), &self.node, context);
     }
 
-    /// Takes in what has ended, and does all that is due.
-    pub(crate) fn step(&mut self, context: &mut Context) {
+    /// Whether the node is dead, and a steward is about to work on it.
+    fn is_expected(&self, context: &Context) -> bool {
+        self.node.is_dead() && context.hold_of(self.node.incident.subject).is_none()
+    }
+
+    /// Until when other nodes that have died with this one wait for it.
+    pub(crate) fn awaited_until(&self, context: &Context) -> Stragglers {
+        let (node, subject) = (&self.node, self.node.incident.subject);
+        if !self.is_expected(context) {
+            let until = if node.needs_remediation() {
+                Instant(0)
+            } else {
+                context.verdict_expected_until(subject)
+            };
+            return Stragglers {
+                patches: until,
+                handovers: until,
+            };
+        }
+        let entry = context.ledger.get(subject);
+        let is_foreign = entry
+            .is_some_and(|entry| entry.steward != context.config.own && entry.progress != Progress::Revoked);
+        let can_patch = is_foreign || (self.work.is_some() && self.pods.facts.knows_opt_outs());
+        let until = |is_there: bool, wait| {
+            if is_there {
+                Instant(0)
+            } else {
+                node.stragglers_end(wait, context)
+            }
+        };
+        Stragglers {
+            patches: until(can_patch, PATCHES_WAIT),
+            handovers: until(context.nodes.has_taint(subject, OwnTaint::Dead), HANDOVERS_WAIT),
+        }
+    }
+
+    /// Takes in what has ended, and does all that is due. The patches of EndpointSlices are only added to `patches`.
+    pub(crate) fn step(&mut self, patches: &mut Patches, context: &mut Context) {
         if self.pods.observe(&self.node, context) {
             self.refusals.handle_list(self.pods.facts.listed(), context);
         }
@@ -213,13 +251,13 @@ impl NodeRemediation {
             work.observe(&mut self.pods, &mut self.node, context);
         }
         self.recovery.observe(&self.node.incident, context);
-        self.remediate(context);
+        self.remediate(patches, context);
         if context.config.settings.force.is_some() {
             self.node.off_taint = self.node.off_taint.next(&self.node, context);
         }
     }
 
-    fn remediate(&mut self, context: &mut Context) {
+    fn remediate(&mut self, patches: &mut Patches, context: &mut Context) {
         let (subject, boot) = (self.node.incident.subject, self.node.incident.boot);
         self.ownership.note_entry(&mut self.node, context);
         self.node.note_taint(context);
@@ -261,7 +299,7 @@ impl NodeRemediation {
             Some(entry)
                 if entry.steward == context.config.own && self.ownership.is_own && !has_lost_taint =>
             {
-                self.work(&entry, context);
+                self.work(&entry, patches, context);
             }
             entry => {
                 if self.work.is_some() {
@@ -275,7 +313,10 @@ impl NodeRemediation {
                             self.pods.facts.forget_list();
                         }
                     }
-                    None => self.ownership.enter(&self.node, context),
+                    None => {
+                        self.ownership.enter(&self.node, context);
+                        self.taint_beside_entry(context);
+                    }
                 }
             }
         }
@@ -284,20 +325,51 @@ impl NodeRemediation {
         }
     }
 
+    /// Sends the taint while the first entry is on its way, which saves a round trip. The taint needs no place in the
+    /// budget, and any steward removes one that has no entry.
+    fn taint_beside_entry(&self, context: &mut Context) {
+        let (node, subject) = (&self.node, self.node.incident.subject);
+        let is_first_entry = context.ledger.get(subject).is_none() && context.ledger.is_writing(subject);
+        // After a pause of this steward, the verdict may be old.
+        let is_sure = node.is_dead() && context.now >= context.stale_until && node.tainted_at.is_none();
+        if is_first_entry
+            && is_sure
+            && context.rank == 0
+            && context.handles_groups()
+            && !context.nodes.has_taint(subject, OwnTaint::Dead)
+        {
+            taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);
+        }
+    }
+
     /// The ledger names this steward. It compares the node and its pods with their goal, and writes what is missing.
-    fn work(&mut self, entry: &LedgerEntry, context: &mut Context) {
+    fn work(&mut self, entry: &LedgerEntry, patches: &mut Patches, context: &mut Context) {
         let (node, pods) = (&mut self.node, &mut self.pods);
         if self.work.is_none() && !pods.facts.has_fresh_list(context.now) {
             pods.facts.list(&node.incident, context);
         }
-        let work = self.work.get_or_insert_with(|| Work::new(entry, node, context));
-        let activity = work.step(pods, node, context);
+        let work = self.work.get_or_insert_with(|| {
+            let mut work = Work::new(entry, node, context);
+            work.observe(pods, node, context);
+            work
+        });
+        let activity = work.step(pods, patches, node, context);
+        let needs_place = if entry.waits {
+            pods.needs_place(node, context)
+        } else {
+            activity != Activity::Waiting
+        };
+        let is_queued =
+            entry.waits && needs_place && node.is_confirmed() && node.progress >= Progress::Marked;
         let is_in_reboot_grace = work.is_taint_written && node.is_in_reboot_grace(context);
-        if activity == Activity::Waiting && !is_in_reboot_grace && !pods.has_deferred_marks(node, context) {
+        if (activity == Activity::Waiting || is_queued)
+            && !is_in_reboot_grace
+            && !pods.has_deferred_marks(node, context)
+        {
             // From this step on, a renewal every few seconds is enough.
             node.progress = node.progress.max(Progress::Deleted);
         }
-        self.ownership.update(entry, activity, node, context);
+        self.ownership.update(entry, activity, needs_place, node, context);
     }
 
     /// Whether nothing is left to do for this node. The end of an incident is recorded.
@@ -325,6 +397,8 @@ impl NodeRemediation {
     }
 
     fn is_suspicion_over(&self, context: &Context) -> bool {
-        context.reached(self.node.failed_at + SUSPICION_MEMORY)
+        // A storm may hold its verdict, and a steward on it must stay last in the takeover order.
+        !context.outage.members.contains_key(&self.node.incident.subject)
+            && context.reached(self.node.failed_at + SUSPICION_MEMORY)
     }
 }

@@ -21,7 +21,7 @@ const RELEASE_BUDGET_AFTER: Duration = Duration::from_secs(60);
 /// What the steward that works on a node is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
-    /// It needs its place in the budget.
+    /// It keeps its place in the budget, if it has one.
     Working,
     /// It only waits, so another node can have its place in the budget.
     Waiting,
@@ -58,6 +58,20 @@ fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerE
     next
 }
 
+/// Lets the entry of a dead node wait if the budget has no place for it. `is_new`: this death has had no entry yet.
+fn within_budget(mut entry: LedgerEntry, is_new: bool, node: &FailedNode, context: &Context) -> LedgerEntry {
+    if !budget::needs_death_budget(&entry) || !node.is_dead() {
+        return entry;
+    }
+    let is_dry_run = context.is_dry_run_on(entry.subject);
+    let has_groups = context.handles_groups();
+    entry.waits = has_groups && !context.ledger.allows(&context.size, &entry, is_dry_run);
+    // No move is forced beyond a third, so a place in that time is no turn for it.
+    let misses_turn = entry.waits || (has_groups && !context.outage.is_small());
+    entry.awaits_turn = misses_turn && (entry.awaits_turn || is_new);
+    entry
+}
+
 impl Ownership {
     /// The ownership for the next boot of the same node. The ledger may still have the entry of this boot.
     pub(crate) fn for_next_boot(self) -> Self {
@@ -89,7 +103,12 @@ impl Ownership {
         }
         self.hold = hold;
         if let Some(hold) = hold {
-            let note = format!("this steward does not act on this node: {}", describe_hold(hold));
+            let what = if hold == Hold::Budget && node.tainted_at.is_some() {
+                "has stopped the traffic to this node, but does not move all its pods yet"
+            } else {
+                "does not act on this node"
+            };
+            let note = format!("this steward {what}: {}", describe_hold(hold));
             context.report_hold(&node.incident, hold, note);
         }
     }
@@ -126,18 +145,21 @@ impl Ownership {
             reboot: schedule::reboot_grace_end(node.goodbye).is_some(),
             deaf: node.verdict() == Some(Verdict::Deaf),
             waits: false,
+            awaits_turn: false,
             verdict_ms: node.failed_ms,
             unknown: serde_json::Map::new(),
         };
-        self.queue(entry, node, context);
+        self.queue(within_budget(entry, true, node, context), node, context);
     }
 
     /// Queues an entry, if the budget allows it. Returns whether it does.
     fn queue(&mut self, entry: LedgerEntry, node: &FailedNode, context: &mut Context) -> bool {
         let is_dry_run = context.is_dry_run_on(entry.subject);
         let is_allowed = context.ledger.allows(&context.size, &entry, is_dry_run);
-        let hold = (!is_allowed).then_some(Hold::Budget);
-        self.set_hold(hold, node, context);
+        // An entry that waits for its place keeps its hold.
+        if !entry.waits || self.hold != Some(Hold::Budget) {
+            self.set_hold((!is_allowed).then_some(Hold::Budget), node, context);
+        }
         if is_allowed {
             context.ledger.queue(entry.subject, LedgerChange::Put(entry));
         }
@@ -145,18 +167,24 @@ impl Ownership {
     }
 
     /// Updates the ledger entry of this steward to what is done, as the next steward continues from there. If nothing
-    /// has changed for too long, it renews the entry, so that no other steward takes over.
+    /// has changed for too long, it renews the entry, so that no other steward takes over. `needs_place`: the node has, or
+    /// asks for, a place in the budget.
     pub(crate) fn update(
         &mut self,
         entry: &LedgerEntry,
         activity: Activity,
+        needs_place: bool,
         node: &FailedNode,
         context: &mut Context,
     ) {
         if context.ledger.is_busy(entry.subject) {
             return;
         }
-        let next = updated_entry(entry, node, activity == Activity::Waiting);
+        let next = updated_entry(entry, node, !needs_place);
+        let next = within_budget(next, entry.progress == Progress::Leaving, node, context);
+        if entry.waits && next.waits && node.is_dead() {
+            self.set_hold(needs_place.then_some(Hold::Budget), node, context);
+        }
         let is_only_tainted = next.progress == Progress::Tainted
             && *entry
                 == LedgerEntry {
@@ -203,9 +231,10 @@ impl Ownership {
         if context.ledger.is_busy(entry.subject) {
             return false;
         }
-        // The other steward may only be waiting for the budget, which is the same for all. So this steward
-        // takes over together with a place in the budget, or not at all.
-        let mut next = updated_entry(entry, node, entry.waits);
+        // An older steward may only be waiting for the budget, which is the same for all. So this steward then takes over
+        // together with a place in the budget, or not at all.
+        let next = updated_entry(entry, node, entry.waits);
+        let mut next = within_budget(next, entry.progress == Progress::Leaving, node, context);
         next.steward = context.config.own;
         self.queue(next, node, context);
         true
@@ -238,7 +267,8 @@ impl Ownership {
     }
 
     fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
-        let due = self.next_step_due(entry, node, context);
+        // The other steward's renewal may be on its way, behind another write.
+        let due = self.next_step_due(entry, node, context) + context.slowness(2);
         // A steward whose own confirmations have failed first leaves the node to the others.
         let others_first_until = node
             .unconfirmed_since
@@ -281,7 +311,10 @@ impl Ownership {
         let Some(entry) = entry.filter(|entry| entry.progress != Progress::Revoked) else {
             return false;
         };
-        let is_due = !context.ledger.is_busy(subject)
+        // The other steward may have seen the silence of the kubelets already, or be on the larger side of a partition.
+        let is_only_held = entry.steward != context.config.own && context.outage.holds(subject);
+        let is_due = !is_only_held
+            && !context.ledger.is_busy(subject)
             && !context.is_gone(subject)
             && context.reached(self.revoke_at(node, context));
         if is_due {

@@ -5,17 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::context::Context;
 use crate::incident::{ObserverVote, Step};
-use crate::ledger::budget;
 use crate::node::NodeRemediation;
+use crate::node::endpoints::Patches;
 use crate::node::recovery::Deaths;
 use crate::rule::Subject;
 use crate::rules::Rules;
+use crate::stores::stragglers::{HANDOVERS_WAIT, Stragglers};
 use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, ObserverReport};
+use detector_core::profile::STORM_DIVISOR;
 use detector_core::time::{Instant, nanos};
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{EndpointSlice, Pod};
+
+/// Maximum number of suspected nodes whose pods are listed at once.
+const MAX_OPEN_LISTS: usize = 128;
 
 /// The remediations of all nodes, and the rules that run beside them.
 #[derive(Debug, Default)]
@@ -93,11 +98,13 @@ impl Remediations {
 
     /// Runs the remediation and the rules of each scheduled member.
     pub(crate) fn advance(&mut self, context: &mut Context) {
+        self.find_stragglers(context);
+        let mut patches = Patches::default();
         for member in std::mem::take(&mut self.dirty) {
             let incident = self.incident_of(member, context);
             let mut remediation = self.by_member.get_mut(&member);
             if let Some(remediation) = &mut remediation {
-                remediation.step(context);
+                remediation.step(&mut patches, context);
                 if std::mem::take(&mut remediation.node.has_restarted) {
                     self.rules.end_failure(&incident, context);
                 }
@@ -114,6 +121,34 @@ impl Remediations {
                 Instant::NEVER => self.timers.remove(&member),
                 at => self.timers.insert(member, at),
             };
+        }
+        patches.send(context);
+        self.find_stragglers(context);
+    }
+
+    /// Finds out until when the nodes that have just failed wait for each other.
+    fn find_stragglers(&mut self, context: &mut Context) {
+        let is_recent = |remediation: &&NodeRemediation| {
+            let node = &remediation.node;
+            context.now
+                < node
+                    .stragglers_end(HANDOVERS_WAIT, context)
+                    .max(context.verdict_expected_until(node.incident.subject))
+        };
+        let recent = self.by_member.values().filter(is_recent);
+        let mut stragglers = Stragglers::default();
+        // With an older steward, a node without a place in the budget gets no taint.
+        if recent.clone().nth(1).is_some() && context.handles_groups() {
+            for until in recent.map(|remediation| remediation.awaited_until(context)) {
+                stragglers.patches = stragglers.patches.max(until.patches);
+                stragglers.handovers = stragglers.handovers.max(until.handovers);
+            }
+        }
+        if stragglers.end_before(
+            std::mem::replace(&mut context.stragglers, stragglers),
+            context.now,
+        ) {
+            self.touch_all();
         }
     }
 
@@ -213,13 +248,14 @@ impl Remediations {
         if !context.members.contains_key(&subject) {
             return;
         }
+        context.suspected_at.insert(subject, at);
         let old = self.by_member.get(&subject);
         if old.is_none_or(|old| old.node.incident.boot != boot) {
             self.start(id, subject, boot, at, context);
         }
-        // The API server is busy in a storm. So at most as many lists are in flight as nodes may be in
-        // remediation at once.
-        let may_read = self.count_open_lists() < budget::limit(context.size.members);
+        // The API server is busy in a storm, and no verdict follows soon.
+        let may_read =
+            self.count_open_lists() < (context.size.members / STORM_DIVISOR).clamp(1, MAX_OPEN_LISTS);
         if let Some(remediation) = self.by_member.get_mut(&subject) {
             context
                 .queue

@@ -6,13 +6,14 @@ use std::time::Duration;
 use crate::confirmation::Confirmation;
 use crate::context::Context;
 use crate::failure::{FailedNode, Phase};
-use crate::node::endpoints::EndpointPatches;
+use crate::node::endpoints::{EndpointPatches, Patches};
 use crate::node::leases::NodeLeases;
 use crate::node::ownership::Activity;
 use crate::pods::NodePods;
 use crate::queue::retry::End;
 use crate::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP};
 use crate::stores::slices::LastEndpoints;
+use crate::stores::stragglers::PATCHES_WAIT;
 use crate::taints::{self, TaintChange};
 use detector_core::profile::CONFIRMATION_WAIT_MAX;
 use detector_core::time::Instant;
@@ -77,17 +78,25 @@ impl Work {
     pub(super) fn step(
         &mut self,
         pods: &mut NodePods,
+        patches: &mut Patches,
         node: &mut FailedNode,
         context: &mut Context,
     ) -> Activity {
-        self.write(pods, node, context);
+        if node.is_dead() && context.outage.gone.contains_key(&node.incident.subject) {
+            // A silence that has outlasted the wait for the kubelet is no gap.
+            node.phase = Phase::Confirmed;
+            if !context.outage.is_small() {
+                node.unconfirmed_since = None;
+            }
+        }
+        self.write(pods, patches, node, context);
         if node.is_dead() {
             self.leases.read(&node.incident, context);
         }
         let was_confirmed = node.is_confirmed();
         self.confirm(pods, node, context);
         if node.is_confirmed() && !was_confirmed {
-            self.write(pods, node, context);
+            self.write(pods, patches, node, context);
         }
         self.activity(pods, node, context)
     }
@@ -108,7 +117,13 @@ impl Work {
     }
 
     /// Sends the patches, the taint, the handovers and the marks that are due.
-    fn write(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) {
+    fn write(
+        &mut self,
+        pods: &mut NodePods,
+        patches: &mut Patches,
+        node: &mut FailedNode,
+        context: &mut Context,
+    ) {
         let spared = if node.is_confirmed() {
             LastEndpoints::default()
         } else {
@@ -127,8 +142,18 @@ impl Work {
         self.endpoints
             .note_facts(&mut pods.facts, must_list, &node.incident, context);
         let may_repeat = node.is_confirmed() || !self.are_patches_paused(node, context);
-        self.endpoints
-            .step(&spared.slices, pods, may_repeat, &node.incident, context);
+        if context.reached(
+            context
+                .stragglers
+                .patches
+                .min(node.stragglers_end(PATCHES_WAIT, context)),
+        ) {
+            patches.add(
+                self.endpoints
+                    .due(&spared.slices, pods, may_repeat, &node.incident, context),
+                &node.incident,
+            );
+        }
         if self.is_taint_written {
             pods.step(&spared.pods, node, context);
         } else {
@@ -170,8 +195,11 @@ impl Work {
         let confirmation = self
             .confirmation
             .get_or_insert_with(|| Confirmation::new(WriteKind::Delete));
-        if let Some(not_after) = confirmation.step(true, &node.incident, context) {
+        if confirmation.has_found_dead() {
+            // The answer of a slow API server is too old for a delete, but not for a mark.
             node.phase = Phase::Confirmed;
+        }
+        if let Some(not_after) = confirmation.step(true, &node.incident, context) {
             if may_release {
                 self.leases.release(not_after, &node.incident, context);
             }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::draft::{Draft, is_same_boot, object_name};
-use super::replacements::{LabelSelector, PodChange, Replacements};
+use super::replacements::{LabelSelector, Places, PodChange, Replacements};
 use super::timeline::silence_ms;
 use super::{
     ForceReport, KubernetesReaction, LeaseReport, MAX_LEASES, MAX_PODS, MAX_TEXT, NodeIncident, PodOutcome,
@@ -50,6 +50,9 @@ const LEASE_TRIES: u32 = 3;
 
 /// Maximum number of ReplicaSets that are read before the next pause.
 const MAX_OWNER_READS: usize = 16;
+
+/// Incidents that begin within this time, in ms, share their replacements. A pod's age has whole seconds.
+const TOGETHER_MS: u64 = 1_000;
 
 /// Replacements are still followed for this time after the node is back, in ms.
 const FOLLOW_AFTER_RETURN_MS: u64 = 30_000;
@@ -116,7 +119,7 @@ pub(super) struct OpenReport {
     omitted_pods: BTreeSet<String>,
     replacements: Replacements,
     /// Whether the workloads in the report may be out of date.
-    must_evaluate: bool,
+    pub(super) must_evaluate: bool,
     has_leases: bool,
     /// Pods are about to be forced, and only a list before that shows their workloads.
     must_read_host: bool,
@@ -518,14 +521,25 @@ impl OpenReport {
         self.must_evaluate = true;
     }
 
+    /// Whether both nodes fell silent together, so that the same new pods are younger than both incidents.
+    pub(super) const fn began_with(&self, other: &Self) -> bool {
+        self.report.started_ms.abs_diff(other.report.started_ms) < TOGETHER_MS
+    }
+
+    /// The workload of each moved pod, and when its move was decided.
+    pub(super) fn moves(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.replacements.moves(&self.report)
+    }
+
     /// Brings the workloads in the report up to date. Returns the time to recovery of those that have become Ready.
-    pub(super) fn evaluate(&mut self, now: Instant) -> Vec<Duration> {
+    pub(super) fn evaluate(&mut self, places: &Places, now: Instant) -> Vec<Duration> {
         let mut recovered = Vec::new();
-        if !std::mem::take(&mut self.must_evaluate) {
-            return recovered;
-        }
+        self.must_evaluate = false;
         self.selectors = self.replacements.selectors(&self.report);
-        for (name, workload) in self.replacements.changes(&self.report, self.clock.ms_of(now)) {
+        for (name, workload) in self
+            .replacements
+            .changes(&self.report, places, self.clock.ms_of(now))
+        {
             if workload.state == ReplacementState::Ready {
                 recovered.push(Duration::from_millis(workload.since_ms));
             }

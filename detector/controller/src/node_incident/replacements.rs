@@ -50,6 +50,10 @@ pub enum PodChange {
     Gone(Box<Pod>),
 }
 
+/// By workload: the positions of one node's moves among those of all nodes that have died with it. The new pods are shared
+/// out in the same order, or each would count as a replacement for each of these nodes.
+pub(super) type Places = BTreeMap<String, BTreeSet<usize>>;
+
 /// A pod that was created after the failure.
 #[derive(Debug)]
 struct NewPod {
@@ -130,6 +134,18 @@ impl Replacements {
             }
         }
         moved
+    }
+
+    /// The workload of each moved pod, and when its move was decided, in ms since the epoch. Until the pods are listed, the
+    /// name of a pod suggests its workload.
+    pub(super) fn moves<'a>(&'a self, report: &'a NodeIncident) -> impl Iterator<Item = (&'a str, u64)> {
+        report.followed_pods().filter_map(|(name, pod)| {
+            let workload = match self.workload_of.get(name) {
+                Some(known) => known.as_deref()?,
+                None => name.rsplit_once('-')?.0,
+            };
+            Some((workload, report.started_ms.saturating_add(pod.decided_ms)))
+        })
     }
 
     /// The watches that show the replacements. They include workloads whose pods may be moved later, so that they need no
@@ -240,11 +256,17 @@ impl Replacements {
         }
     }
 
-    /// Returns the workloads whose entry in the report is out of date, each with its new entry.
-    pub(super) fn changes(&self, report: &NodeIncident, now_ms: u64) -> Vec<(String, WorkloadReport)> {
+    /// Returns the workloads whose entry in the report is out of date, each with its new entry. `places` says which of
+    /// a workload's new pods replace those of this node.
+    pub(super) fn changes(
+        &self,
+        report: &NodeIncident,
+        places: &Places,
+        now_ms: u64,
+    ) -> Vec<(String, WorkloadReport)> {
         let changes = self.moved(report).into_iter().filter_map(|(name, moved)| {
             let workload = self.workloads.get(name).filter(|workload| workload.is_listed)?;
-            let mut new = workload.report(&moved, report, now_ms);
+            let mut new = workload.report(&moved, places.get(name), report, now_ms);
             let Some(old) = report.workloads.get(name) else {
                 return Some((name.to_owned(), new));
             };
@@ -312,7 +334,13 @@ impl Workload {
     }
 
     /// The state of the replacements for these moved pods.
-    fn report(&self, moved: &[&PodReport], incident: &NodeIncident, now_ms: u64) -> WorkloadReport {
+    fn report(
+        &self,
+        moved: &[&PodReport],
+        places: Option<&BTreeSet<usize>>,
+        incident: &NodeIncident,
+        now_ms: u64,
+    ) -> WorkloadReport {
         // Kubernetes does not say which pod replaces which. Later ones come from scaling or from another failure. Among
         // those of one second, the slowest ones count.
         let mut new_pods: Vec<&NewPod> = self.new_pods.values().collect();
@@ -321,6 +349,12 @@ impl Workload {
                 pod.created_ms,
                 std::cmp::Reverse(pod.ready_ms.unwrap_or(u64::MAX)),
             )
+        });
+        let mut place = 0..;
+        new_pods.retain(|_| {
+            place
+                .next()
+                .is_some_and(|place| places.is_none_or(|own| own.contains(&place)))
         });
         new_pods.truncate(moved.len());
         let no_leader = |lease: &str| incident.leases.contains_key(lease).then_some(Obstacle::NoLeader);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::NodeIncident;
 use super::draft::Draft;
 use super::open_report::{LONGEST_WRITE_PAUSE, OpenReport, Query, due, instant};
-use super::replacements::{LabelSelector, PodChange};
+use super::replacements::{LabelSelector, Places, PodChange};
 use super::timeline::silence_ms;
 use crate::cache::Cache;
 use crate::incident::{IncidentRecord, Step};
@@ -266,8 +266,11 @@ impl IncidentReporter {
 
     /// Returns what is due.
     pub fn poll(&mut self, now: Instant) -> Option<ReportCommand> {
-        for open in self.open.values_mut() {
-            self.recovered.extend(open.evaluate(now));
+        let changed = self.open.iter().filter(|(_, open)| open.must_evaluate);
+        for (id, places) in Vec::from_iter(changed.map(|(&id, open)| (id, self.places(id, open)))) {
+            let open = self.open.get_mut(&id);
+            self.recovered
+                .extend(open.into_iter().flat_map(|open| open.evaluate(&places, now)));
         }
         if let Some(after) = self.recovered.pop() {
             return Some(ReportCommand::Recovered(after));
@@ -278,6 +281,28 @@ impl IncidentReporter {
         self.open
             .retain(|id, open| now < open.forget_at || self.writing == Some(*id) || !open.watches.is_empty());
         self.poll_read(now).or_else(|| self.poll_write(now))
+    }
+
+    /// The places of this incident's moves among those of all that began with it.
+    fn places(&self, id: ReportId, own: &OpenReport) -> Places {
+        let mut moves: BTreeMap<&str, Vec<(u64, ReportId)>> =
+            own.moves().map(|(workload, _)| (workload, Vec::new())).collect();
+        let is_shared = |(other, open): &(&ReportId, &OpenReport)| {
+            **other == id || (open.began_with(own) && open.node() != own.node())
+        };
+        for (&other, open) in self.open.iter().filter(is_shared) {
+            for (workload, at_ms) in open.moves() {
+                if let Some(moves) = moves.get_mut(workload) {
+                    moves.push((at_ms, other));
+                }
+            }
+        }
+        let places = |(workload, mut moves): (&str, Vec<(u64, ReportId)>)| {
+            moves.sort_unstable();
+            let own = moves.iter().enumerate().filter(|(_, (_, of))| *of == id);
+            (workload.to_owned(), own.map(|(place, _)| place).collect())
+        };
+        moves.into_iter().map(places).collect()
     }
 
     fn poll_watch(&mut self, now: Instant) -> Option<ReportCommand> {

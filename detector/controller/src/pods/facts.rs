@@ -1,9 +1,11 @@
 //! The list of a failed node's pods, and the survey of what else decides about them. Each list starts a new survey.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::cache::Fresh;
 use crate::context::Context;
+use crate::decide::owner;
 use crate::decide::policy::NamespacePolicy;
 use crate::decide::survey::Survey;
 use crate::task::{Incident, Moment};
@@ -80,7 +82,17 @@ impl PodFacts {
                 age: ANSWER_VALID,
                 of,
             };
+            // The Deployment's name follows from that of its ReplicaSet. So both are read at once, which saves a round trip.
+            let deployments: BTreeMap<Read, Read> = self
+                .survey
+                .all_pods()
+                .iter()
+                .filter_map(owner::likely_reads)
+                .collect();
             self.survey.advance(|read| {
+                if let Some(deployment) = deployments.get(read) {
+                    context.read(deployment, fresh, BLOCKS, incident);
+                }
                 context
                     .read(read, fresh, BLOCKS, incident)
                     .map(|reading| reading.outcome.clone())

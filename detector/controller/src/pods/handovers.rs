@@ -14,6 +14,7 @@ use crate::cache::Fresh;
 use crate::confirmation::Confirmation;
 use crate::context::Context;
 use crate::decide::owner::PodOwner;
+use crate::ledger::budget;
 use crate::pods::facts::ANSWER_VALID;
 use crate::pods::handover_steps::{
     NextStep, NodeState, is_outdated, last_outcome, next_after_recovery, state_of,
@@ -22,7 +23,7 @@ use crate::pods::siblings::{LabelledPods, Siblings};
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Event, Write};
-use crate::schedule::{CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
+use crate::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
 use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
@@ -76,6 +77,8 @@ pub(crate) struct Handovers {
     by_set: LabelledPods,
     /// The nodes to check again.
     dirty: BTreeSet<String>,
+    /// The nodes whose pods are being deleted, and since when. They share a budget, like those in the ledger.
+    deleting: BTreeMap<String, Instant>,
     /// When all nodes are checked.
     check_at: Instant,
 }
@@ -125,9 +128,15 @@ impl Handovers {
         if checks_all {
             self.check_at = context.now + CHECK_INTERVAL;
         }
+        self.deleting
+            .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
         self.by_node.retain(|name, node| {
             if checks_all || dirty.contains(name) || context.now >= node.timer {
-                node.advance(name, &self.by_set, context);
+                let has_place = self.deleting.contains_key(name)
+                    || self.deleting.len() < budget::limit(context.size.members);
+                if node.advance(name, &self.by_set, has_place, context) {
+                    self.deleting.entry(name.clone()).or_insert(context.now);
+                }
                 node.timer = context.take_timer();
             }
             !node.pods.is_empty() || !node.returns.is_empty()
@@ -139,7 +148,8 @@ impl Handovers {
 }
 
 impl NodeHandovers {
-    fn advance(&mut self, name: &str, by_set: &LabelledPods, context: &mut Context) {
+    /// Does what is due, but deletes pods only with `has_place`. Returns whether it uses that place.
+    fn advance(&mut self, name: &str, by_set: &LabelledPods, has_place: bool, context: &mut Context) -> bool {
         if self
             .subject
             .is_none_or(|subject| context.nodes.get(subject).is_none())
@@ -157,13 +167,15 @@ impl NodeHandovers {
         self.observe_confirmation(context);
         self.read_owners(context);
         self.update_next_steps(subject, by_set, context);
+        let mut is_deleting = false;
         if context.is_dry_run() {
             self.report_waiting_pods(name, context);
         } else {
             self.give_back(by_set, context);
-            self.delete(context);
+            is_deleting = has_place && self.delete(context);
         }
         self.report_returns(name, context);
+        is_deleting
     }
 
     fn observe_confirmation(&mut self, context: &mut Context) {
@@ -318,6 +330,12 @@ impl NodeHandovers {
     fn give_back(&mut self, by_set: &LabelledPods, context: &mut Context) {
         for (pod, step) in self.due(context) {
             let incident = self.incident(&pod, context);
+            // The ReplicaSet would delete the replacements while the node falls silent again.
+            if matches!(step, NextStep::GiveBack(_))
+                && !context.reached(context.verdict_expected_until(incident.subject))
+            {
+                continue;
+            }
             let change = match step {
                 NextStep::GiveBack(CostChange::Keep) => self
                     .siblings
@@ -376,13 +394,13 @@ impl NodeHandovers {
         mark.written_pod().filter(|_| !is_used).cloned()
     }
 
-    /// Marks the pods once more, waits for a confirmation, and deletes them.
-    fn delete(&mut self, context: &mut Context) {
+    /// Marks the pods once more, waits for a confirmation, and deletes them. Returns whether it is at work.
+    fn delete(&mut self, context: &mut Context) -> bool {
         let mut doomed = self.due(context);
         doomed.retain(|(_, step)| *step == NextStep::Delete);
         let Some((first, _)) = doomed.first() else {
             self.confirmation = None;
-            return;
+            return false;
         };
         let incident = self.incident(first, context);
         let is_given_up = |since: Instant| context.now.since(since) >= CONFIRMATION_GIVEN_UP;
@@ -390,7 +408,11 @@ impl NodeHandovers {
             context.hold_of(incident.subject).is_some() || context.is_dry_run_on(incident.subject);
         if is_left_alone || self.unconfirmed_since.is_some_and(is_given_up) {
             // Kubernetes deletes these pods later.
-            return;
+            return false;
+        }
+        if !context.may_delete(incident.subject) {
+            self.confirmation = None;
+            return false;
         }
         let mut marked = Vec::new();
         for (pod, _) in &doomed {
@@ -400,20 +422,20 @@ impl NodeHandovers {
             }
         }
         if context.queue.is_writing(context.task(&incident), &KINDS) {
-            return;
+            return true;
         }
         let confirmation = self
             .confirmation
             .get_or_insert(Confirmation::new(WriteKind::Delete));
-        let may_start = !context.is_quorum_reduced(incident.subject);
-        let Some(not_after) = confirmation.step(may_start, &incident, context) else {
-            return;
+        let Some(not_after) = confirmation.step(true, &incident, context) else {
+            return true;
         };
         self.confirmation = None;
         let may_be_late = context.has_kubernetes_noticed(incident.subject, self.state.1);
         for pod in marked {
             writes::delete(&pod, may_be_late, not_after, &incident, context);
         }
+        true
     }
 
     /// Raises an alarm about pods that wait for a steward that may write.

@@ -21,6 +21,8 @@ use std::time::Duration;
 use crate::api::RequiredVerdict;
 use crate::context::Context;
 use crate::decide::action::{DeleteWait, PodAction, StayReason};
+use crate::decide::candidates::Fit;
+use crate::decide::owner::PodOwner;
 use crate::decide::{moves, policy};
 use crate::failure::FailedNode;
 use crate::incident::Step;
@@ -30,6 +32,7 @@ use crate::pods::work::{Offer, PodWork, Write};
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event};
 use crate::schedule::{self, BUDGET_KEPT};
+use crate::stores::stragglers::HANDOVERS_WAIT;
 use crate::stores::webhooks::NeededWebhook;
 use crate::suspects;
 use crate::task::Moment;
@@ -51,6 +54,10 @@ const WEBHOOK_WAIT: Duration = Duration::from_secs(30);
 /// server's connections to the dead one. It only delays pods that would silently miss a mutation.
 const CONNECTIONS_END: Duration = Duration::from_millis(200);
 
+/// A node without a place in the budget hands over no pod for this time after another one has died apart from it. The fault
+/// may be rolling from host to host.
+const ROLLING_WAIT: Duration = Duration::from_secs(2);
+
 /// The pods of one node, and this steward's work on them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodePods {
@@ -68,6 +75,8 @@ pub(crate) struct NodePods {
     retries: u32,
     /// When the work on the pods of the dead node began.
     started_at: Option<Instant>,
+    /// When the node first had a place in the budget.
+    placed_at: Option<Instant>,
     /// When the API server last accepted a handover.
     handed_over_at: Instant,
     /// When each pod first had its result or only waited, and the number of [`LATE_PODS`] that were listed since.
@@ -104,6 +113,7 @@ impl NodePods {
         if self.list.is_some() {
             self.facts.forget_list();
             (self.retry_at, self.started_at) = (Some(now), None);
+            self.placed_at = None;
         }
     }
 
@@ -132,10 +142,31 @@ impl NodePods {
         node: &mut FailedNode,
         context: &mut Context,
     ) {
-        let has_budget = context.ledger.has_death_budget(node.incident.subject);
-        if node.is_dead() && has_budget && self.started_at.is_none() {
+        let subject = node.incident.subject;
+        let is_entered = context
+            .ledger
+            .get(subject)
+            .is_some_and(|entry| entry.progress >= Progress::Condemned && !entry.deaf);
+        if node.is_dead()
+            && is_entered
+            && self.started_at.is_none()
+            && context.reached(
+                context
+                    .stragglers
+                    .handovers
+                    .min(node.stragglers_end(HANDOVERS_WAIT, context)),
+            )
+        {
             self.started_at = Some(context.now);
             node.progress = node.progress.max(Progress::Tainted);
+        }
+        if self.started_at.is_some() && self.placed_at.is_none() && context.ledger.has_death_budget(subject) {
+            // A turn has the same length for a node that has waited for it.
+            (self.placed_at, self.settled) = (Some(context.now), None);
+            if self.list.is_some() && !self.facts.has_fresh_list(context.now) {
+                self.facts.forget_list();
+                self.retry_at = Some(context.now);
+            }
         }
         let is_dead = node.is_dead() && self.started_at.is_some();
         if self.is_finished || !(is_dead || node.verdict() == Some(Verdict::Deaf)) {
@@ -143,7 +174,7 @@ impl NodePods {
         }
         self.take_in_list(node, context);
         self.decide(is_dead, node, context);
-        let is_replacing = is_dead && has_budget && self.has_replacements_due(node, context);
+        let is_replacing = is_dead && self.has_replacements_due(node, context);
         if is_replacing && !self.is_list_valid(context.now) {
             self.retry_at.get_or_insert(context.now);
         } else if is_replacing {
@@ -255,7 +286,7 @@ impl NodePods {
             } else if let Some(PodAction::Delete(reason)) = &work.action
                 // The row of a refused handover has the more useful reason.
                 && work.offer != Offer::Refused
-                && let Some(text) = reason.wait().text()
+                && let Some(text) = (!context.outage.is_small()).then_some(DeleteWait::IN_STORM).or(reason.wait().text())
                 && !std::mem::replace(&mut work.is_wait_reported, true)
             {
                 record_stay(work, text, node, context);
@@ -290,21 +321,26 @@ impl NodePods {
         !work.serves_webhook && webhooks.iter().any(matches)
     }
 
-    /// Positions of the pods whose handover is due.
+    /// Positions of the pods whose handover is due. Beyond a third, an earlier verdict also waits for the kubelets.
     fn due_handovers(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
+        let subject = node.incident.subject;
+        if context.outage.holds(subject) && !context.outage.gone.contains_key(&subject) {
+            return Vec::new();
+        }
         self.due(PodWork::needs_handover, node, context)
     }
 
     /// Positions of the pods that are deleted if a confirmation finds the node dead now.
     fn due_deletes(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
-        if context.is_quorum_reduced(node.incident.subject) {
-            return Vec::new();
-        }
-        self.due(
+        let mut due = self.due(
             |work| work.needs_delete() && context.reached(delete_due(work, node, context)),
             node,
             context,
-        )
+        );
+        if !due.is_empty() && !context.may_delete(node.incident.subject) {
+            due.clear();
+        }
+        due
     }
 
     fn due(&self, is_due: impl Fn(&PodWork) -> bool, node: &FailedNode, context: &Context) -> Vec<usize> {
@@ -325,11 +361,52 @@ impl NodePods {
         !self.due_handovers(node, context).is_empty() || !self.due_deletes(node, context).is_empty()
     }
 
+    /// Whether the node has work that only a place in the budget allows: handovers that the pace has left, deletes, or the
+    /// forced move.
+    pub(crate) fn needs_place(&self, node: &FailedNode, context: &Context) -> bool {
+        let is_started = self.started_at.is_some() && !self.is_finished;
+        let may_force = awaits_forced_move(node, context) && context.outage.is_small();
+        is_started && (may_force || self.has_replacements_due(node, context))
+    }
+
+    /// Sends the handovers that are due. Without a place in the budget, they follow the pace of the cluster.
     fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
-        for position in self.due_handovers(node, context) {
+        let (subject, due) = (node.incident.subject, self.due_handovers(node, context));
+        let has_place = context.ledger.has_death_budget(subject);
+        if due.is_empty() || !(has_place || (context.handles_groups() && !is_rolling(node, context))) {
+            return;
+        }
+        // A dry run causes no replacement, so it neither waits for one nor lets others wait.
+        let is_real = !context.is_dry_run_on(subject);
+        let last = if has_place {
+            BTreeSet::new()
+        } else {
+            context.last_endpoints(&node.incident.node).pods
+        };
+        for position in due {
             if let Some(work) = self.pods.get_mut(position)
                 && let Some(PodAction::HandOver(deployment)) = &work.action
             {
+                // A replacement that may have no node, as with a hard spread over zones, says nothing about the others.
+                let fit = context
+                    .candidates(subject)
+                    .map(|candidates| moves::fit(&work.pod, &self.facts.survey, candidates));
+                if let Some(PodOwner::Known(set, _)) = self.facts.survey.owner(&work.pod)
+                    && is_real
+                    && fit == Some(Fit::OtherNode)
+                {
+                    let is_urgent = work.serves_webhook || last.contains(&work.pod.id.uid);
+                    if !has_place
+                        && !context
+                            .pace
+                            .has_room(is_urgent, context.size.members, context.now)
+                    {
+                        continue;
+                    }
+                    context
+                        .pace
+                        .note_handover(&work.pod, set.replicas as usize, context.now);
+                }
                 suspects::note_move(&work.pod, node, context);
                 writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
                 (work.replace, work.offer) = (Write::Sent(context.now), Offer::Sent);
@@ -466,7 +543,10 @@ impl NodePods {
             return;
         }
         node.progress = node.progress.max(Progress::Deleted);
-        if self.late_list_at().is_none() && self.pods.iter().all(PodWork::is_finished) {
+        if self.late_list_at().is_none()
+            && !awaits_forced_move(node, context)
+            && self.pods.iter().all(PodWork::is_finished)
+        {
             self.is_finished = true;
             node.progress = node.progress.max(Progress::Done);
             context.record(&node.incident, Step::Closed);
@@ -488,7 +568,7 @@ impl NodePods {
 
     /// Until when the node keeps its place in the budget, even if no write is due.
     fn budget_kept_until(&self) -> Option<Instant> {
-        let settled_at = self.settled.map(|(since, _)| since);
+        let settled_at = self.settled.map(|(since, _)| since).max(self.placed_at);
         self.started_at
             .map(|started_at| started_at.max(settled_at.unwrap_or_default()) + BUDGET_KEPT)
     }
@@ -581,6 +661,32 @@ impl NodePods {
             (_, End::Conflict | End::Failed) => work.replace = Write::Failed,
         }
     }
+}
+
+/// Whether the forced move is on, and waits for the node's first place in the budget.
+fn awaits_forced_move(node: &FailedNode, context: &Context) -> bool {
+    let entry = context.ledger.get(node.incident.subject);
+    context.config.settings.force.is_some() && entry.is_some_and(|entry| entry.awaits_turn)
+}
+
+/// Whether another node has just died, and not together with this one.
+fn is_rolling(node: &FailedNode, context: &Context) -> bool {
+    let together = context.config.profile.settling_time() * 3;
+    let is_apart = |at: Instant| at.since(node.failed_at).max(node.failed_at.since(at)) > together;
+    let is_dead = |member| {
+        context
+            .verdicts
+            .get(member)
+            .is_some_and(|(_, verdict)| verdict == Verdict::Dead)
+    };
+    let others = context
+        .suspected
+        .iter()
+        .filter(|&&(member, at)| is_apart(at) && is_dead(member));
+    others
+        .map(|&(_, at)| at)
+        .max()
+        .is_some_and(|at| !context.reached(at + ROLLING_WAIT))
 }
 
 /// Records why a pod gets no replacement, or none yet.

@@ -11,6 +11,7 @@ mod tests;
 mod write;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::once;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::api::{Command, Precondition, Request, RequestId};
@@ -43,6 +44,8 @@ pub(crate) enum Purpose {
         object: String,
         pod: Option<PodRef>,
         event: Option<Box<Event>>,
+        /// See [`Write::also_for`].
+        others: Vec<Incident>,
     },
     /// The ledger keeps its own queue, as one write has the changes of many nodes.
     Ledger(LedgerCall),
@@ -56,6 +59,14 @@ impl Purpose {
             Self::Write { kind, .. } => Some(*kind),
             Self::Event => Some(WriteKind::Event),
             Self::Read(..) | Self::Ledger(_) => None,
+        }
+    }
+
+    /// The incidents that share the call with its sender.
+    pub(crate) fn others(&self) -> &[Incident] {
+        match self {
+            Self::Write { others, .. } => others,
+            Self::Read(..) | Self::Ledger(_) | Self::Event => &[],
         }
     }
 
@@ -76,7 +87,7 @@ pub(crate) struct Pending {
     pub(crate) purpose: Purpose,
     /// Name of the object, for logs.
     name: String,
-    sent_at: Instant,
+    pub(crate) sent_at: Instant,
     is_cancelled: bool,
 }
 
@@ -143,7 +154,9 @@ impl Queue {
                 object: name.clone(),
                 enforced: !is_dry_run,
             };
-            self.record(incident, step, now);
+            for incident in once(incident).chain(purpose.others()) {
+                self.record(incident, step.clone(), now);
+            }
         }
         let request = Request {
             id,
@@ -190,12 +203,14 @@ impl Queue {
         if now < due {
             return Some(due);
         }
+        let tasks: Vec<Task> = task.and_for(&write.others).collect();
         let purpose = Purpose::Write {
             task,
             kind,
             object: object.clone(),
             pod: write.call.pod().cloned(),
             event: write.event.map(Box::new),
+            others: write.others,
         };
         self.send(
             incident,
@@ -204,8 +219,10 @@ impl Queue {
             is_dry_run,
             now,
         );
-        let attempts = self.writes.entry((task, kind)).or_default().entry(object);
-        attempts.or_default().in_flight = Some(self.last_call);
+        for task in tasks {
+            let attempts = self.writes.entry((task, kind)).or_default().entry(object.clone());
+            attempts.or_default().in_flight = Some(self.last_call);
+        }
         None
     }
 
@@ -316,15 +333,19 @@ impl Queue {
             object,
             pod,
             event,
+            others,
         } = &mut pending.purpose
         {
             let (kind, end) = (*kind, End::of(*kind, outcome));
             event.take_if(|_| pending.is_cancelled || end != End::Done);
-            let attempts = self
-                .writes
-                .get_mut(&(*task, kind))
-                .and_then(|writes| writes.get_mut(object));
-            if let Some(attempts) = attempts.filter(|attempts| attempts.in_flight == Some(id)) {
+            for task in task.and_for(others) {
+                let attempts = self
+                    .writes
+                    .get_mut(&(task, kind))
+                    .and_then(|writes| writes.get_mut(object));
+                let Some(attempts) = attempts.filter(|attempts| attempts.in_flight == Some(id)) else {
+                    continue;
+                };
                 let pause = attempts.counts.pause_after(kind, end);
                 attempts.in_flight = None;
                 attempts.last = Some(Ended {
@@ -349,32 +370,37 @@ impl Queue {
             Outcome::Refused(reason) | Outcome::GaveUp(reason) => Some(CallEnd::Failed(reason.clone())),
             Outcome::Stale => (tries > 0).then(|| CallEnd::Failed(NO_ANSWER.to_owned())),
         };
-        let is_repetition = call.purpose.blocks().zip(end).is_some_and(|(write, end)| {
-            self.stalls
-                .note(&call.incident, (write, &call.name), end, (call.sent_at, now))
-        });
+        let incidents = || once(&call.incident).chain(call.purpose.others());
+        let mut is_repetition = false;
+        if let Some((write, end)) = call.purpose.blocks().zip(end) {
+            for incident in incidents() {
+                is_repetition |=
+                    self.stalls
+                        .note(incident, (write, &call.name), end.clone(), (call.sent_at, now));
+            }
+        }
         let Some(write) = call.purpose.write_kind() else {
             return;
         };
-        let object = call.name.clone();
-        let reason = match outcome {
-            Outcome::Done(_) => {
-                return self.record(&call.incident, Step::Written { write, object, tries }, now);
-            }
-            _ if call.is_cancelled => CANCELLED.to_owned(),
-            // The API server may have executed a try, so the record must not say that there was none.
-            Outcome::Stale if tries > 0 => NO_ANSWER.to_owned(),
-            other => other.describe(),
+        let failed = |reason| Step::Failed {
+            write,
+            object: call.name.clone(),
+            reason,
         };
-        self.record(
-            &call.incident,
-            Step::Failed {
+        let step = match outcome {
+            Outcome::Done(_) => Step::Written {
                 write,
-                object,
-                reason,
+                object: call.name.clone(),
+                tries,
             },
-            now,
-        );
+            _ if call.is_cancelled => failed(CANCELLED.to_owned()),
+            // The API server may have executed a try, so the record must not say that there was none.
+            Outcome::Stale if tries > 0 => failed(NO_ANSWER.to_owned()),
+            other => failed(other.describe()),
+        };
+        for incident in incidents() {
+            self.record(incident, step.clone(), now);
+        }
         if let Outcome::GaveUp(reason) | Outcome::Refused(reason) = outcome
             && !is_repetition
         {

@@ -2,7 +2,7 @@
 
 use crate::api::Precondition;
 use crate::queue::retry::End;
-use crate::task::Moment;
+use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::{EventObject, Pod, PodRef};
@@ -17,6 +17,7 @@ pub(crate) struct Write {
     pub(super) precondition: Option<Precondition>,
     pub(super) list: Option<Moment>,
     pub(super) event: Option<Event>,
+    pub(super) others: Vec<Incident>,
 }
 
 impl Write {
@@ -27,6 +28,7 @@ impl Write {
             precondition: None,
             list: None,
             event: None,
+            others: Vec::new(),
         }
     }
 
@@ -45,6 +47,12 @@ impl Write {
     /// This Event is created when the write has succeeded.
     pub(crate) fn then(mut self, event: impl Into<Option<Event>>) -> Self {
         self.event = event.into();
+        self
+    }
+
+    /// It also counts as the write of the same rule for these incidents. Each of them can cancel it.
+    pub(crate) fn also_for(mut self, others: Vec<Incident>) -> Self {
+        self.others = others;
         self
     }
 

@@ -147,6 +147,7 @@ impl Rehearser {
             JudgeEvent::Changed { verdict, .. } if verdict.needs_remediation() => QUIET_AFTER_VERDICT,
             JudgeEvent::Changed { .. }
             | JudgeEvent::Held { .. }
+            | JudgeEvent::Outage { .. }
             | JudgeEvent::ConfirmationResult { .. }
             | JudgeEvent::GateProven { .. }
             | JudgeEvent::HealthyRounds { .. } => return,

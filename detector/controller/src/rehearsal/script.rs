@@ -133,14 +133,14 @@ fn taint(node: &Node) -> Trial {
 
 /// The patch of the ready endpoints of these pods (UIDs). None: the slice has none.
 fn slice_patch(slice: &EndpointSlice, node: &str, pods: &BTreeSet<&str>) -> Option<Trial> {
-    let positions: Vec<usize> = (slice.endpoints.iter().enumerate())
+    let endpoints: BTreeMap<usize, String> = (slice.endpoints.iter().enumerate())
         .filter_map(|(position, endpoint)| {
             let endpoint = endpoint.as_ref()?;
             (endpoint.ready && endpoint.node == node && pods.contains(endpoint.pod.as_deref()?))
-                .then_some(position)
+                .then(|| (position, node.to_owned()))
         })
         .collect();
-    (!positions.is_empty()).then(|| Trial {
+    (!endpoints.is_empty()).then(|| Trial {
         write: Write::Slice,
         namespace: slice.namespace.clone(),
         name: slice.name.clone(),
@@ -148,8 +148,7 @@ fn slice_patch(slice: &EndpointSlice, node: &str, pods: &BTreeSet<&str>) -> Opti
         call: Call::Slice {
             namespace: slice.namespace.clone(),
             name: slice.name.clone(),
-            node: node.to_owned(),
-            positions,
+            endpoints,
             with_serving: true,
         },
     })

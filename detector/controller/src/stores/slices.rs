@@ -73,7 +73,7 @@ impl SliceIndex {
     }
 
     /// Notes that a dry run has set these positions to not ready.
-    pub(crate) fn note_dry_run(&mut self, slice: &SliceKey, positions: &[usize]) {
+    pub(crate) fn note_dry_run(&mut self, slice: &SliceKey, positions: impl IntoIterator<Item = usize>) {
         self.dry_run_positions
             .entry(slice.clone())
             .or_default()
@@ -311,7 +311,7 @@ mod tests {
     fn dry_run_patch_counts_until_the_slice_changes() {
         let mut index = SliceIndex::default();
         index.insert(slice("s", &[("a", "p", true), ("a", "r", true)]));
-        index.note_dry_run(&("d".into(), "s".into()), &[0]);
+        index.note_dry_run(&("d".into(), "s".into()), [0]);
         assert_eq!(ready(&index, "a", &[]), [("s".to_owned(), vec![1])]);
         index.insert(slice("s", &[("a", "p", true)]));
         assert_eq!(ready(&index, "a", &[]), [("s".to_owned(), vec![0])]);

@@ -19,18 +19,15 @@ use detector_k8s::objects::Pod;
 /// A move that is repeated for a while changes its visit only this often.
 const MOVE_RESOLUTION_MS: u64 = 60_000;
 
-/// The label by which a Deployment tells its ReplicaSets apart. It is also the end of their names.
-const TEMPLATE_HASH: &str = "pod-template-hash";
-
 /// The workload of a pod. None: the rule does not apply to it. A Deployment is one workload through all its rollouts.
 fn workload_of(pod: &Pod) -> Option<String> {
     // Stewards are unprivileged, and the cluster needs them most when its hosts die.
     let is_exempt = pod.is_never_suspect || pod.id.namespace == names::NAMESPACE;
     let is_movable = !pod.finished && !policy::belongs_to_node(pod);
     let owner = pod.own_controller().filter(|_| is_movable && !is_exempt)?;
-    let hash = pod.labels.get(TEMPLATE_HASH).filter(|_| owner.is_replica_set());
-    let deployment = hash.and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-'));
-    let (kind, name) = deployment.map_or((&*owner.kind, &*owner.name), |name| ("Deployment", name));
+    let (kind, name) = pod
+        .deployment_name()
+        .map_or((&*owner.kind, &*owner.name), |name| ("Deployment", name));
     Some(format!(
         "{} {}/{}",
         plain(kind),

@@ -93,7 +93,9 @@ impl RemediationHarness {
                 ..
             } if *resource_version == self.api.ledger.resource_version => self.check_budget(ledger),
             Call::Taints { node, taints, .. } => self.check_taints(node, taints),
-            Call::Slice { node, .. } => self.assert_listed(node, "slice"),
+            Call::Slice { endpoints, .. } => endpoints
+                .values()
+                .for_each(|node| self.assert_listed(node, "slice")),
             Call::Mark { pod, .. } if let Some(pod) = find(pod) => {
                 self.assert_listed(&pod.node, "mark");
                 self.assert_tainted(pod, "marked");
@@ -132,7 +134,10 @@ impl RemediationHarness {
         let old = self.api.nodes.get(name).map_or(&[][..], |node| &node.taints);
         let adds = |own| has(taints, own) && !has(old, own);
         if adds(OwnTaint::Dead) {
-            self.assert_listed(name, "taint");
+            // That of a dead node is sent together with its entry, which may fail or arrive later.
+            if !self.silent.contains(&id(name)) {
+                self.assert_listed(name, "taint");
+            }
         }
         if adds(OwnTaint::Degraded) {
             // At most a tenth of the nodes have this taint, but at least one may.
@@ -173,7 +178,7 @@ impl RemediationHarness {
         );
     }
 
-    /// The remediation of a node writes nothing before the node is in the ledger.
+    /// The remediation of a node writes nothing but the taint before the node is in the ledger.
     fn assert_listed(&self, node: &str, what: &str) {
         assert!(
             self.entries().iter().any(|entry| entry.node == node),

@@ -6,9 +6,10 @@ use crate::api::ApiEvent;
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
+use detector_k8s::objects::OwnTaint;
 
 #[test]
-fn second_death_waits_until_the_budget_is_free() {
+fn deletes_of_a_second_death_wait_until_the_budget_is_free() {
     let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
     harness.run(ms(100));
     harness.kill_node("n0");
@@ -18,13 +19,13 @@ fn second_death_waits_until_the_budget_is_free() {
         (harness.terminating("n0").len(), harness.terminating("n1").len()),
         (2, 0)
     );
-    assert!(!harness.api.nodes["n1"].is_tainted());
+    assert!(harness.api.nodes["n1"].is_tainted() && harness.api.pods["uid-n1-web-a"].marked);
     assert!(held(&harness).contains(&Hold::Budget));
     harness.run(ms(12_000));
     assert_eq!(
         harness.terminating("n1").len(),
         2,
-        "its remediation starts when the budget is free"
+        "its deletes start when the budget is free"
     );
 }
 
@@ -36,22 +37,16 @@ fn remediation_of_a_tenth_needs_few_ledger_writes() {
         harness.verdict(&format!("n{n}"), Verdict::Dead, None);
     }
     harness.run(ms(1_500));
-    let tainted = harness
-        .api
-        .nodes
-        .values()
-        .filter(|node| node.is_tainted())
-        .count();
-    assert_eq!(tainted, 6, "a tenth of sixty");
+    let with_deletes = |harness: &RemediationHarness| {
+        (0..8)
+            .filter(|n| !harness.terminating(&format!("n{n}")).is_empty())
+            .count()
+    };
+    assert_eq!(harness.tainted(OwnTaint::Dead).len(), 8);
+    assert_eq!(with_deletes(&harness), 6, "a tenth of sixty");
     assert!(harness.count("ledger") < 20, "{}", harness.count("ledger"));
     harness.run(ms(20_000));
-    let tainted = harness
-        .api
-        .nodes
-        .values()
-        .filter(|node| node.is_tainted())
-        .count();
-    assert_eq!(tainted, 8);
+    assert_eq!(with_deletes(&harness), 8);
 }
 
 #[test]
@@ -140,11 +135,12 @@ fn pods_are_listed_again_after_a_wait_for_the_budget() {
     harness.kill_node("n0");
     harness.kill_node("n1");
     harness.run(ms(3_000));
-    assert!(!harness.api.nodes["n1"].is_tainted());
+    assert_eq!(harness.terminating("n1").len(), 0);
     harness.add_pod("n1", "meanwhile", "ReplicaSet");
     harness.run(ms(3_500));
-    assert!(
-        harness.api.pods["uid-n1-meanwhile"].marked,
-        "marked together with the first pods, not later"
+    assert_eq!(
+        harness.terminating("n1").len(),
+        3,
+        "deleted together with the first pods, not later"
     );
 }

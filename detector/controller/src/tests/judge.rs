@@ -123,6 +123,7 @@ impl RemediationHarness {
             JudgeRequest::ProveGate { .. }
             | JudgeRequest::SendGateNotices(_)
             | JudgeRequest::InRemediation(_)
+            | JudgeRequest::Gone(_)
             | JudgeRequest::Lost(_)
             | JudgeRequest::SharedIdentity(_)
             | JudgeRequest::SendStuckPods { .. }

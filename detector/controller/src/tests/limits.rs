@@ -122,7 +122,7 @@ fn missing_ledger_stops_all_writes_and_raises_an_alarm() {
 /// The steward tries again every second.
 #[test]
 fn refused_ledger_call_raises_one_alarm_for_each_reason() {
-    let count_alarms = |faults: [fn(&Call, usize) -> Option<Outcome>; 2]| {
+    let count_alarms = |faults: [fn(&Call, usize) -> Option<Outcome>; 2], written: &[&str]| {
         let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
         harness.fault = faults[0];
         harness.run(ms(100));
@@ -130,20 +130,25 @@ fn refused_ledger_call_raises_one_alarm_for_each_reason() {
         faults.map(|fault| {
             harness.fault = fault;
             harness.run(ms(10_000));
-            assert_eq!(harness.kinds(), [""; 0]);
+            assert_eq!(harness.kinds(), written);
             let alarms = harness.stewards[0].alarms.iter();
             alarms
                 .filter(|alarm| !alarm.contains("makes no progress"))
                 .count()
         })
     };
-    let reads = count_alarms([
-        |call, _| matches!(call, Call::Read(Read::Ledger)).then(|| Outcome::Refused("no".into())),
-        |call, _| matches!(call, Call::Read(Read::Ledger)).then(|| Outcome::Refused("never".into())),
-    ]);
+    let reads = count_alarms(
+        [
+            |call, _| matches!(call, Call::Read(Read::Ledger)).then(|| Outcome::Refused("no".into())),
+            |call, _| matches!(call, Call::Read(Read::Ledger)).then(|| Outcome::Refused("never".into())),
+        ],
+        &[],
+    );
     assert_eq!(reads, [1, 2]);
     let writes = count_alarms(
         [|call, _| matches!(call, Call::Ledger { .. }).then(|| Outcome::Refused("no".into())); 2],
+        // It is sent together with the first entry.
+        &["taint"],
     );
     assert_eq!(writes, [1, 1]);
 }
@@ -276,7 +281,7 @@ fn many_suspicions_do_not_list_pods_of_the_whole_cluster() {
     harness.latency = ms(10_000);
     harness.run(ms(5));
     let busy = harness.stewards[0].remediator.remediations.count_open_lists();
-    assert_eq!(busy, 6, "a tenth of sixty");
+    assert_eq!(busy, 20, "a third of sixty");
 }
 
 #[test]

@@ -23,6 +23,7 @@ use detector_k8s::objects::{
 };
 use detector_k8s::read::Answer;
 use detector_k8s::reply::Outcome;
+use detector_k8s::tries::Latency;
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -35,8 +36,8 @@ pub(super) enum Post {
     Judgement(JudgeEvent),
     /// A call of the steward arrives at the API server, after this number of failed tries.
     Arrive(Request, u32),
-    /// A slow API server executes such a call.
-    Execute(Request, u32),
+    /// A slow API server executes such a call, which has taken this time.
+    Execute(Request, u32, Duration),
     /// The API server executes a call whose sender has hung up.
     ExecuteLate(Call),
 }
@@ -49,6 +50,7 @@ pub(super) struct Steward {
     pub(super) alarms: Vec<String>,
     pub(super) dry_runs: Vec<(Duration, Call)>,
     pub(super) asks: Vec<JudgeRequest>,
+    latency: Latency,
 }
 
 pub(super) struct RemediationHarness {
@@ -84,7 +86,11 @@ pub(super) struct RemediationHarness {
     pub(super) rebalances: bool,
     /// The Leases that the next stewards may release.
     pub(super) release_leases: Vec<LeaseName>,
-    /// The options of the forced move for the next stewards. Those without any are of an older version.
+    /// Whether the next stewards are of an older version.
+    pub(super) is_released: bool,
+    /// The option `hold-storms` of the next stewards.
+    pub(super) holds_storms: bool,
+    /// The options of the forced move for the next stewards.
     pub(super) force: Option<Force>,
     /// Nodes that only this steward observes, as it has other options than the rest.
     pub(super) observed_by: BTreeSet<(usize, String)>,
@@ -131,6 +137,8 @@ impl RemediationHarness {
             latency: ms(5),
             rebalances: false,
             release_leases: Vec::new(),
+            is_released: false,
+            holds_storms: false,
             force: None,
             observed_by: BTreeSet::new(),
             mode,
@@ -322,9 +330,10 @@ impl RemediationHarness {
     /// Starts a new steward. Its watches show the current objects.
     pub(super) fn add_steward(&mut self) -> usize {
         let n = self.stewards.len();
-        let id = match self.force {
-            Some(_) => MemberId((n as u64 + 1) << 32).keeping_fences(),
-            None => MemberId(n as u64 + 1),
+        let id = if self.is_released {
+            MemberId(n as u64 + 1)
+        } else {
+            MemberId((n as u64 + 1) << 32).with_marks()
         };
         let config = Config {
             own: id,
@@ -333,6 +342,7 @@ impl RemediationHarness {
             settings: Settings {
                 mode: self.mode,
                 rebalances: self.rebalances,
+                holds_storms: self.holds_storms,
                 release_leases: self.release_leases.clone(),
                 force: self.force.clone(),
                 end_connections_after: Some(Duration::from_secs(10)),
@@ -348,6 +358,7 @@ impl RemediationHarness {
             alarms: Vec::new(),
             dry_runs: Vec::new(),
             asks: Vec::new(),
+            latency: Latency::default(),
         });
         let roster = self.roster();
         for steward in &mut self.stewards {
@@ -430,7 +441,10 @@ impl RemediationHarness {
                 self.with(to, |remedy, now| remedy.handle_judge_event(&event, now));
             }
             Post::Arrive(request, tried) => self.handle_arrival(to, request, tried),
-            Post::Execute(request, tried) => self.execute(to, &request, tried),
+            Post::Execute(request, tried, took) => {
+                self.stewards[to].latency.note(took, self.now);
+                self.execute(to, &request, tried);
+            }
             Post::ExecuteLate(call) => drop(self.carry_out(to, &call)),
         }
     }
@@ -470,10 +484,10 @@ impl RemediationHarness {
     fn cancel(&mut self, n: usize, id: RequestId) {
         let is_its_try = |_: &_, (to, post): &mut (usize, Post)| {
             *to == n
-                && matches!(post, Post::Arrive(request, _) | Post::Execute(request, _) if request.id == id)
+                && matches!(post, Post::Arrive(request, _) | Post::Execute(request, ..) if request.id == id)
         };
         let cancelled = self.posts.extract_if(.., is_its_try).next();
-        if let Some((_, (_, Post::Arrive(request, tried) | Post::Execute(request, tried)))) = cancelled {
+        if let Some((_, (_, Post::Arrive(request, tried) | Post::Execute(request, tried, _)))) = cancelled {
             self.answer(n, &request, tried, Outcome::Stale, Duration::ZERO);
         }
     }
@@ -493,13 +507,14 @@ impl RemediationHarness {
         self.tries.push((self.now - START, n, call.clone()));
         let scripted = (self.fault)(call, self.writes.len()).map(Effect::Answer);
         let effect = scripted.as_ref().or(self.api.faults.effect(&Access::of(call)));
-        let Try { takes, end, late } = Try::new(call, tried, effect, self.posted);
+        let Try { takes, end, late } =
+            Try::new(call, tried, steward.latency.at(self.now), effect, self.posted);
         if let Some(late) = late {
             self.post(n, late, Post::ExecuteLate(request.call.clone()));
         }
         match end {
             TryEnd::Execute if takes.is_zero() => self.execute(n, &request, tried),
-            TryEnd::Execute => self.post(n, takes, Post::Execute(request, tried)),
+            TryEnd::Execute => self.post(n, takes, Post::Execute(request, tried, takes)),
             TryEnd::Answer(outcome) => self.answer(n, &request, tried, outcome, takes),
             TryEnd::Again => self.post(n, takes + self.latency, Post::Arrive(request, tried + 1)),
         }

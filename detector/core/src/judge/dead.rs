@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::identity::MemberId;
 use crate::judge::records::{ObserverRecord, ObserverRecords};
+use crate::judge::thresholds::{SilenceTotals, Threshold};
 use crate::judge::weigh::WeighedEvidence;
 use crate::profile::{
     ALIVE_BY_API_VALID, CONFIRM_REPEAT_DIVISOR, CONFIRM_WINDOWS, PARTIAL_LINGER, PARTIAL_WINDOWS, Profile,
@@ -57,6 +58,8 @@ struct DeadVerdict {
     silent_since: Instant,
     /// The evidence when the verdict was first given.
     evidence: Evidence,
+    /// Whether it rests on the silence of the host's kubelet.
+    is_by_kubelet: bool,
 }
 
 /// Whether the evidence meets the rule for `Dead`, and what holds the verdict back.
@@ -66,6 +69,9 @@ pub(super) struct DeadState {
     verdict: Option<DeadVerdict>,
     /// Time since which the evidence meets the rule.
     rule_met_at: Option<Instant>,
+    /// The first losses of this silence that met [`Threshold::gone`]. They are kept, because the observers may rest when
+    /// the wait for the kubelet ends.
+    first_losses: Option<SilenceTotals>,
     /// The last sign of life when a `Dead` was held back. The subject is `Partial` until a later sign of
     /// life.
     held_back_at: Option<Instant>,
@@ -90,6 +96,20 @@ impl DeadState {
     #[must_use]
     pub(super) const fn is_dead(&self) -> bool {
         self.verdict.is_some()
+    }
+
+    /// Whether a `Dead` was held back, and the subject has not been heard since.
+    #[must_use]
+    pub(super) const fn is_held_back(&self) -> bool {
+        self.held_back_at.is_some()
+    }
+
+    /// Whether the subject is `Dead` by the reports of a quorum alone.
+    #[must_use]
+    pub(super) fn is_dead_by_quorum(&self) -> bool {
+        self.verdict
+            .as_ref()
+            .is_some_and(|verdict| !verdict.is_by_kubelet)
     }
 
     /// Whether the evidence meets the rule, but the subject is not `Dead`.
@@ -178,17 +198,22 @@ impl DeadState {
 
     /// Starts or ends `Dead`. It needs the whole evidence, and ends with a later sign of life. Returns the
     /// length of the silence if such a sign has ended it. `is_excused` means that a goodbye explains the
-    /// silence.
+    /// silence, and `is_gone` that the host's kubelet is silent too.
     pub(super) fn update(
         &mut self,
         weighed: &WeighedEvidence,
         is_excused: bool,
+        is_gone: bool,
         hold: Option<Hold>,
         now: Instant,
     ) -> Option<Duration> {
         let is_rule_met = weighed.has_enough_losses() && weighed.is_complete && weighed.last_sign.is_some();
         let last_sign = weighed.last_sign.unwrap_or_default();
         self.rule_met_at = is_rule_met.then(|| self.rule_met_at.unwrap_or(now));
+        let gone = Threshold::gone(&weighed.profile);
+        let is_current = |losses: &SilenceTotals| losses.between.is_some_and(|(_, last)| last > last_sign);
+        let losses = self.first_losses.filter(is_current).unwrap_or(weighed.storm);
+        self.first_losses = Some(losses).filter(|losses| losses.meets(&gone) && weighed.last_sign.is_some());
         self.is_tcp_ping_answered =
             is_rule_met && !self.is_dead() && self.is_held_by_tcp_ping(last_sign, now);
         let is_held_back =
@@ -226,15 +251,28 @@ impl DeadState {
             self.held_back_at = Some(last_sign);
         } else if self.is_tcp_ping_answered {
             self.partial_at = Some(now);
-        } else if is_rule_met && hold.is_none() {
-            self.held_back_at = None;
-            self.verdict = Some(DeadVerdict {
-                last_sign,
-                silent_since: last_sign,
-                evidence: weighed.to_evidence(now),
-            });
+        } else if hold.is_some() || is_held_back {
+            return None;
+        } else if let Some(proof) = self.first_losses.filter(|_| is_gone) {
+            let evidence = Evidence {
+                quorum: gone.quorum,
+                ..WeighedEvidence { proof, ..*weighed }.to_evidence(now)
+            };
+            self.declare(last_sign, evidence, true);
+        } else if is_rule_met {
+            self.declare(last_sign, weighed.to_evidence(now), is_gone);
         }
         None
+    }
+
+    fn declare(&mut self, last_sign: Instant, evidence: Evidence, is_by_kubelet: bool) {
+        self.held_back_at = None;
+        self.verdict = Some(DeadVerdict {
+            last_sign,
+            silent_since: last_sign,
+            evidence,
+            is_by_kubelet,
+        });
     }
 
     /// Notes that the subject is heard after a silence for all observers. Their losses were no cause for `Partial`, which

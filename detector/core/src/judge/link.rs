@@ -22,6 +22,18 @@ pub struct ObserverReport {
     pub heard: Option<Duration>,
 }
 
+/// The share of all members that is silent. Those in remediation count, whenever they fell silent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Extent {
+    /// At most a third. The observers alone decide.
+    #[default]
+    UpToAThird,
+    /// At most half. A firewall looks the same, so a new `Dead` also needs [`JudgeRequest::Gone`].
+    UpToHalf,
+    /// More than half, or this steward hears less than half. Nothing is decided.
+    Most,
+}
+
 /// An event from the judge to the remediation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum JudgeEvent {
@@ -74,6 +86,13 @@ pub enum JudgeEvent {
         /// Time of the event, by this steward's clock.
         at: Instant,
     },
+    /// Several members are silent. The event comes with each change, and every second.
+    Outage {
+        /// These members, each with its last sign of life. Empty: at most one is silent again.
+        members: Vec<(MemberId, Instant)>,
+        /// Their share.
+        extent: Extent,
+    },
     /// The answer to [`JudgeRequest::Confirm`].
     ConfirmationResult {
         /// The member.
@@ -124,7 +143,10 @@ pub enum JudgeRequest {
     },
     /// The members in remediation, according to the ledger. The storm guard does not count them.
     InRemediation(Vec<MemberId>),
-    /// The members that are gone, as far as anybody can tell. They are no observers any more.
+    /// The silent members whose kubelets have not renewed their Leases since these times, for a whole period. Up to
+    /// [`Extent::UpToHalf`], no storm holds their `Dead`. The list replaces the last one.
+    Gone(Vec<(MemberId, Instant)>),
+    /// The members that Kubernetes does not hear either, and whose remediation is complete. They are no observers any more.
     Lost(Vec<MemberId>),
     /// The members whose hosts cannot be told from others. Their silence proves nothing, so no new `Dead` or `Deaf` is
     /// possible. They are `Degraded` instead.

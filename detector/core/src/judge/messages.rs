@@ -1,5 +1,7 @@
 //! Applies each input to the entry of a member: the messages of agents, and the requests of the remediation.
 
+use std::collections::BTreeMap;
+
 use crate::clock_offset::PeerTime;
 use crate::identity::{BootId, MemberId};
 use crate::judge::{JudgeEvent, JudgeRequest};
@@ -224,7 +226,7 @@ impl Judge {
                 .records
                 .iter()
                 .find(|record| record.observer == observer)?;
-            let sign = subject.records.last_sign().max(subject.other_sign)?;
+            let sign = subject.last_sign()?;
             Some(record.report.as_ref()?.has_losses_before(sign, &peer.offset))
         };
         if is_contradicted() == Some(true)
@@ -297,6 +299,19 @@ impl Judge {
             JudgeRequest::InRemediation(members) => {
                 self.in_remediation = members.iter().copied().collect();
                 self.count_members(now);
+            }
+            JudgeRequest::Gone(members) => {
+                let gone: BTreeMap<MemberId, Instant> = members.iter().copied().collect();
+                let mut changed = Vec::new();
+                for (id, MemberEntry { subject, .. }) in &mut self.members {
+                    let since = gone.get(id).copied();
+                    if std::mem::replace(&mut subject.gone_since, since) != since {
+                        changed.push(*id);
+                    }
+                }
+                for id in changed {
+                    self.evaluate(id, now);
+                }
             }
             JudgeRequest::Lost(members) => {
                 let is_heard = |id: &MemberId| {

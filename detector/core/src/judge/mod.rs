@@ -31,7 +31,8 @@
 //! | The host can stall. | Its window is longer. | `subject` |
 //! | The host has a new key. | Losses with the old key do not count. | `weigh` |
 //! | The agent restarts, and its socket sent the echoes. | Its goodbye excuses the silence. | `health` |
-//! | Many hosts are silent, or the steward is cut off. | Every `Dead` is on hold. | `storm_guard` |
+//! | More than a third of the hosts are silent. | A new `Dead` waits until their kubelets are silent too. | `storm_guard` |
+//! | More than half are silent, or the steward is cut off. | Every `Dead` is on hold. | `storm_guard` |
 
 mod dead;
 mod deaf;
@@ -53,21 +54,21 @@ use std::ops::Bound;
 
 use crate::identity::MemberId;
 use crate::message::{ConfirmRequest, Message};
-use crate::profile::{OBSERVERS, Profile, SWEEP, SWEEP_PARTS};
+use crate::profile::{HEARTBEAT_INTERVAL, OBSERVERS, Profile, SWEEP, SWEEP_PARTS};
 use crate::rings::Rings;
 use crate::time::Instant;
 use crate::verdict::Hold;
 
 use dead::Requester;
 pub(crate) use health::reported_causes;
-pub use link::{JudgeEvent, JudgeRequest, ObserverReport};
+pub use link::{Extent, JudgeEvent, JudgeRequest, ObserverReport};
 use peer::Peer;
 use records::ObserverRecord;
 pub(crate) use silences::LongestSilences;
 pub use silences::Silence;
 use silences::common_losses;
 pub use status::{JudgeCounters, LostPath, SubjectStatus};
-use storm_guard::StormGuard;
+use storm_guard::{Census, Standing, StormGuard};
 use subject::Subject;
 use weigh::{CurrentKey, ObserverView, WeighContext, weigh};
 
@@ -113,6 +114,8 @@ pub struct Judge {
     /// Members that cannot be told from others, see [`crate::judge::JudgeRequest::SharedIdentity`].
     shared: BTreeSet<MemberId>,
     guard: StormGuard,
+    /// The members and the extent in the last [`JudgeEvent::Outage`], and when it was sent.
+    sent_outage: (Vec<MemberId>, Extent, Instant),
     /// This steward has heard more than half of the members since this time.
     majority_heard_at: Instant,
     /// Whether a report since the last tick needs that time.
@@ -146,6 +149,7 @@ impl Judge {
             in_remediation: BTreeSet::new(),
             shared: BTreeSet::new(),
             guard: StormGuard::new(&profile, now),
+            sent_outage: Default::default(),
             majority_heard_at: Instant(0),
             is_majority_needed: false,
             tick_at: Instant::NEVER,
@@ -257,6 +261,7 @@ impl Judge {
     /// Counts the members for the storm guard, and evaluates a part of the members.
     fn sweep(&mut self, now: Instant) {
         self.count_members(now);
+        self.send_outage(now);
         let part = self.members.len().div_ceil(SWEEP_PARTS);
         let after = (Bound::Excluded(self.last_swept), Bound::Unbounded);
         let ids: Vec<MemberId> = self.members.range(after).map(|(id, _)| *id).take(part).collect();
@@ -275,11 +280,18 @@ impl Judge {
     /// Counts the known, heard and silent members for the storm guard.
     fn count_members(&mut self, now: Instant) {
         (self.guard.known, self.guard.heard, self.guard.silent) = (0, 0, 0);
+        self.guard.all = Census::default();
         let mut silences = Vec::new();
         for (id, MemberEntry { peer, subject }) in &self.members {
             if subject.has_said_goodbye {
                 continue;
             }
+            let all = &mut self.guard.all;
+            all.members += 1;
+            all.heard += usize::from(peer.is_heard(now));
+            all.silent += usize::from(subject.is_silent);
+            all.decided +=
+                usize::from(subject.is_silent && (subject.dead.is_dead() || subject.deaf.is_deaf()));
             let is_in_remediation = self.in_remediation.contains(id);
             silences.extend(subject.storm_silence.map(|silence| (silence, is_in_remediation)));
             if !is_in_remediation {
@@ -290,6 +302,26 @@ impl Judge {
         }
         self.guard.find_hidden_storm(silences, self.members.len());
         self.update_guard(now);
+    }
+
+    /// Tells the remediation which members are silent, if there are several. The event is repeated, as it can get lost.
+    fn send_outage(&mut self, now: Instant) {
+        let subjects = self.members.iter().filter(|_| self.guard.all.silent > 0);
+        let silent = subjects.filter(|(_, entry)| entry.subject.is_unheard());
+        let mut members =
+            Vec::from_iter(silent.map(|(id, entry)| (*id, entry.subject.last_sign().unwrap_or_default())));
+        let mut extent = self.guard.extent(now);
+        if members.len() < 2 {
+            (members, extent) = (Vec::new(), Extent::UpToAThird);
+        }
+        let ids: Vec<MemberId> = members.iter().map(|(id, _)| *id).collect();
+        let (sent, sent_extent, sent_at) = &self.sent_outage;
+        let is_old = !ids.is_empty() && now.since(*sent_at) >= HEARTBEAT_INTERVAL;
+        if is_old || (sent, *sent_extent) != (&ids, extent) {
+            self.sent_outage = (ids, extent, now);
+            self.commands
+                .push_back(Command::Event(JudgeEvent::Outage { members, extent }));
+        }
     }
 
     /// The median of the times at which the members were last heard. Members in remediation count too, so that the first
@@ -380,8 +412,9 @@ impl Judge {
         let (was_silent, had_storm_silence) = (subject.is_silent, subject.storm_silence.is_some());
         let is_suspicious = subject.update_suspicion(&weighed, &self.profile, &self.guard, now);
         if subject.is_silent != was_silent {
-            if !subject.has_said_goodbye && !self.in_remediation.contains(&id) {
-                self.guard.count_silent(subject.is_silent);
+            if !subject.has_said_goodbye {
+                self.guard
+                    .count_silent(subject.is_silent, self.in_remediation.contains(&id));
             }
             self.commands.extend(self.guard.update(now).map(Command::Event));
         }
@@ -399,12 +432,22 @@ impl Judge {
         } else {
             None
         };
-        let hold = self.guard.hold(now).or(subject.identity_hold());
+        let hold = self
+            .guard
+            .hold_of(subject.standing(&weighed), now)
+            .or(subject.identity_hold());
         subject.update_verdicts(&weighed, &self.profile, hold, now);
         if let Some(silence) = subject.measure_silence(losses, &weighed, &self.profile, hold, now) {
             self.silences.push(silence);
         }
         subject.request_missing_reports(&weighed, hold, &mut self.rounds, now);
+        // The silence of kubelets confirms nothing, so it allows no write that cannot be undone.
+        let by_quorum = if subject.dead.is_dead_by_quorum() {
+            Standing::Decided
+        } else {
+            Standing::Undecided
+        };
+        let hold = hold.or(self.guard.hold_of(by_quorum, now));
         let events = [
             suspected,
             answers.and_then(|answers| subject.finish_confirmation(&answers, &self.profile, hold, now)),
@@ -531,7 +574,7 @@ impl Judge {
     /// The reason why all verdicts are on hold.
     #[must_use]
     pub fn hold(&self, now: Instant) -> Option<Hold> {
-        self.guard.hold(now)
+        self.guard.shown_hold(now)
     }
 
     /// Whether this member is suspected.

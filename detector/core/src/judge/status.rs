@@ -48,6 +48,9 @@ pub struct SubjectStatus {
     pub long_window: Option<LongWindow>,
     /// Whether half of the evidence for `Dead` is there.
     pub suspected: bool,
+    /// Whether it counts towards a storm: at least two observers miss it, and it has said no goodbye.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub silent: bool,
     /// The reason why a verdict about this subject alone is on hold.
     pub hold: Option<Hold>,
     /// The incident that the suspicion belongs to.

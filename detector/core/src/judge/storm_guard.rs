@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::judge::JudgeEvent;
+use crate::judge::{Extent, JudgeEvent};
 use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
 use crate::time::Instant;
 use crate::verdict::Hold;
@@ -19,6 +19,38 @@ pub(super) struct StormSilence {
     reported_at: Instant,
 }
 
+/// What speaks for a verdict about one member while more than a third are silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// Nothing.
+    Undecided,
+    /// A quorum gave it before so many were silent.
+    Decided,
+    /// Its kubelet is silent too.
+    Gone,
+}
+
+/// The counts of all members that have said no goodbye, including those in remediation. A fault that rolls from host to
+/// host shows only here.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Census {
+    pub(super) members: usize,
+    pub(super) heard: usize,
+    pub(super) silent: usize,
+    /// Number of the silent ones that are `Dead` or `Deaf`.
+    pub(super) decided: usize,
+}
+
+impl Census {
+    const fn is_beyond_a_third(self) -> bool {
+        self.silent * STORM_DIVISOR > self.members
+    }
+
+    const fn is_beyond_half(self) -> bool {
+        self.silent * 2 > self.members
+    }
+}
+
 /// The counts of members, and the state of this steward itself. The hold is decided again for each verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StormGuard {
@@ -30,6 +62,9 @@ pub(super) struct StormGuard {
     pub(super) silent: usize,
     /// Number of these that were heard within [`crate::profile::MAJORITY_WINDOW`].
     pub(super) heard: usize,
+    pub(super) all: Census,
+    /// When more than a third of all members were last silent.
+    beyond_a_third_at: Option<Instant>,
     /// Time since which this steward listens.
     pub(super) listens_since: Instant,
     /// The newest late tick of this steward.
@@ -58,6 +93,8 @@ impl StormGuard {
             known: 0,
             silent: 0,
             heard: 0,
+            all: Census::default(),
+            beyond_a_third_at: None,
             listens_since: now,
             late_at: None,
             fault: None,
@@ -86,7 +123,7 @@ impl StormGuard {
                 reported_at: now,
             });
         }
-        let valid = if self.is_storm() {
+        let valid = if self.is_storm() || self.all.is_beyond_a_third() {
             DENSE_REST * 2
         } else {
             self.tail
@@ -123,12 +160,12 @@ impl StormGuard {
     }
 
     /// Counts a member that has fallen silent, or is heard again.
-    pub(super) const fn count_silent(&mut self, is_silent: bool) {
-        self.silent = if is_silent {
-            self.silent + 1
-        } else {
-            self.silent.saturating_sub(1)
-        };
+    pub(super) fn count_silent(&mut self, is_silent: bool, is_in_remediation: bool) {
+        let change = if is_silent { 1 } else { -1 };
+        self.all.silent = self.all.silent.saturating_add_signed(change);
+        if !is_in_remediation {
+            self.silent = self.silent.saturating_add_signed(change);
+        }
     }
 
     /// Notes a storm or a minority. It must be called at each tick, and after each change of a count. Returns
@@ -137,7 +174,11 @@ impl StormGuard {
         if let Some(fault) = self.fault_now(now) {
             self.fault = Some((fault, now));
         }
-        let hold = self.hold(now).filter(|_| self.silent > 0);
+        if self.all.is_beyond_a_third() {
+            self.beyond_a_third_at = Some(now);
+        }
+        let is_any_silent = self.silent > 0 || self.all.silent > self.all.decided;
+        let hold = self.shown_hold(now).filter(|_| is_any_silent);
         let has_changed = hold != self.reported_hold;
         self.reported_hold = hold;
         has_changed.then_some(JudgeEvent::Held {
@@ -152,6 +193,46 @@ impl StormGuard {
     pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
         let late = self.is_late(now).then_some(Hold::LateTick);
         self.fault_now(now).or_else(|| self.fault_lately(now)).or(late)
+    }
+
+    /// The hold for operators. A storm holds nothing back once each silent member has its verdict.
+    #[must_use]
+    pub(super) fn shown_hold(&self, now: Instant) -> Option<Hold> {
+        let is_handled = self.all.decided > 0 && self.all.decided >= self.all.silent;
+        self.hold_of(Standing::Undecided, now)
+            .filter(|hold| *hold != Hold::Storm || !is_handled)
+    }
+
+    /// The reason why the verdict about a member with this standing is on hold.
+    #[must_use]
+    pub(super) fn hold_of(&self, standing: Standing, now: Instant) -> Option<Hold> {
+        let is_rolling = self.all.is_beyond_a_third()
+            || self
+                .beyond_a_third_at
+                .is_some_and(|at| now.since(at) < self.linger);
+        match (self.hold(now), standing) {
+            (Some(Hold::Minority), _) => Some(Hold::Minority),
+            (_, Standing::Gone) if self.extent(now) != Extent::Most => {
+                self.is_late(now).then_some(Hold::LateTick)
+            }
+            (_, Standing::Undecided | Standing::Gone) if is_rolling => Some(Hold::Storm),
+            (hold, _) => hold,
+        }
+    }
+
+    /// The share of all members that is silent. A host whose observers have all died with it is silent for nobody, so those
+    /// that this steward does not hear count towards half.
+    #[must_use]
+    pub(super) fn extent(&self, now: Instant) -> Extent {
+        if self.is_minority(now) || self.all.is_beyond_half() {
+            Extent::Most
+        } else if !self.all.is_beyond_a_third() {
+            Extent::UpToAThird
+        } else if self.all.heard * 2 < self.all.members {
+            Extent::Most
+        } else {
+            Extent::UpToHalf
+        }
     }
 
     fn fault_now(&self, now: Instant) -> Option<Hold> {
@@ -177,9 +258,9 @@ impl StormGuard {
         self.heard * 2 < self.known || now.since(self.listens_since) < HEARTBEAT_INTERVAL
     }
 
-    /// Whether more than a third of the members are silent at once.
+    /// Whether more than a third of the members are silent at once, or more than half in all.
     const fn is_storm(&self) -> bool {
-        self.silent * STORM_DIVISOR > self.known || self.has_hidden_storm
+        self.silent * STORM_DIVISOR > self.known || self.has_hidden_storm || self.all.is_beyond_half()
     }
 
     /// Whether the last late tick was just now. It dropped all older silence. The first new reports must not

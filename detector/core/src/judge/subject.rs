@@ -10,7 +10,7 @@ use crate::judge::records::ObserverRecords;
 use crate::judge::recovery::Recovery;
 use crate::judge::silences::{Silence, SilenceMeter};
 use crate::judge::status::SubjectStatus;
-use crate::judge::storm_guard::{StormGuard, StormSilence};
+use crate::judge::storm_guard::{Standing, StormGuard, StormSilence};
 use crate::judge::thresholds::Threshold;
 use crate::judge::weigh::WeighedEvidence;
 use crate::long_window::LongWindow;
@@ -60,6 +60,8 @@ pub(super) struct Subject {
     suspicion: Option<Suspicion>,
     /// The silence that the storm guard counts. It needs only two observers.
     pub(super) storm_silence: Option<StormSilence>,
+    /// Its kubelet has not renewed its Lease since this time, see [`crate::judge::JudgeRequest::Gone`].
+    pub(super) gone_since: Option<Instant>,
     /// Whether the remediation knows of this suspicion.
     is_suspicion_sent: bool,
     /// The incident that the suspicion belongs to.
@@ -112,6 +114,7 @@ impl Subject {
             health: HostHealth::new(now),
             suspicion: None,
             storm_silence: None,
+            gone_since: None,
             is_suspicion_sent: false,
             incident: None,
             last_loss_at: Instant::default(),
@@ -281,7 +284,34 @@ impl Subject {
         })
     }
 
-    /// Starts or ends `Dead` and `Deaf`. `hold` is the hold on all verdicts.
+    /// The newest sign of life of any source.
+    pub(super) fn last_sign(&self) -> Option<Instant> {
+        self.records.last_sign().max(self.other_sign)
+    }
+
+    /// Whether it is silent without a goodbye. A `Dead` that is held back also counts while its observers rest.
+    pub(super) const fn is_unheard(&self) -> bool {
+        (self.is_silent || self.dead.is_held_back()) && !self.has_said_goodbye
+    }
+
+    /// Whether neither the observers nor the API server hear the host.
+    fn is_gone(&self, weighed: &WeighedEvidence) -> bool {
+        let is_unheard = |since: Instant| weighed.last_sign_of_any_boot < since;
+        self.is_silent && self.gone_since.is_some_and(is_unheard)
+    }
+
+    /// What speaks for a verdict about this subject while many members are silent.
+    pub(super) fn standing(&self, weighed: &WeighedEvidence) -> Standing {
+        if self.is_gone(weighed) {
+            Standing::Gone
+        } else if self.dead.is_dead_by_quorum() || self.deaf.is_deaf() {
+            Standing::Decided
+        } else {
+            Standing::Undecided
+        }
+    }
+
+    /// Starts or ends `Dead` and `Deaf`. `hold` is the hold on its verdicts.
     pub(super) fn update_verdicts(
         &mut self,
         weighed: &WeighedEvidence,
@@ -293,7 +323,8 @@ impl Subject {
         self.awaited_since
             .take_if(|since| weighed.last_sign >= Some(*since));
         self.dead.drop_old_annotation(weighed.last_sign, profile.window);
-        if let Some(silence) = self.dead.update(weighed, is_excused, hold, now) {
+        let is_gone = self.is_gone(weighed);
+        if let Some(silence) = self.dead.update(weighed, is_excused, is_gone, hold, now) {
             self.recovery.note_survived_silence(silence, now);
         }
         if self.dead.is_dead() || weighed.has_enough_losses() {
@@ -537,6 +568,7 @@ impl Subject {
             window_ms: nanos(self.profile(profile).window) / 1_000_000,
             long_window: LongWindow::of(profile, self.health.word(&self.records)),
             suspected: self.suspicion.is_some(),
+            silent: self.is_silent && !self.has_said_goodbye,
             hold: self.reported_hold,
             incident: self.incident,
             heard_by: self.records.heard_by(),

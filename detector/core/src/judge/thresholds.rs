@@ -39,6 +39,16 @@ impl Threshold {
         }
     }
 
+    /// The threshold for `Dead` of a host whose kubelet is silent too. Half of its observers may have died with it.
+    #[must_use]
+    pub(super) const fn gone(profile: &Profile) -> Self {
+        Self {
+            quorum: 2,
+            span: profile.window,
+            weight: EVIDENCE,
+        }
+    }
+
     /// The threshold for `Deaf`. It needs the same evidence over a longer time, as `Deaf` is less urgent.
     #[must_use]
     pub(super) fn deaf(observers: usize, profile: &Profile) -> Self {

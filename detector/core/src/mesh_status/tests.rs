@@ -41,6 +41,7 @@ fn mesh(count: u64) -> (StewardStatus, Roster) {
         window_ms: 120,
         long_window: None,
         suspected: false,
+        silent: false,
         hold: None,
         incident: None,
         heard_by: 8,

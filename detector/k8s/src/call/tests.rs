@@ -208,7 +208,7 @@ fn taint_of_an_earlier_version_is_replaced_and_removed() {
 #[test]
 fn patch_tests_each_endpoint_before_the_change() {
     assert_eq!(
-        slice_body("n", &[0, 2], false),
+        slice_body(&[0, 2].map(|position| (position, "n".to_owned())).into(), false),
         json!([
             {"op": "test", "path": "/endpoints/0/nodeName", "value": "n"},
             {"op": "add", "path": "/endpoints/0/conditions/ready", "value": false},
@@ -221,7 +221,7 @@ fn patch_tests_each_endpoint_before_the_change() {
 #[test]
 fn patch_ends_serving_too() {
     let serving = json!({"op": "add", "path": "/endpoints/1/conditions/serving", "value": false});
-    assert_eq!(slice_body("n", &[1], true)[2], serving);
+    assert_eq!(slice_body(&[(1, "n".to_owned())].into(), true)[2], serving);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Leases of leader elections, and the host on which their holder runs.
 
 use std::fmt;
+use std::time::Duration;
 
 /// Namespace of the Leases that kubelets renew. They are heartbeats, and no elections.
 pub const NODE_LEASES: &str = "kube-node-lease";
@@ -32,6 +33,25 @@ impl LeaseName {
 impl fmt::Display for LeaseName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// The Lease of a kubelet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Heartbeat {
+    /// Its last renewal, by the kubelet's wall clock, in ms since the epoch.
+    pub renewed_ms: u64,
+    /// `leaseDurationSeconds`. 0: it does not say.
+    pub duration_s: u64,
+}
+
+impl Heartbeat {
+    /// The time between two renewals. A kubelet renews four times within the duration. None: that is missing, or absurd.
+    #[must_use]
+    pub fn period(self) -> Option<Duration> {
+        (1..=86_400)
+            .contains(&self.duration_s)
+            .then(|| Duration::from_secs(self.duration_s) / 4)
     }
 }
 

@@ -1,5 +1,5 @@
 //! The ledger of all nodes in remediation. It is one API object. A steward enters a node here before it writes
-//! anything else, and the API server refuses the write if the ledger has changed. So budget, takeover order and
+//! anything but the taint, and the API server refuses the write if the ledger has changed. So budget, takeover order and
 //! the one steward for each node are decided here, even if the stewards have different rosters.
 //!
 //! Fields and steps that a later version has written are kept. This version must write nothing that the stewards of
@@ -19,7 +19,7 @@ pub const HISTORY_KEY: &str = "workloads";
 /// Version of the text. This program refuses other versions.
 pub const SCHEMA: u32 = 1;
 
-/// Maximum number of entries: a tenth of 5,000 nodes in progress, and as many that have not recovered yet. This
+/// Maximum number of entries: a third of 3,000 nodes. This
 /// is about 300 kB, a third of what a ConfigMap can hold.
 pub const MAX_ENTRIES: usize = 1_024;
 
@@ -73,10 +73,13 @@ pub struct LedgerEntry {
     /// The host is deaf. Deaf hosts have a separate budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deaf: bool,
-    /// The remediation only waits: for the end of a reboot, for a webhook, or for its next attempt. It then uses no
-    /// budget.
+    /// The remediation uses no budget. It has found no place, needs none, or only waits: for the end of a reboot, for a
+    /// webhook, or for its next attempt.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits: bool,
+    /// The node has had no place in the budget yet, whatever its progress is. So its pods are not forced.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_turn: bool,
     /// Time of the verdict: wall clock in ms since the epoch. It is for humans. [`Self::renew`] changes its last bit.
     pub verdict_ms: u64,
     /// Fields of a later version. A step of a later version is among them, and counts as [`Progress::Done`].
@@ -269,6 +272,7 @@ mod tests {
             reboot: false,
             deaf: false,
             waits: false,
+            awaits_turn: false,
             verdict_ms: 4,
             unknown: Map::new(),
         }

@@ -608,7 +608,26 @@ pub struct Pod {
     pub addresses: Vec<IpAddr>,
 }
 
+/// The label by which a Deployment tells its ReplicaSets apart. It is also the end of their names.
+pub const TEMPLATE_HASH: &str = "pod-template-hash";
+
 impl Pod {
+    /// Its label [`TEMPLATE_HASH`], unless that is empty.
+    #[must_use]
+    pub fn template_hash(&self) -> Option<&str> {
+        self.labels
+            .get(TEMPLATE_HASH)
+            .map(String::as_str)
+            .filter(|hash| !hash.is_empty())
+    }
+
+    /// The name of its Deployment, as the name of its ReplicaSet suggests.
+    #[must_use]
+    pub fn deployment_name(&self) -> Option<&str> {
+        let set = self.own_controller().filter(|owner| owner.is_replica_set())?;
+        set.name.strip_suffix(self.template_hash()?)?.strip_suffix('-')
+    }
+
     /// Whether the pod has our deletion cost, which keeps it after its return.
     #[must_use]
     pub fn is_kept(&self) -> bool {

@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::{Meta, milliseconds};
-use crate::objects::lease::{Lease, LeaseName};
+use crate::objects::lease::{Heartbeat, Lease, LeaseName};
 
 /// `coordination.k8s.io/v1/Lease`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -38,6 +38,15 @@ impl LeaseView {
     #[must_use]
     pub fn duration_s(&self) -> u64 {
         self.spec.lease_duration_seconds.unwrap_or_default()
+    }
+
+    /// The Lease of a kubelet.
+    #[must_use]
+    pub fn heartbeat(&self) -> Heartbeat {
+        Heartbeat {
+            renewed_ms: self.renewed_ms(),
+            duration_s: self.duration_s(),
+        }
     }
 
     /// The Lease for the core.

@@ -25,14 +25,17 @@ mod lease;
 mod node;
 mod pod;
 mod resource_claim;
+mod resources;
 mod slice;
 mod storage;
 mod workload;
 
 pub use lease::LeaseView;
+pub use node::ZONE;
 pub use node::{ManagedNodeView, NodeView};
 pub use pod::{PodView, milliseconds};
 pub use resource_claim::ResourceClaimView;
+pub use resources::Amounts;
 pub use slice::{MANAGED_BY, SLICE_CONTROLLER, ServiceView, SliceView};
 pub use storage::{AttachmentView, ClaimView, VolumeView};
 pub use workload::{DeploymentView, ReplicaSetView};

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::resources::{Amounts, ResourceList};
 use super::{ConditionView, Meta, Object};
 use crate::objects::fence::{Fence, FenceRequest};
 use crate::objects::{Node, Taint};
@@ -15,7 +16,7 @@ use detector_core::names;
 use detector_core::roster::{MAX_ADDRESSES, Member, PublicKey};
 
 /// Label with the zone of a Node.
-const ZONE: &str = "topology.kubernetes.io/zone";
+pub const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// `v1/Node`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -48,6 +49,7 @@ pub struct NodeSpec {
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeStatus {
     addresses: Vec<Address>,
+    allocatable: ResourceList,
     /// All conditions.
     pub conditions: Vec<ConditionView>,
     /// What the kubelet says about its host.
@@ -77,6 +79,12 @@ struct Address {
 }
 
 impl NodeView {
+    /// What it offers to pods.
+    #[must_use]
+    pub fn allocatable(&self) -> Amounts {
+        self.status.allocatable.amounts()
+    }
+
     /// The condition of this type.
     #[must_use]
     pub fn condition(&self, r#type: &str) -> Option<&ConditionView> {

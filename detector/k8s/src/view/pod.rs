@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::host_path::HostPath;
+use super::resources::{Amounts, Requirements, ResourceList, combine};
 use super::{ConditionView, Meta, Object};
 use crate::change;
 use crate::objects::placement::{Affinity, Placement, Spread};
@@ -53,6 +54,8 @@ struct PodSpec {
     node_name: String,
     containers: Vec<Container>,
     init_containers: Vec<Container>,
+    resources: Requirements,
+    overhead: ResourceList,
     termination_grace_period_seconds: Option<i64>,
     tolerations: Vec<Toleration>,
     node_selector: BTreeMap<String, String>,
@@ -81,6 +84,7 @@ struct ReadinessGate {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Container {
+    resources: Requirements,
     name: String,
     /// `Always` makes an init container a sidecar.
     restart_policy: String,
@@ -321,6 +325,29 @@ impl PodView {
         let mut gates = self.spec.readiness_gates.iter();
         self.spec.containers.iter().chain(sidecars).all(is_ready)
             && gates.all(|gate| self.condition(&gate.condition_type, "True").is_some())
+    }
+
+    /// What the scheduler reserves for it. An init container runs beside the sidecars before it.
+    #[must_use]
+    pub fn requests(&self) -> Amounts {
+        let (mut running, mut starting) = (Amounts::new(), Amounts::new());
+        for init in &self.spec.init_containers {
+            let mut requests = init.resources.requests.amounts();
+            combine(&mut requests, running.clone(), |a, b| a + b);
+            if init.restart_policy == "Always" {
+                running = requests;
+            } else {
+                combine(&mut starting, requests, f64::max);
+            }
+        }
+        for container in &self.spec.containers {
+            combine(&mut running, container.resources.requests.amounts(), |a, b| a + b);
+        }
+        combine(&mut running, starting, f64::max);
+        running.extend(self.spec.resources.requests.amounts());
+        combine(&mut running, self.spec.overhead.amounts(), |a, b| a + b);
+        running.insert(String::from("pods"), 1.0);
+        running
     }
 
     /// The pod for the remediation.

@@ -203,12 +203,13 @@ async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
         call: Call::Read(Read::Ledger),
         ..mark(Instant::NEVER)
     };
+    // The ping after the first try shows the latency, and the time limits follow it.
     let (tries, outcome) = bench.outcome(read).await;
     assert!(
-        tries == 3 && matches!(outcome, Outcome::Done(_)),
+        tries == 2 && matches!(outcome, Outcome::Done(_)),
         "{tries} {outcome:?}"
     );
-    assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (3, done()));
+    assert_eq!(bench.outcome(mark(Instant::NEVER)).await, (1, done()));
     let precondition = mark(clock::now() + WRITE_TIMEOUT * 5).precondition;
     let (_, outcome) = bench
         .outcome(Request {

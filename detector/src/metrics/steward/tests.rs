@@ -113,6 +113,7 @@ fn lines_of_the_incident_file_become_metrics() {
     harness.metrics.count_recovery(Duration::from_millis(1_250));
     assert!((harness.value("recovery_seconds_sum") - 1.25).abs() < 1e-9);
     harness.metrics.set_suspects(vec![suspect()]);
+    harness.metrics.set_outage(10, &["b".to_owned()]);
     assert_sample(&encode(&harness.registry), "steward");
 }
 
@@ -131,6 +132,15 @@ fn series_of_a_suspect_ends_with_the_suspicion() {
     assert!(encode(&harness.registry).contains(series));
     harness.metrics.set_suspects(Vec::new());
     assert!(!encode(&harness.registry).contains(series));
+}
+
+#[test]
+fn series_of_an_outage_ends_with_it() {
+    let harness = Harness::new();
+    harness.metrics.set_outage(10, &["b".to_owned()]);
+    assert!(encode(&harness.registry).contains(r#"outage_nodes{lost_zones="b"} 10"#));
+    harness.metrics.set_outage(1, &[]);
+    assert!(!encode(&harness.registry).contains("outage_nodes{"));
 }
 
 #[test]
@@ -175,6 +185,7 @@ fn stalled_node_counts_once_until_the_stall_ends_or_the_node_is_gone() {
 fn steward_offers_each_documented_metric() {
     let mut harness = Harness::new();
     harness.metrics.set_suspects(vec![suspect()]);
+    harness.metrics.set_outage(2, &[]);
     assert_documented(&encode(&harness.registry), Role::Steward);
 }
 

@@ -22,6 +22,11 @@ impl Api {
                 self.update_status(name);
             }
             Call::Read(Read::KubeletLease { node }) => self.renew_heartbeat(node, now),
+            Call::Read(Read::KubeletLeases) => {
+                for node in Vec::from_iter(self.kubelets.keys().cloned()) {
+                    self.renew_heartbeat(&node, now);
+                }
+            }
             Call::Read(Read::Attachments { node }) => self.attach_disks(node),
             Call::Force { pod, .. } => forced = self.pod(pod).cloned(),
             _ => {}

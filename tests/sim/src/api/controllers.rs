@@ -113,7 +113,7 @@ impl Api {
         }
     }
 
-    /// Binds a pod to the Node with the fewest pods, among those without a taint.
+    /// Binds a pod to the Node with the fewest pods, among those with room and without a taint.
     fn bind_pod(&mut self, uid: &str, now: u64) {
         let mut load: BTreeMap<&str, usize> = BTreeMap::new();
         for pod in self.pods().filter(|pod| !pod.terminating) {
@@ -122,6 +122,10 @@ impl Api {
         let node = self
             .nodes()
             .filter(|node| node.taints.is_empty())
+            .filter(|node| {
+                self.capacity
+                    .is_none_or(|most| load.get(node.name.as_str()) < Some(&most))
+            })
             .min_by_key(|node| load.get(node.name.as_str()))
             .map(|node| node.name.clone());
         let work = if node.is_some() { Work::Started } else { Work::Bind };

@@ -1,6 +1,6 @@
 //! Numbers of requests, and what the stewards' writes did to each Node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detector_core::identity::MemberId;
 use detector_k8s::call::Call;
@@ -29,6 +29,7 @@ pub struct NodeWrites {
 pub(super) struct Statistics {
     requests: u64,
     writes: u64,
+    patches: usize,
     by_node: BTreeMap<String, NodeWrites>,
     /// The steward of each entry in the ledger, by its subject.
     stewards: BTreeMap<MemberId, MemberId>,
@@ -59,6 +60,12 @@ impl Api {
         self.statistics.writes
     }
 
+    /// Number of executed patches of EndpointSlices. One can be about several Nodes.
+    #[must_use]
+    pub fn patches(&self) -> usize {
+        self.statistics.patches
+    }
+
     /// Numbers of writes about this Node.
     #[must_use]
     pub fn node_writes(&self, node: &str) -> NodeWrites {
@@ -81,9 +88,15 @@ impl Api {
         if let Call::Ledger { ledger, .. } = call {
             self.statistics.count_takeovers(ledger);
         }
+        if let Call::Slice { endpoints, .. } = call {
+            self.statistics.patches += 1;
+            for node in BTreeSet::from_iter(endpoints.values()) {
+                self.statistics.by_node.entry(node.clone()).or_default().endpoints += 1;
+            }
+        }
         let of_pod = |pod: &PodRef| self.server.pods.get(&pod.uid).map(|pod| pod.node.clone());
         let node = match call {
-            Call::Taints { node, .. } | Call::Slice { node, .. } => Some(node.clone()),
+            Call::Taints { node, .. } => Some(node.clone()),
             Call::Mark { pod, .. } | Call::Delete { pod, .. } | Call::ChangePod { pod, .. } => of_pod(pod),
             _ => None,
         };
@@ -93,7 +106,6 @@ impl Api {
         let writes = self.statistics.by_node.entry(node).or_default();
         match call {
             Call::Taints { .. } => writes.taints += 1,
-            Call::Slice { .. } => writes.endpoints += 1,
             Call::Mark { .. } => writes.marked += 1,
             Call::Delete { .. } => writes.deleted += 1,
             Call::ChangePod {

@@ -51,11 +51,31 @@ impl Api {
         &self.forced
     }
 
+    /// Notes that the API server takes no renewals from now on, or takes them again.
+    pub fn set_down(&mut self, is_down: bool, now: u64) {
+        match self.outages.last_mut().filter(|outage| outage.end == u64::MAX) {
+            Some(outage) if !is_down => outage.end = now,
+            None if is_down => self.outages.push(now..u64::MAX),
+            _ => {}
+        }
+    }
+
+    /// For how long this kubelet has not reached the API server.
+    #[must_use]
+    pub fn kubelet_silence(&self, node: &str, now: u64) -> u64 {
+        let cut_since = self.kubelets.get(node).and_then(|kubelet| kubelet.cut_since);
+        cut_since.map_or(0, |since| now.saturating_sub(since))
+    }
+
     /// Brings the Lease of a kubelet up to date.
     pub(super) fn renew_heartbeat(&mut self, node: &str, now: u64) {
         let kubelet = &self.kubelets[node];
         let heard_at = kubelet.cut_since.unwrap_or(now);
-        let renewed_at = heard_at.saturating_sub((heard_at + kubelet.phase) % RENEWAL);
+        let mut renewed_at = heard_at.saturating_sub((heard_at + kubelet.phase) % RENEWAL);
+        // A kubelet whose renewal has failed tries again after a period.
+        while renewed_at > 0 && self.outages.iter().any(|outage| outage.contains(&renewed_at)) {
+            renewed_at = renewed_at.saturating_sub(RENEWAL);
+        }
         self.server
             .heartbeats
             .insert(node.to_owned(), EPOCH_MS + renewed_at / MS);

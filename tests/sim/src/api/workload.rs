@@ -153,6 +153,7 @@ impl Workload {
                 uid: format!("pod-{number}"),
             },
             addresses: vec![IpAddr::from([10, 200, high, low])],
+            labels: [(objects::TEMPLATE_HASH.to_owned(), self.name.to_owned())].into(),
             owner: Some(self.pod_owner()),
             opted_out: self.opt_out == Some(OptOut::Pods),
             is_never_suspect: self.is_never_suspect,

@@ -1,5 +1,6 @@
 //! The benches of the program `simulate`, with one file for each experiment.
 
+pub mod groups;
 pub mod scale;
 
 use std::fs;

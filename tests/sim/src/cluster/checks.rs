@@ -41,11 +41,21 @@ impl Cluster {
         let all = self.observers_of(subject);
         let left = all.iter().filter(|host| !is_lost(host)).count();
         let observers = if all.len() >= OBSERVERS { all.len() } else { left };
+        // Two observers suffice for a host whose kubelet has missed a renewal.
+        let silence = self
+            .api
+            .as_ref()
+            .map(|api| api.kubelet_silence(&members::name(subject), at));
+        let is_gone = silence > Some(10_000 * MS);
         self.world.oracle.judge(&Claim {
             subject,
             at,
             profile: &self.setup.profile,
-            quorum: quorum(observers),
+            quorum: if is_gone {
+                quorum(observers).min(2)
+            } else {
+                quorum(observers)
+            },
             // A steward knows the clocks of others to within the least delay. They drift a little until the
             // next ping.
             tolerance: self.setup.delay.base + MS,
@@ -73,7 +83,7 @@ impl Cluster {
         }
     }
 
-    /// Checks the budget: at most a tenth of the nodes, but at least one, is in remediation by the ledger.
+    /// Checks the budget: at most a tenth of the nodes, but at least one, has a place in it.
     pub(super) fn check_budget(&self) {
         let Some(api) = &self.api else {
             return;

@@ -52,7 +52,7 @@ pub enum Fault {
     /// A firewall drops the packets to the sockets on the mesh port of the host. Its kernel program still
     /// answers.
     InputClosed(u32, bool),
-    /// These hosts move to this side of a partition. The API server is on side 0.
+    /// These hosts move to this side of a partition. The API server is on side 0, and [`crate::network::FIREWALLED`] reaches it too.
     Partition(Vec<u32>, u32),
     /// A rule for the packets from the first host to the second.
     LinkRule(u32, u32, Rule),
@@ -60,7 +60,9 @@ pub enum Fault {
     Api(bool),
     /// The API server is slow, hangs or fails for some requests, as with a webhook.
     ApiFault(Box<ApiFault>),
-    /// All of these faults end.
+    /// From now on, so many pods fit on a Node. None: any number.
+    Capacity(Option<usize>),
+    /// All faults of [`Self::ApiFault`] end.
     EndApiFaults,
     /// The steward with this index is killed by SIGKILL.
     KillSteward(usize),
@@ -164,8 +166,14 @@ impl Cluster {
                 self.update_kubelets();
             }
             Fault::LinkRule(from, to, rule) => self.world.network.set_rule(from, to, rule),
-            Fault::Api(open) => self.api_open = open,
+            Fault::Api(open) => {
+                self.api_open = open;
+                if let Some(api) = &mut self.api {
+                    api.set_down(!open, now);
+                }
+            }
             Fault::ApiFault(fault) => self.api_mut().faults().add(*fault),
+            Fault::Capacity(pods) => self.api_mut().set_capacity(pods),
             Fault::EndApiFaults => self.api_mut().faults().clear(),
             Fault::KillSteward(steward) => self.kill_steward(steward),
             Fault::StartSteward(steward) => self.replace_steward(steward),

@@ -34,6 +34,8 @@ pub struct Setup {
     pub other_workloads: Vec<Workload>,
     /// The stewards' options for the forced move.
     pub force: Option<Force>,
+    /// The stewards' option `hold-storms`.
+    pub holds_storms: bool,
     /// The hosts that have a gate and guard others. The other agents send and ignore what released ones do.
     pub gated: Range<u32>,
     /// The longest pause that the labels of these hosts declare.
@@ -67,6 +69,7 @@ impl Setup {
             is_never_suspect: false,
             other_workloads: Vec::new(),
             force: None,
+            holds_storms: false,
             gated: 0..0,
             declared_pause: Duration::ZERO,
             can_stall: false,

@@ -3,6 +3,7 @@
 //! long one.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detector_controller::api::{ApiEvent, Request, RequestId};
 use detector_controller::double::{Access, Try, TryEnd};
@@ -13,7 +14,7 @@ use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::time::{Instant, nanos};
 use detector_k8s::call::{Lane, build_request};
 use detector_k8s::reply::Outcome;
-use detector_k8s::tries::MAX_TRIES;
+use detector_k8s::tries::{Latency, MAX_TRIES};
 
 use super::processes::stopped_until;
 use super::{Cluster, ScheduledAction};
@@ -41,6 +42,7 @@ pub(super) struct OpenCalls {
     held: BTreeMap<Ticket, Box<Attempt>>,
     /// The time of the limiter's timer.
     wake: u64,
+    latency: Latency,
 }
 
 impl Default for OpenCalls {
@@ -52,6 +54,7 @@ impl Default for OpenCalls {
             tickets: BTreeMap::new(),
             held: BTreeMap::new(),
             wake: u64::MAX,
+            latency: Latency::default(),
         }
     }
 }
@@ -68,6 +71,8 @@ pub(super) struct Attempt {
     tries: u32,
     /// How this try ends for the request limit.
     end: End,
+    /// When this try was sent.
+    sent_at: u64,
 }
 
 /// The next thing that happens to an attempt.
@@ -101,6 +106,7 @@ impl Cluster {
             request,
             tries: 1,
             end: End::Abandoned,
+            sent_at: 0,
         }));
     }
 
@@ -161,6 +167,13 @@ impl Cluster {
                 self.try_call(attempt);
             }
             (CallStep::Deliver(outcome), None) => {
+                if attempt.end == End::Answered {
+                    let took = Duration::from_nanos(now - attempt.sent_at);
+                    self.stewards[attempt.steward]
+                        .calls
+                        .latency
+                        .note(took, Instant(now));
+                }
                 self.end_try(attempt.steward, attempt.request.id, attempt.end);
                 self.deliver(&attempt, outcome);
             }
@@ -245,7 +258,7 @@ impl Cluster {
     /// Sends a try whose turn has come. If the precondition no longer holds, the call fails without it.
     fn send_try(&mut self, mut attempt: Box<Attempt>) {
         let now = self.world.now();
-        attempt.end = End::Unreachable;
+        (attempt.end, attempt.sent_at) = (End::Unreachable, now);
         let (at, step) = if !self.allows(&attempt, permission::may_start) {
             attempt.end = End::Abandoned;
             (now, CallStep::Deliver(Outcome::Stale))
@@ -273,7 +286,9 @@ impl Cluster {
         let Some(effect) = self.api_mut().faults().effect(&Access::of(call)).cloned() else {
             return self.wait(attempt, now, TryEnd::Execute, now);
         };
-        let Try { takes, end, late } = Try::new(call, attempt.tries - 1, Some(&effect), self.rng.word());
+        let latency = self.stewards[attempt.steward].calls.latency.at(Instant(now));
+        let Try { takes, end, late } =
+            Try::new(call, attempt.tries - 1, latency, Some(&effect), self.rng.word());
         if let Some(late) = late {
             self.schedule_step(now + nanos(late), attempt.clone(), CallStep::ExecuteLate);
         }

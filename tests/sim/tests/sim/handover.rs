@@ -111,7 +111,7 @@ fn living_host_never_loses_a_pod_that_was_handed_over() {
     });
 }
 
-/// In a cluster of five, the third death is found when the first two are lost for Kubernetes, too.
+/// Two of five hosts were shut down, so they are no storm. The next death is found when they are lost for Kubernetes, too.
 #[test]
 fn earlier_deaths_do_not_hide_the_next_one() {
     seeds::each(2, |seed| {
@@ -121,8 +121,10 @@ fn earlier_deaths_do_not_hide_the_next_one() {
             ..Setup::with_separate_stewards(seed, 5)
         };
         let mut cluster = settled(setup, 0.0);
-        cluster.at(SETTLED, Fault::Crash(1));
-        cluster.at(SETTLED + 20 * SECOND, Fault::Crash(2));
+        for (host, at) in [(1, SETTLED), (2, SETTLED + 20 * SECOND)] {
+            cluster.at(at, Fault::Goodbye(host, GoodbyeReason::PowerOff));
+            cluster.at(at + SECOND, Fault::Crash(host));
+        }
         let third = SETTLED + 75 * SECOND;
         cluster.at(third, Fault::Crash(3));
         cluster.run(third + 3 * SECOND);

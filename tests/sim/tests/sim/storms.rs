@@ -64,12 +64,13 @@ fn dead_is_held_in_a_large_cluster_during_a_storm() {
     check_storm_guard(&[(30, 15), (60, 22), (100, 38)]);
 }
 
-/// A cluster, and `count` of its hosts without a steward.
+/// A cluster, and `count` of its hosts without a steward. The silence of their kubelets ends no hold.
 fn cluster(seed: u64, profile: Profile, controller: Controller, count: usize) -> (Cluster, Vec<u32>) {
     let setup = Setup {
         profile,
         controller,
         replicas: Some(REPLICAS),
+        holds_storms: true,
         ..Setup::new(seed, NODES)
     };
     let hosts = Rng::new(seed, 1).choose(count, NODES - 3);

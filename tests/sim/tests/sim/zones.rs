@@ -1,57 +1,77 @@
 //! All hosts of a zone fail at one instant. By chance, many living observers then miss most of their subjects.
 
 use detector_core::verdict::Verdict;
+use detector_sim::bench::groups::{cluster, lose, measure, zone};
 use detector_sim::cluster::{Fault, SECOND, Setup};
+use detector_sim::members::name;
 use detector_sim::scenario::{SETTLED, settled};
 use detector_sim::seeds;
 
-/// The longest time in ms until these hosts are `Dead`, after they have lost their power together.
-fn slowest_verdict(seed: u64, nodes: u32, hosts: &[u32]) -> u64 {
-    let mut cluster = settled(Setup::new(seed, nodes), 0.0);
-    for host in hosts {
-        cluster.at(SETTLED, Fault::Crash(*host));
-    }
-    cluster.run(SETTLED + SECOND);
-    let results = cluster.results();
-    let others = results
-        .with_verdict(Verdict::Dead)
-        .find(|dead| !hosts.contains(&dead.subject));
-    assert!(others.is_none(), "{others:?}");
-    let times: Vec<u64> = hosts
-        .iter()
-        .filter_map(|host| results.dead_after(*host, SETTLED))
-        .collect();
-    assert_eq!(times.len(), hosts.len(), "hosts with a verdict, of {nodes} nodes");
-    times.into_iter().max().unwrap_or_default()
-}
-
-#[expect(clippy::print_stdout, reason = "the manual quotes these times")]
 fn check_lost_zone(nodes: u32, seed_count: u64) {
     seeds::each(seed_count, |seed| {
-        let zone: Vec<u32> = (2..nodes).step_by(3).collect();
-        let (single, all) = (
-            slowest_verdict(seed, nodes, &[2]),
-            slowest_verdict(seed, nodes, &zone),
+        let (single, all) = measure(seed, nodes);
+        let case = format!("{nodes} nodes: {all:?}, and for one host {single:?}");
+        assert_eq!((all.judged, single.judged), (all.hosts, 1), "{case}");
+        assert_eq!(
+            (all.wrong_verdicts + single.wrong_verdicts, all.misplaced_pods),
+            (0, 0),
+            "{case}"
         );
-        println!("{nodes} nodes: one host after {single} ms, a zone after {all} ms");
-        assert!(
-            all <= 2 * single,
-            "{nodes} nodes: {all} ms, and {single} ms for one host"
-        );
+        assert!(all.verdict_ms <= single.verdict_ms.map(|ms| 2 * ms), "{case}");
+        assert!(all.out_of_services_ms.is_some_and(|ms| ms <= 1_000), "{case}");
+        assert!(all.replaced_ms.is_some_and(|ms| ms <= 2_500), "{case}");
     });
 }
 
 #[test]
-fn each_host_of_a_lost_zone_is_dead_within_twice_the_time_of_one() {
-    check_lost_zone(9, 2);
+fn lost_zone_is_handled_nearly_as_fast_as_one_host() {
+    check_lost_zone(9, 8);
     check_lost_zone(30, 4);
     check_lost_zone(90, 1);
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
-fn each_host_of_a_lost_zone_of_a_hundred_is_dead() {
+fn lost_zone_of_a_hundred_is_handled_nearly_as_fast_as_one_host() {
     check_lost_zone(300, 1);
+}
+
+#[test]
+fn one_patch_takes_a_whole_zone_out_of_its_service() {
+    seeds::each(8, |seed| {
+        let mut cluster = cluster(seed, 30);
+        for host in zone(30) {
+            cluster.at(SETTLED, Fault::Crash(host));
+        }
+        cluster.run_checked(SETTLED + SECOND, |cluster| {
+            assert!(cluster.api().patches() != 1 || matches!(cluster.api().endpoints("web").1, 0 | 20));
+        });
+        assert!(cluster.api().patches() > 0);
+    });
+}
+
+/// The other nodes are full.
+#[test]
+fn handovers_slow_down_while_replacements_stay_pending() {
+    seeds::each(2, |seed| {
+        let setup = Setup {
+            replicas: Some(12 * 40),
+            ..Setup::new(seed, 12)
+        };
+        let mut cluster = settled(setup, 0.0);
+        cluster.at(SETTLED, Fault::Capacity(Some(40)));
+        let loss = lose(&mut cluster, &zone(12), SETTLED, 4 * SECOND);
+        assert!(loss.out_of_services_ms.is_some_and(|ms| ms <= 1_000), "{loss:?}");
+        let handed_over = zone(12)
+            .into_iter()
+            .map(|host| cluster.api().node_writes(&name(host)).handed_over);
+        // The window has 48 places, and the node with the place in the budget does not wait for them.
+        let handed_over: usize = handed_over.sum();
+        assert!((48..=88).contains(&handed_over), "{handed_over} of 160");
+        cluster.at(SETTLED + 4 * SECOND, Fault::Capacity(None));
+        cluster.run(SETTLED + 11 * SECOND);
+        assert_eq!(cluster.api().serving("web"), 12 * 40);
+    });
 }
 
 /// The observers miss nearly all their subjects, and agree about one of them. They are too few to show a storm.

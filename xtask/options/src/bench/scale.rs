@@ -15,6 +15,9 @@ pub struct ScaleOptions {
     /// Deaths for each size
     #[arg(long, default_value_t = 30)]
     pub kills: usize,
+    /// Measures the loss of one of three zones instead, beside one death. Above 300 nodes, it measures only the verdicts.
+    #[arg(long, conflicts_with = "kills")]
+    pub groups: bool,
     /// Seed of all random numbers. The same seed gives the same figures.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

@@ -8,13 +8,13 @@ use crate::cluster::gates;
 use detector_core::gate::Label;
 use detector_core::names;
 use detector_k8s::objects::gate_webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
+use detector_k8s::view::ZONE;
 use detector_k8s::view::{Meta, NodeView};
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
 const CHECK: &str = "gate";
 const DOCS: &str = "deploy/gate.md#why-a-gate-is-off";
-const ZONE: &str = "topology.kubernetes.io/zone";
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let gates = facts.mesh.as_ref().map(gates::of).unwrap_or_default();

@@ -15,6 +15,7 @@ mod nodes;
 mod read;
 mod rehearsal;
 mod webhooks;
+mod zones;
 
 use std::process::ExitCode;
 
@@ -47,6 +48,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
 
 fn diagnose(facts: &Facts) -> Vec<Finding> {
     let mut findings = nodes::findings(facts);
+    findings.extend(zones::finding(facts));
     findings.extend(leaders::finding(facts));
     findings.extend(installed::findings(facts));
     findings.extend(force::findings(facts));

@@ -22,7 +22,7 @@ use detector_controller::rehearsal::report::{Fault, Write};
 use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
-use detector_k8s::view::NodeView;
+use detector_k8s::view::{NodeView, ZONE};
 use detector_support::diagnosis::Level;
 
 fn node(number: u8) -> Value {
@@ -348,4 +348,34 @@ fn old_state_of_the_mesh_passes_no_check() {
         facts.now_ms = WRITTEN_MS + 236_000;
     });
     assert_eq!(problems(|facts| facts.now_ms = WRITTEN_MS + 25_000), []);
+}
+
+#[test]
+fn zone_with_two_stewards_or_most_nodes_gets_a_warning() {
+    let found = |zones: &[&str]| {
+        let in_zone = |(number, zone)| {
+            let mut node = read(node(number));
+            node.metadata.labels.insert(ZONE.to_owned(), String::from(zone));
+            node
+        };
+        let nodes = (0..).zip(zones.iter().copied()).map(in_zone).collect();
+        let findings = diagnose(&Facts { nodes, ..healthy() });
+        assert_eq!(worst(&findings), Level::Fine);
+        let finding = findings.into_iter().find(|finding| finding.check == "zones")?;
+        Some(finding.found)
+    };
+    assert_eq!(found(&["a", "a", "a"]), None);
+    assert!(
+        found(&["a", "b", "a", "b"])
+            .unwrap()
+            .starts_with("none of the 2 zones")
+    );
+    assert_eq!(
+        found(&["a", "a", "b", "c"]).unwrap(),
+        "warning: zone a has 2 of 2 stewards"
+    );
+    assert_eq!(
+        found(&["a", "b", "b"]).unwrap(),
+        "warning: zone b has 2 of 3 nodes, so nothing is moved if it fails"
+    );
 }

@@ -15,9 +15,9 @@ use clap::{Arg, ArgMatches, Command};
 
 use super::api::ClusterApi;
 use super::incident_list::{IncidentList, from};
-use super::print;
 use super::score::{Score, totals};
 use super::story::{date, duration};
+use super::{outage, print};
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use html::Html;
@@ -82,6 +82,9 @@ fn page(list: &IncidentList, score: &Score) -> String {
             Mode::Enforce => "The stewards move the pods of dead nodes.",
         };
         html.add("<p>State of {}. {}</p>\n", &[&date(mesh.written_ms), &mode]);
+        if let Some(outage) = outage::tell(mesh, &list.incidents) {
+            html.add("<p><b>Now:</b> {}</p>\n", &[&outage]);
+        }
     }
     html.add("</header>\n", &[]);
     add_tiles(&mut html, list, score);

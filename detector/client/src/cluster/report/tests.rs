@@ -50,6 +50,7 @@ fn mesh(names: &[String]) -> MeshStatus {
         mode: Mode::Observe,
         paused: false,
         hold: None,
+        lost_zones: Vec::new(),
         stewards: Vec::new(),
         members: names.len(),
         nodes: names

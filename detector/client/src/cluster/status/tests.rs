@@ -14,6 +14,7 @@ use detector_core::verdict::{Cause, Causes, Hold, Verdict};
 fn report(mesh: MeshStatus) -> StatusReport {
     StatusReport {
         problems: Vec::new(),
+        outage: None,
         unobserved: Vec::new(),
         taints: Vec::new(),
         age_s: Some(4),

@@ -30,7 +30,7 @@ pub fn explain_hold(hold: Hold) -> Advice {
     let (why, cure) = match hold {
         Hold::Storm => (
             "More than a third of all hosts were silent at once. A network fault is then more likely than so many deaths.",
-            "Check the network between the hosts. The stewards go on when fewer hosts are silent.",
+            "Check the network between the hosts. The stewards go on when fewer hosts are silent, or when the kubelets of at most half are silent too.",
         ),
         Hold::Minority => (
             "The steward itself heard less than half of the hosts, so perhaps it was the one that was cut off.",
@@ -49,7 +49,8 @@ pub fn explain_hold(hold: Hold) -> Advice {
             "Nothing to do: this delays a verdict by at most 1 s.",
         ),
         Hold::Budget => (
-            "The stewards work on a tenth of the nodes at once, but at least on one. This node waited for its turn.",
+            "The stewards delete and force the pods of a tenth of the nodes at once, but at least of one. Handovers take turns \
+             too while replacements do not start. This node waited for its turn.",
             "Nothing to do. A place is free again after some seconds.",
         ),
         Hold::ControlPlane => (
@@ -94,6 +95,14 @@ pub fn explain_spared(text: &str) -> Advice {
             format!("The pod cannot be handed over, and an early delete could do harm. So {text}."),
             "`kubectl detector plan` names the reason. If two of these pods may run at once, give them the annotation \
              node-failure-detector.io/move-early: \"true\".",
+        );
+    }
+    if text == DeleteWait::IN_STORM {
+        return Advice::new(
+            format!(
+                "The pod cannot be handed over, and so many silent nodes may be a network fault. So {text}."
+            ),
+            "Delete the Nodes of the machines that are gone. Otherwise Kubernetes evicts the pod after its own 6 minutes.",
         );
     }
     // The reason of a suspect goes on with its workload and its hosts.

@@ -18,6 +18,7 @@ use k8s_openapi::jiff::Timestamp;
 use super::api::NamedIncident;
 pub(super) use advice::Advice;
 use advice::{explain_hold, explain_spared, explain_vote};
+pub(super) use results::name_obstacle_of;
 pub(super) use steps::Moment;
 
 /// An incident for people.

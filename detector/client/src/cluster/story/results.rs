@@ -105,6 +105,27 @@ const fn explain_forced(state: ReplacementState) -> &'static str {
     }
 }
 
+/// Whether the scheduler names a hard topology spread.
+fn is_pinned(message: Option<&str>) -> bool {
+    message.is_some_and(|message| message.contains("topology spread constraints"))
+}
+
+/// What the replacements of a workload wait for, if that is known.
+pub(in crate::cluster) fn name_obstacle_of(workload: &WorkloadReport) -> Option<&'static str> {
+    Some(match workload.reason? {
+        Obstacle::Unschedulable if is_pinned(workload.message.as_deref()) => {
+            "a node that their hard topology spread allows"
+        }
+        Obstacle::Unschedulable => "a node that fits",
+        Obstacle::NotReleased => "their handover or delete",
+        Obstacle::NoLeader => "a new leader of the control plane",
+        Obstacle::Quota => "room in a ResourceQuota",
+        Obstacle::Webhook => "an admission webhook",
+        Obstacle::Container => "a container that does not start",
+        Obstacle::Refused | Obstacle::Unknown => return None,
+    })
+}
+
 /// The cause, and what an operator can do.
 fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> String {
     let (cause, fix) = match obstacle {
@@ -127,6 +148,10 @@ fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> String {
         Obstacle::Refused => (
             "The API server refuses the new pod",
             "`kubectl describe replicaset` shows each try.",
+        ),
+        Obstacle::Unschedulable if is_pinned(message) => (
+            "A hard topology spread pins the pod to nodes that are lost. The scheduler says",
+            "Set `nodeTaintsPolicy: Honor` in the constraint, or `whenUnsatisfiable: ScheduleAnyway`.",
         ),
         Obstacle::Unschedulable => (
             "The scheduler says",

@@ -8,11 +8,7 @@ use detector_support::text::table;
 
 /// The text for standard output, and that for standard error.
 pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json::Result<(String, String)> {
-    let hints: BTreeSet<&str> = plans
-        .iter()
-        .filter_map(|(_, plan)| plan.hint.as_deref())
-        .collect();
-    let errors = Vec::from_iter(hints).join("\n");
+    let errors = hints(plans);
     if is_json {
         let lines = plans.iter().flat_map(|(node, plan)| plan.json_lines(Some(node)));
         return Ok((lines.collect::<Result<Vec<_>, _>>()?.join("\n"), errors));
@@ -22,6 +18,12 @@ pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json
     let text = table(&Vec::from_iter(std::iter::once(header).chain(rows)));
     let note = "STAY leaves out the pods that belong to their node or have ended. `plan NODE` has the reasons and the ways out.";
     Ok((format!("{text}\n{note}\n"), errors))
+}
+
+/// The hints of all plans, each once.
+pub(super) fn hints(plans: &[(String, PlanReport)]) -> String {
+    let hints = plans.iter().filter_map(|(_, plan)| plan.hint.as_deref());
+    Vec::from_iter(BTreeSet::from_iter(hints)).join("\n")
 }
 
 fn row(node: &str, plan: &PlanReport) -> [String; 6] {

@@ -373,3 +373,32 @@ fn pod_of_a_later_scale_up_is_no_replacement() {
         (None, 1, Some(Obstacle::Container))
     );
 }
+
+#[test]
+fn one_new_pod_replaces_only_one_pod_of_nodes_that_die_together() {
+    let mut world = World::new();
+    for (incident, node, old) in [(1, "node-1", "shop/web-5d-a"), (2, "node-3", "shop/web-5d-b")] {
+        (world.steward.incident, world.steward.node) = (incident, node.to_owned());
+        world.steward.death(true, &[old]);
+        world.steward.record(160, written(WriteKind::HandOver, old));
+    }
+    world.written(437);
+    let mut watches = Vec::new();
+    for (node, old) in [("node-3", "web-5d-b"), ("node-1", "web-5d-a")] {
+        node.clone_into(&mut world.steward.node);
+        let old = pod(old, node, -100, PodPhase::Leaving);
+        world.steward.answer_host(437, &Node::default(), &[old], &[]);
+        world.written(437);
+        watches.push(world.steward.watch.clone());
+    }
+    for (id, selectors) in watches {
+        let all = PodChange::All(selectors[0].clone(), vec![pod("c", "node-2", 0, ready(0))]);
+        world.steward.reporter.handle_pod_change(id, all, at(620));
+    }
+    world.written(WRITE_MS);
+    let ready = world
+        .objects
+        .iter()
+        .map(|object| object.report.workloads[WEB].ready);
+    assert_eq!(Vec::from_iter(ready), [1, 0]);
+}

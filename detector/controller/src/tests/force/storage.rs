@@ -132,7 +132,7 @@ fn failed_read_is_repeated_and_never_taken_for_an_answer() {
 #[test]
 fn older_steward_stops_the_commit_until_it_is_gone() {
     let mut harness = cluster(DISKS);
-    harness.force = None;
+    (harness.force, harness.is_released) = (None, true);
     harness.add_steward();
     harness.kill_for(ms(20_000));
     assert_eq!(harness.forcing(), [""; 0]);

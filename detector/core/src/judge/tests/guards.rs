@@ -1,8 +1,8 @@
 //! The reasons to hold a verdict.
 
 use super::{JudgeHarness, boot, member};
-use crate::judge::{JudgeEvent, JudgeRequest};
-use crate::message::Message;
+use crate::judge::{Extent, JudgeEvent, JudgeRequest};
+use crate::message::{Message, Report};
 use crate::profile::quorum;
 use crate::verdict::{Hold, Verdict};
 
@@ -142,11 +142,69 @@ fn seven_then_six(in_remediation: bool, pause: u64) -> (Vec<usize>, Vec<usize>) 
 }
 
 #[test]
-fn storm_guard_ignores_members_in_remediation() {
-    let (dead, _) = seven_then_six(false, 600);
-    assert!(dead.is_empty(), "thirteen of thirty are a storm: {dead:?}");
-    let (dead, observed) = seven_then_six(true, 600);
-    assert_eq!(dead, observed, "six of twenty-three are not");
+fn storm_includes_members_that_fell_silent_earlier() {
+    for in_remediation in [false, true] {
+        let (dead, _) = seven_then_six(in_remediation, 600);
+        assert!(dead.is_empty(), "thirteen of thirty are a storm: {dead:?}");
+    }
+}
+
+/// So many of six members are silent for 1 s. Their kubelets have been silent since `since`, in ms after the last echo.
+fn with_silent_kubelets(count: usize, since: i64) -> (JudgeHarness, Vec<usize>, u64) {
+    let mut harness = JudgeHarness::new(6);
+    let (group, echo) = (Vec::from_iter(0..count), harness.now);
+    crash_all(&mut harness, &group, echo + 1_000);
+    assert_eq!(ever_dead(&harness, &group), [0; 0]);
+    let since = harness.instant(echo.saturating_add_signed(since));
+    harness.request(JudgeRequest::Gone(
+        group.iter().map(|number| (member(*number), since)).collect(),
+    ));
+    (harness, group, echo)
+}
+
+#[test]
+fn silent_kubelets_end_the_hold_up_to_half_and_only_after_the_last_sign_of_life() {
+    for (count, since, dead, extent) in [
+        (3, 200, 3, Extent::UpToHalf),
+        (3, -200, 0, Extent::UpToHalf),
+        (4, 200, 0, Extent::Most),
+    ] {
+        let (harness, group, _) = with_silent_kubelets(count, since);
+        assert_eq!(
+            ever_dead(&harness, &group).len(),
+            dead,
+            "{count} since {since} ms"
+        );
+        let last = harness.events.iter().rev().find_map(|(_, event)| match event {
+            JudgeEvent::Outage { members, extent } => Some((members.len(), *extent)),
+            _ => None,
+        });
+        assert_eq!(last, Some((count, extent)));
+    }
+}
+
+#[test]
+fn verdict_by_silent_kubelets_gets_no_confirmation_and_ends_with_a_renewal() {
+    let (mut harness, group, echo) = with_silent_kubelets(3, 200);
+    harness.request(JudgeRequest::InRemediation(
+        group.iter().copied().map(member).collect(),
+    ));
+    report_until(&mut harness, &[(&group, echo)], echo + 2_000);
+    assert_eq!(harness.verdict(0), Verdict::Dead);
+    let (subject, boot, nonce) = (member(0), boot(0), 7);
+    harness.request(JudgeRequest::Confirm { subject, boot, nonce });
+    harness.run_to(harness.now + 10);
+    for observer in 3..6 {
+        let answer = harness.report(0, echo, echo + 12, harness.now - 6);
+        harness.send(observer, Message::Report(Report { nonce, ..answer }));
+    }
+    let result = harness.events.iter().find_map(|(_, event)| match event {
+        JudgeEvent::ConfirmationResult { dead, evidence, .. } => Some((*dead, evidence.silent)),
+        _ => None,
+    });
+    assert_eq!(result, Some((false, 3)));
+    harness.request(JudgeRequest::Gone(Vec::new()));
+    assert_eq!(harness.verdict(0), Verdict::Partial);
 }
 
 /// The pauses cover each phase of the judge's sweep.

@@ -88,18 +88,17 @@ fn endpoints_stay_not_ready_only_when_pods_are_marked() {
             _ => None,
         });
         let slice = slices.expect("a slice");
-        let positions: Vec<usize> = slice
+        let endpoints = slice
             .endpoints
             .iter()
             .enumerate()
             .filter(|(_, endpoint)| endpoint.as_ref().is_some_and(|endpoint| endpoint.node == "n1"))
-            .map(|(position, _)| position)
+            .map(|(position, _)| (position, "n1".to_owned()))
             .collect();
         let patch = Call::Slice {
             namespace: slice.namespace,
             name: slice.name,
-            node: "n1".to_owned(),
-            positions,
+            endpoints,
             with_serving: true,
         };
         assert!(matches!(api.call(&patch, 0), Outcome::Done(Answer::Slice(_))));

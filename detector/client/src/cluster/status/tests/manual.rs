@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::cluster::manual::assert_shown;
+use crate::cluster::outage;
 use crate::cluster::taints::Situation;
 use detector_core::gate::{GateState, GateStatus, Obstacle};
 use detector_core::mesh_status::MemberStatus;
@@ -54,6 +55,7 @@ impl Cluster {
         problems.extend(mesh_problems(situation.mesh, situation.now_ms));
         let report = StatusReport {
             problems,
+            outage: outage::tell(&self.mesh, &[]),
             taints: situation.explain(&situation.decode(&self.tainted), &[]),
             ..report(self.mesh)
         };
@@ -91,7 +93,7 @@ fn two_of_five_nodes_are_silent() {
     cluster.mesh.hold = Some(Hold::Storm);
     for name in ["node-4", "node-5"] {
         let node = cluster.node(name);
-        (node.verdict, node.heard_by) = (Verdict::Partial, 0);
+        (node.verdict, node.silent) = (Verdict::Partial, true);
     }
     cluster.assert_shown_as("status in a storm");
 }
