@@ -25,8 +25,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 pub(crate) enum Request {
     /// The answer is a [`State`].
     Status,
-    /// Cuts a host's power. The answer is a [`crate::machine::Cut`].
-    Cut(String),
+    /// Cuts the power of these hosts, one right after the other. The answer is a [`crate::machine::Cut`] that spans all.
+    Cut(Vec<String>),
     /// Boots a host after a power cut. The answer is the new boot id.
     Heal(String),
     /// Stops all processes of a host. The answer is their number.

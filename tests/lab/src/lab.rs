@@ -130,7 +130,15 @@ impl Lab {
     /// # Errors
     /// Fails if there is no such host, or if it is off.
     pub fn cut(&self, host: &str) -> Result<Cut> {
-        send_request(&self.layout, &Request::Cut(host.to_owned()))
+        self.cut_together(&[host.to_owned()])
+    }
+
+    /// The same for several hosts, within some milliseconds.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`Self::cut`].
+    pub fn cut_together(&self, hosts: &[String]) -> Result<Cut> {
+        send_request(&self.layout, &Request::Cut(hosts.to_vec()))
     }
 
     /// Boots a host after a power cut, with a new boot id, and waits until it is Ready.
@@ -378,7 +386,7 @@ impl Lab {
         sweeper::await_swept(&self.layout, DOWN_LIMIT)
     }
 
-    fn await_ready(&self, host: &str, boot_id: &str) -> Result<()> {
+    pub(crate) fn await_ready(&self, host: &str, boot_id: &str) -> Result<()> {
         let deadline = Instant::now() + HEAL_LIMIT;
         let ready = self.with_cluster(|cluster| {
             while Instant::now() < deadline {

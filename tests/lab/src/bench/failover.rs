@@ -13,7 +13,7 @@ use serde_json::json;
 use xtask_options::FailoverOptions;
 
 use super::cuts::{self, Cuts};
-use super::{gaps, hang, returns};
+use super::{gaps, groups, hang, returns};
 use crate::client::Request;
 use crate::failover::round::{Goal, Round, RoundResults, await_alive, heal};
 use crate::failover::timeline::Timeline;
@@ -53,6 +53,9 @@ spec: {selector: {app: other}, ports: [{port: 81}]}
 pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode> {
     if let Some(count) = wanted.gaps {
         return gaps::run(wanted, count, detector);
+    }
+    if let Some(count) = wanted.groups {
+        return groups::run(wanted, count, detector);
     }
     let mut report = Report::new(
         "failover",
@@ -327,7 +330,7 @@ pub(crate) fn add(report: &mut Report, name: &str, rounds: &[Timeline]) {
 }
 
 /// Formats a round as one line.
-fn line(found: &RoundResults) -> String {
+pub(super) fn line(found: &RoundResults) -> String {
     let round = &found.timeline;
     let ms = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
     format!(

@@ -9,6 +9,7 @@ mod echo;
 pub mod failover;
 mod gaps;
 pub mod goodbyes;
+mod groups;
 mod hang;
 mod overhead;
 mod production;

@@ -5,6 +5,7 @@
 pub mod callers;
 pub mod gap;
 pub mod gate;
+pub mod group;
 pub mod production;
 pub mod round;
 pub mod standstill;

@@ -48,7 +48,7 @@ pub enum Goal {
 #[derive(Debug)]
 pub struct Round<'a> {
     lab: &'a Lab,
-    victim: String,
+    victims: Vec<String>,
     client: Client,
     watcher: Watcher,
     began: Moment,
@@ -77,13 +77,21 @@ impl<'a> Round<'a> {
     /// # Errors
     /// Fails if the victim has no pod, or if the watcher sees nothing.
     pub fn begin(lab: &'a Lab, victim: &str) -> Result<Self> {
+        Self::begin_with(lab, &[victim])
+    }
+
+    /// The same for several victims, which are cut together.
+    ///
+    /// # Errors
+    /// Fails if no victim has a pod, or if the watcher sees nothing.
+    pub fn begin_with(lab: &'a Lab, victims: &[&str]) -> Result<Self> {
         let mut state = lab.state()?;
-        state.hosts.retain(|host| host.name != victim);
+        state.hosts.retain(|host| !victims.contains(&host.name.as_str()));
         let watcher = Watcher::start(lab, APP)?;
         let client = Client::start(lab.client()?, &nginx_targets(&state))?;
         let round = Self {
             lab,
-            victim: victim.to_owned(),
+            victims: victims.iter().copied().map(String::from).collect(),
             client,
             watcher,
             began: Moment::now(),
@@ -91,7 +99,11 @@ impl<'a> Round<'a> {
         until(
             "the watcher sees every endpoint, the victim's too, and its pod",
             Duration::from_secs(20),
-            || Ok(knows_all(&round.watcher.changes(), victim)),
+            || {
+                Ok(victims
+                    .iter()
+                    .any(|victim| knows_all(&round.watcher.changes(), victim)))
+            },
         )?;
         until("no endpoint changes", Duration::from_secs(60), || {
             let changes = round.watcher.changes();
@@ -113,7 +125,7 @@ impl<'a> Round<'a> {
     /// # Errors
     /// Fails if the lab, the client or the watcher failed.
     pub fn cut(self, goal: Goal, limit: Duration) -> Result<RoundResults> {
-        let cut = self.lab.cut(&self.victim)?;
+        let cut = self.lab.cut_together(&self.victims)?;
         let state = self.lab.state()?;
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
@@ -123,7 +135,7 @@ impl<'a> Round<'a> {
                     .any(|entry| entry.step == Step::Closed),
                 Goal::EndpointsGone | Goal::Replaced => {
                     let changes = self.watcher.changes();
-                    let so_far = Timeline::new(&self.victim, cut.started, &[], &changes, &[]);
+                    let so_far = Timeline::of_group(&self.victims, cut.started, &[], &changes, &[]);
                     let time = if goal == Goal::Replaced {
                         so_far.ready
                     } else {
@@ -141,7 +153,7 @@ impl<'a> Round<'a> {
         let requests = self.client.stop()?;
         let changes = self.watcher.stop()?;
         let entries = incidents(self.lab, &state, self.began)?;
-        let timeline = Timeline::new(&self.victim, cut.started, &entries, &changes, &requests);
+        let timeline = Timeline::of_group(&self.victims, cut.started, &entries, &changes, &requests);
         let is_late = |request: &Request| {
             request.started.ms_since(cut.started) > LATE_MS && request.outcome != Outcome::Answered
         };

@@ -76,7 +76,50 @@ impl Timeline {
         timeline.read_entries(cut, entries);
         timeline.read_nodes(cut, changes);
         (timeline.endpoints_first, timeline.endpoints) = endpoints_gone(victim, cut, changes);
-        timeline.read_pods(cut, changes);
+        timeline.read_pods(&[victim.to_owned()], cut, changes);
+        timeline
+    }
+
+    /// The same for nodes that were cut together. Each time is that of the last of them.
+    #[must_use]
+    pub fn of_group(
+        victims: &[String],
+        cut: Moment,
+        entries: &[IncidentRecord],
+        changes: &[Change],
+        requests: &[Request],
+    ) -> Self {
+        if let [victim] = victims {
+            return Self::new(victim, cut, entries, changes, requests);
+        }
+        let each: Vec<Self> = victims
+            .iter()
+            .map(|victim| Self::new(victim, cut, entries, changes, &[]))
+            .collect();
+        let last = |of: fn(&Self) -> Option<f64>, needs_pods: bool| {
+            let mut times = each.iter().filter(|one| one.pods > 0 || !needs_pods).map(of);
+            times.try_fold(0.0, |last: f64, time| Some(last.max(time?)))
+        };
+        let is_false = |entry: &&IncidentRecord| {
+            matches!(
+                entry.step,
+                Step::Verdict {
+                    verdict: Verdict::Dead,
+                    ..
+                }
+            ) && (!victims.contains(&entry.node) || ms(cut, entry) < 0.0)
+        };
+        let mut timeline = Self {
+            victim: victims.join(", "),
+            verdict: last(|one| one.verdict, false),
+            tainted: last(|one| one.tainted, false),
+            endpoints_first: last(|one| one.endpoints_first, true),
+            endpoints: last(|one| one.endpoints, true),
+            client: ErrorWindow::since(cut, requests),
+            false_verdicts: entries.iter().filter(is_false).count(),
+            ..Self::default()
+        };
+        timeline.read_pods(victims, cut, changes);
         timeline
     }
 
@@ -131,7 +174,7 @@ impl Timeline {
         }
     }
 
-    fn read_pods(&mut self, cut: Moment, changes: &[Change]) {
+    fn read_pods(&mut self, victims: &[String], cut: Moment, changes: &[Change]) {
         let pods = || {
             changes.iter().filter_map(|Change { at, object }| match object {
                 ObjectState::Pod(pod) => Some((at.ms_since(cut), pod)),
@@ -143,7 +186,9 @@ impl Timeline {
             .map(|(_, pod)| &pod.uid)
             .collect();
         let mine: BTreeSet<_> = pods()
-            .filter(|(at, pod)| *at < 0.0 && pod.node.as_ref() == Some(&self.victim) && !pod.leaving)
+            .filter(|(at, pod)| {
+                *at < 0.0 && pod.node.as_ref().is_some_and(|node| victims.contains(node)) && !pod.leaving
+            })
             .map(|(_, pod)| &pod.uid)
             .collect();
         self.pods = mine.len();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::component::Component;
 use super::{Supervisor, Wake, hub_delay};
 use crate::control::{self, HostState, Request, State};
-use crate::machine::{Machine, Power};
+use crate::machine::{Cut, Machine, Power};
 use crate::options::{DetectorOptions, Options};
 use crate::topology::Host;
 use crate::{detector, processes};
@@ -44,7 +44,7 @@ impl Supervisor {
     fn handle(&mut self, request: &Request) -> Result<Value> {
         match request {
             Request::Status => Ok(serde_json::to_value(self.state())?),
-            Request::Cut(name) => self.cut(name),
+            Request::Cut(names) => self.cut_together(names),
             Request::Heal(name) => self.heal(name),
             Request::Pause(name) => self.pause(name, true),
             Request::Resume(name) => self.pause(name, false),
@@ -85,7 +85,16 @@ impl Supervisor {
         Ok(machine)
     }
 
-    fn cut(&mut self, name: &str) -> Result<Value> {
+    fn cut_together(&mut self, names: &[String]) -> Result<Value> {
+        let cuts: Vec<Cut> = names.iter().map(|name| self.cut(name)).collect::<Result<_>>()?;
+        let (first, last) = cuts.first().zip(cuts.last()).context("no host to cut")?;
+        Ok(serde_json::to_value(Cut {
+            ended: last.ended,
+            ..*first
+        })?)
+    }
+
+    fn cut(&mut self, name: &str) -> Result<Cut> {
         let found = self
             .machines
             .iter_mut()
@@ -97,7 +106,7 @@ impl Supervisor {
         let machine = found.with_context(|| format!("no host {name:?}"))?;
         let (cut, host) = (machine.cut(switch)?, machine.host);
         self.balance(host, Power::Off);
-        Ok(serde_json::to_value(cut)?)
+        Ok(cut)
     }
 
     fn pause(&mut self, name: &str, stop: bool) -> Result<Value> {

@@ -30,6 +30,10 @@ pub struct FailoverOptions {
     /// often each [default: 10]
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", conflicts_with = "production")]
     pub gaps: Option<usize>,
+    /// Measures the series group/* instead of the others: one, two and three of six nodes and two of five lose their power,
+    /// this often each [default: 10]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", conflicts_with_all = ["production", "gaps"])]
+    pub groups: Option<usize>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,
