@@ -14,6 +14,8 @@ pub(super) const PARTS: &[Part] = &[
     ("scheduling", scheduling),
     ("failover", failover),
     ("production", production),
+    ("groups", groups),
+    ("simulated-zones", simulated_zones),
     ("late-requests", late_requests),
     ("connections", connections),
     ("returns", returns),
@@ -309,6 +311,62 @@ fn production() -> Result<String> {
         "Ready, p50",
         "max",
         "Cuts with Ready pods in 40 s",
+    ];
+    Ok(table(&header, rows) + &run.method())
+}
+
+fn groups() -> Result<String> {
+    let run = Run::load(Source("failover-groups", "failover --groups 1"))?;
+    let groups = [
+        ("One of six", "one_of_six"),
+        ("Two of six, one of three zones", "two_of_six"),
+        ("Two of five", "two_of_five"),
+        ("Three of six, one of two zones", "three_of_six"),
+    ];
+    let rows = groups.into_iter().map(|(label, group)| {
+        let figure = |step, key| run.figure(&format!("group/{group}/{step}"), key).map(number);
+        Ok(vec![
+            label.to_owned(),
+            figure("verdict", "p50_ms")?,
+            figure("client_window", "p50_ms")?,
+            figure("client_window", "max_ms")?,
+            figure("ready", "p50_ms")?,
+            figure("ready", "max_ms")?,
+            run.figure(&format!("group/{group}/ready"), "n")?.to_string(),
+        ])
+    });
+    let header = [
+        "Nodes lost",
+        "Last verdict, p50",
+        "Last failed request begins, p50",
+        "max",
+        "All replacements Ready, p50",
+        "max",
+        "n",
+    ];
+    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn simulated_zones() -> Result<String> {
+    let run = Run::load(Source("scale-groups", "scale --groups --nodes 9,30,300,3000"))?;
+    let rows = run.list("points")?.iter().map(|point| {
+        let (single, zone) = (&point["single"], &point["zone"]);
+        vec![
+            whole_number(point["n"].as_f64().unwrap_or_default()),
+            format!("{} of {}", zone["judged"], zone["hosts"]),
+            cell(zone, "verdict_ms", " ms"),
+            cell(single, "verdict_ms", " ms"),
+            cell(zone, "out_of_services_ms", " ms"),
+            zone["wrong_verdicts"].to_string(),
+        ]
+    });
+    let header = [
+        "Nodes",
+        "Hosts of the zone with a verdict",
+        "Last verdict",
+        "A single death",
+        "Last host out of its Services",
+        "False verdicts",
     ];
     Ok(table(&header, rows) + &run.method())
 }
