@@ -316,7 +316,7 @@ fn production() -> Result<String> {
 }
 
 fn groups() -> Result<String> {
-    let run = Run::load(Source("failover-groups", "failover --groups 1"))?;
+    let run = Run::load(Source("failover-groups", "failover --groups 5"))?;
     let groups = [
         ("One of six", "one_of_six"),
         ("Two of six, one of three zones", "two_of_six"),
