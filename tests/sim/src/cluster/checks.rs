@@ -41,12 +41,13 @@ impl Cluster {
         let all = self.observers_of(subject);
         let left = all.iter().filter(|host| !is_lost(host)).count();
         let observers = if all.len() >= OBSERVERS { all.len() } else { left };
-        // Two observers suffice for a host whose kubelet has missed a renewal.
-        let silence = self
-            .api
-            .as_ref()
-            .map(|api| api.kubelet_silence(&members::name(subject), at));
-        let is_gone = silence > Some(10_000 * MS);
+        // Two observers suffice for a host whose kubelet has missed a renewal, if more than a third of the kubelets are silent.
+        let silence = |host: u32| {
+            let api = self.api.as_ref();
+            api.map_or(0, |api| api.kubelet_silence(&members::name(host), at))
+        };
+        let silent = (0..self.setup.nodes).filter(|host| silence(*host) > 0);
+        let is_gone = silence(subject) > 10_000 * MS && silent.count() * 3 > self.setup.nodes as usize;
         self.world.oracle.judge(&Claim {
             subject,
             at,
