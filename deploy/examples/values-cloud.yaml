@@ -4,5 +4,5 @@ options:
   profile: cloud
 agent:
   options:
-    # With shared names, EKS and Karpenter replace a machine as soon as one of our health conditions is False.
+    # With shared names, EKS and Karpenter replace a machine when one of our health conditions has been False for 30 minutes.
     conditions: own

@@ -1,7 +1,7 @@
 # A test renders this file from deploy/chart/templates/rebalance.yaml.
 
-# With the option `rebalance`, a steward evicts pods. An admission policy does not see the pod of an eviction, so this role allows the
-# eviction of any pod, within its PodDisruptionBudget.
+# With the option `rebalance` or `evacuate`, a steward evicts pods. An admission policy does not see the pod of an eviction, so this role
+# allows the eviction of any pod, within its PodDisruptionBudget.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: node-failure-detector-steward-rebalance}

@@ -1,7 +1,7 @@
 {{- $labels := include "detector.labelsField" . -}}
-{{- if include "detector.isOn" (list . "rebalance") }}
-# With the option `rebalance`, a steward evicts pods. An admission policy does not see the pod of an eviction, so this role allows the
-# eviction of any pod, within its PodDisruptionBudget.
+{{- if or (include "detector.isOn" (list . "rebalance")) (.Values.options).evacuate }}
+# With the option `rebalance` or `evacuate`, a steward evicts pods. An admission policy does not see the pod of an eviction, so this role
+# allows the eviction of any pod, within its PodDisruptionBudget.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: node-failure-detector-steward-rebalance{{ $labels }}}

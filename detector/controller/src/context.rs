@@ -20,6 +20,7 @@ use crate::settings::Config;
 use crate::stores::nodes::Nodes;
 use crate::stores::outage::{ALONE_WAIT, DIED_APART, LEASES_AWAITED, Outage};
 use crate::stores::pace::Pace;
+use crate::stores::sick::SickNodes;
 use crate::stores::slices::{LastEndpoints, SliceIndex};
 use crate::stores::stragglers::Stragglers;
 use crate::stores::verdicts::Verdicts;
@@ -68,6 +69,7 @@ pub(super) struct Context {
     /// How long the API server takes for the calls that no webhook sees.
     pub(super) latency: Latency,
     pub(super) outage: Outage,
+    pub(super) sick: SickNodes,
     pub(super) stragglers: Stragglers,
     pub(super) pace: Pace,
     pub(super) verdicts: Verdicts,
@@ -100,6 +102,7 @@ impl Context {
             suspected_at: BTreeMap::new(),
             latency: Latency::default(),
             outage: Outage::default(),
+            sick: SickNodes::default(),
             stragglers: Stragglers::default(),
             pace: Pace::default(),
             verdicts: Verdicts::default(),
@@ -150,12 +153,24 @@ impl Context {
         members.map(|member| member.name.as_str()).collect()
     }
 
-    /// The endpoints of this node that are the last ones of their Services. An endpoint on a node that is suspected or
-    /// still in the ledger is no substitute, as a write may be about to take it away too.
-    pub(super) fn last_endpoints(&self, node: &str) -> LastEndpoints {
+    /// The rank of this steward if those on this node come last too.
+    pub(super) fn rank_beside(&self, node: &str) -> u32 {
+        let mut last = self.suspected_nodes();
+        last.insert(node);
+        schedule::takeover_rank(self.config.own, &self.stewards, &last)
+    }
+
+    /// The nodes that are suspected or still in the ledger. A pod there is no substitute for another, as a write may be about
+    /// to take it away too.
+    pub(super) fn doubtful_nodes(&self) -> BTreeSet<&str> {
         let mut doubtful = self.suspected_nodes();
         doubtful.extend(self.ledger.entries().iter().map(|entry| entry.node.as_str()));
-        self.slices.last_on(node, &doubtful)
+        doubtful
+    }
+
+    /// The endpoints of this node that are the last ones of their Services.
+    pub(super) fn last_endpoints(&self, node: &str) -> LastEndpoints {
+        self.slices.last_on(node, &self.doubtful_nodes())
     }
 
     /// Until when the verdict on the newest suspicion of this member is to be expected, unless it waits for a report.
@@ -206,6 +221,11 @@ impl Context {
     /// Now, and after all calls so far.
     pub(super) const fn moment(&self) -> Moment {
         self.queue.moment(self.now)
+    }
+
+    /// Whether the roster has this member, and the watch its Node.
+    pub(super) fn is_known(&self, member: MemberId) -> bool {
+        self.members.contains_key(&member) && self.nodes.get(member).is_some()
     }
 
     /// Whether the Node is deleted, and the roster does not contain it any more. Then nothing can recover.
@@ -266,9 +286,10 @@ impl Context {
         }
     }
 
-    /// Whether each steward in the roster lets nodes lose their traffic and their pods without a place in the budget.
-    pub(super) fn handles_groups(&self) -> bool {
-        !self.stewards.is_empty() && self.stewards.iter().all(|steward| steward.id.handles_groups())
+    /// Whether each steward in the roster lets nodes lose their traffic and their pods without a place in the budget, and knows
+    /// evacuations.
+    pub(super) fn are_all_stewards_current(&self) -> bool {
+        !self.stewards.is_empty() && self.stewards.iter().all(StewardEntry::is_current)
     }
 
     /// Whether no steward in the roster would remove our taint from a fenced host.
@@ -539,12 +560,16 @@ impl Context {
     pub(super) fn apply_dry_run(&mut self, subject: MemberId, kind: WriteKind, call: &Call) {
         match call {
             Call::Taints { taints, .. } => {
-                let own = match kind {
-                    WriteKind::DegradedTaint | WriteKind::DegradedUntaint => OwnTaint::Degraded,
-                    _ => OwnTaint::Dead,
+                let written: &[OwnTaint] = match kind {
+                    WriteKind::DegradedTaint | WriteKind::DegradedUntaint => {
+                        &[OwnTaint::Degraded, OwnTaint::Evacuation]
+                    }
+                    _ => &[OwnTaint::Dead],
                 };
-                self.nodes
-                    .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
+                for &own in written {
+                    self.nodes
+                        .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
+                }
             }
             Call::Condition { verdict, .. } => {
                 let (reason, _) = reachable_condition(*verdict);

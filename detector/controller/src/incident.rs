@@ -4,6 +4,8 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::evacuation::sickness::Sickness;
+use crate::evacuation::stops::Stop;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::message::Ability;
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
@@ -184,6 +186,14 @@ pub enum Step {
         /// The first of the reasons why nothing is forced.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         missing: Vec<String>,
+    },
+    /// A living node shows a cause that the option `evacuate` lists.
+    Sick {
+        /// The cause.
+        cause: Sickness,
+        /// Why no pod is moved now. None: the evacuation begins, or goes on.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        stop: Option<Stop>,
     },
     /// The host was heard again. Writes that were not sent yet are dropped.
     Revoked,

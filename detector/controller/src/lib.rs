@@ -38,6 +38,7 @@
 //! | [`group`] | Several nodes that fail together: the Leases of their kubelets, and the pace of their handovers |
 //! | [`pods`] | The writes about pods |
 //! | [`force`] | The forced move of pods that must run only once |
+//! | [`evacuation`] | The move of the pods of a node that is sick but alive |
 //! | [`suspects`] | Workloads whose pods may kill their hosts, and are therefore not moved |
 //! | [`decide`] | What becomes of each pod, by its namespace, owner and volumes |
 //! | [`ledger`] | Which steward works on which node, and the budget |
@@ -56,6 +57,7 @@
 
 mod confirmation;
 mod context;
+mod evacuation;
 mod failure;
 mod force;
 mod group;
@@ -87,6 +89,8 @@ pub mod double;
 #[cfg(test)]
 mod tests;
 
+pub use evacuation::sickness::Sickness;
+pub use evacuation::stops::Stop;
 pub use node::recovery::needed_rounds;
 pub use remediator::Remediator;
 pub use settings::{Config, Force, Settings};

@@ -1,7 +1,9 @@
 //! What an operator has chosen for the remediation, and who this steward is.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
 use detector_core::mode::Mode;
 use detector_core::names;
@@ -20,6 +22,8 @@ pub struct Settings {
     pub rebalances: bool,
     /// Whether nothing is done while more than a third of the members are silent, whatever their kubelets show.
     pub holds_storms: bool,
+    /// The built-in causes for which a living node is evacuated. The scope has the conditions.
+    pub evacuate: BTreeSet<Sickness>,
     /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
     /// refuse no connections at all.
     pub end_connections_after: Option<Duration>,

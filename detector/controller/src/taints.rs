@@ -1,4 +1,4 @@
-//! The writes of our two taints.
+//! The writes of our taints.
 
 use crate::api::RequiredVerdict;
 use crate::cache::Fresh;
@@ -24,7 +24,7 @@ pub(crate) enum TaintChange {
 pub(crate) const fn kinds(own: OwnTaint) -> [WriteKind; 2] {
     match own {
         OwnTaint::Dead => [WriteKind::Taint, WriteKind::Untaint],
-        OwnTaint::Degraded => [WriteKind::DegradedTaint, WriteKind::DegradedUntaint],
+        OwnTaint::Degraded | OwnTaint::Evacuation => [WriteKind::DegradedTaint, WriteKind::DegradedUntaint],
     }
 }
 
@@ -47,13 +47,16 @@ pub(crate) fn write(
         (OwnTaint::Dead, TaintChange::Add) => (add, RequiredVerdict::NeedsRemediation),
         (OwnTaint::Dead, TaintChange::Remove) => (remove, RequiredVerdict::Back),
         (OwnTaint::Degraded, TaintChange::Add) => (add, RequiredVerdict::StartsNoPod),
-        (OwnTaint::Degraded, TaintChange::Remove) => (remove, RequiredVerdict::StartsPods),
+        (OwnTaint::Evacuation, TaintChange::Add) => (add, RequiredVerdict::Heard),
+        (OwnTaint::Degraded | OwnTaint::Evacuation, TaintChange::Remove) => {
+            (remove, RequiredVerdict::StartsPods)
+        }
     };
     // The first taint does not wait for the read at the suspicion. The version in the write covers a watch that hangs.
     let is_urgent = kind == WriteKind::Taint;
     let is_due = !context.queue.is_writing(context.task(incident), &[add, remove])
         && (is_urgent || !is_busy(own, incident, context))
-        && (own == OwnTaint::Degraded || is_read_after_conflict(kind, incident, context))
+        && (own != OwnTaint::Dead || is_read_after_conflict(kind, incident, context))
         && context.is_due(incident, kind, &incident.node);
     let Some(node) = context.nodes.get(incident.subject).filter(|_| is_due) else {
         return;
@@ -62,9 +65,10 @@ pub(crate) fn write(
         TaintChange::Add => own.add_to(&node.taints, incident.id),
         TaintChange::Remove => own.remove_from(&node.taints),
     };
-    // Only a write that changes the Node gives it a new version, and so stops a removal that is still on its way.
+    // Only a write that changes the Node gives it a new version, and so stops a removal that is still on its way. The time
+    // also tells a steward that starts later how old an evacuation is.
     if change == TaintChange::Add
-        && taints == node.taints
+        && (taints == node.taints || own == OwnTaint::Evacuation)
         && let Some(taint) = taints.last_mut()
     {
         taint.time_added = Some(http::time(context.wall_ms(context.now)));

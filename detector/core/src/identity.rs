@@ -88,11 +88,12 @@ hex_id! {
 const MARK_BITS: u64 = 0xffff_ffff;
 const KEEPS_FENCES: u64 = 0xfe9c_e001;
 
-/// The same for [`MemberId::finishes_failed_pods`] and [`MemberId::handles_groups`]. Older stewards compare all of
-/// [`MARK_BITS`], so this mark needs other bits. It is short, because the 24 that remain must keep the ids of stewards apart.
+/// The same for [`MemberId::finishes_failed_pods`]. Older stewards compare all of [`MARK_BITS`], so this mark needs other
+/// bits. It is short, because the 24 that remain must keep the ids of stewards apart.
 const SECOND_MARK_BITS: u64 = 0xff << 40;
 const FINISHES_FAILED_PODS: u64 = 0xfa << 40;
-const HANDLES_GROUPS: u64 = 0xfb << 40;
+/// Some builds of 0.2.0 have this value instead, and work on groups only among themselves.
+const ALSO_FINISHES_FAILED_PODS: u64 = 0xfb << 40;
 
 impl MemberId {
     /// The id of the member whose Node has this UID.
@@ -101,17 +102,16 @@ impl MemberId {
         Self(hash64("node", uid).max(1))
     }
 
-    /// The id of the steward whose process has drawn this random instance name.
+    /// The id of the steward with this name in a static roster.
     #[must_use]
     pub fn of_steward(instance: &str) -> Self {
         Self(hash64("steward", instance).max(1))
     }
 
-    /// This id of a steward, with the marks of this version: [`Self::keeps_fences`], [`Self::finishes_failed_pods`] and
-    /// [`Self::handles_groups`].
+    /// This id of a steward, with the marks of this version: [`Self::keeps_fences`] and [`Self::finishes_failed_pods`].
     #[must_use]
     pub const fn with_marks(self) -> Self {
-        Self(self.0 & !(MARK_BITS | SECOND_MARK_BITS) | KEEPS_FENCES | HANDLES_GROUPS)
+        Self(self.0 & !(MARK_BITS | SECOND_MARK_BITS) | KEEPS_FENCES | FINISHES_FAILED_PODS)
     }
 
     /// Whether the steward with this id leaves the taint on a fenced host. A build without the forced move removes it.
@@ -129,14 +129,11 @@ impl MemberId {
     /// it, and no kubelet starts it meanwhile.
     #[must_use]
     pub const fn finishes_failed_pods(self) -> bool {
-        self.keeps_fences() && matches!(self.0 & SECOND_MARK_BITS, FINISHES_FAILED_PODS | HANDLES_GROUPS)
-    }
-
-    /// Whether the steward with this id lets others work on more nodes than the budget has places. An older one would force
-    /// the pods of all these nodes at once, and revoke their ledger entries in a storm.
-    #[must_use]
-    pub const fn handles_groups(self) -> bool {
-        self.keeps_fences() && self.0 & SECOND_MARK_BITS == HANDLES_GROUPS
+        self.keeps_fences()
+            && matches!(
+                self.0 & SECOND_MARK_BITS,
+                FINISHES_FAILED_PODS | ALSO_FINISHES_FAILED_PODS
+            )
     }
 }
 
@@ -172,9 +169,8 @@ mod tests {
         let released = MemberId(0x1234_5678_fe9c_e001);
         assert!(released.keeps_fences() && !released.finishes_failed_pods());
         let own = MemberId(0x1234_5678_9abc_def0).with_marks();
-        assert_eq!(own, MemberId(0x1234_fb78_fe9c_e001));
-        assert!(own.keeps_fences() && own.finishes_failed_pods() && own.handles_groups());
-        let earlier = MemberId(0x1234_fa78_fe9c_e001);
-        assert!(earlier.finishes_failed_pods() && !earlier.handles_groups() && !released.handles_groups());
+        assert_eq!(own, MemberId(0x1234_fa78_fe9c_e001));
+        assert!(own.keeps_fences() && own.finishes_failed_pods());
+        assert!(MemberId(0x1234_fb78_fe9c_e001).finishes_failed_pods());
     }
 }

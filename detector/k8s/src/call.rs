@@ -471,7 +471,7 @@ pub enum WriteKind {
     GiveBack,
     /// The removal of our taint.
     Untaint,
-    /// The eviction of one pod, so that it returns to its former node.
+    /// The eviction of one pod, so that it leaves a sick node or returns to its former one.
     Evict,
     /// Our taint on a degraded Node.
     DegradedTaint,
@@ -545,7 +545,7 @@ impl WriteKind {
             Self::Force => format!("force the delete of {object}"),
             Self::FailPod => format!("set {object} to failed"),
             Self::Unfence => format!("end the fence of {object}"),
-            Self::Evict => format!("evict {object}, so that it returns to this node"),
+            Self::Evict => format!("evict {object}"),
             Self::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
             Self::DegradedUntaint => {
                 "allow new pods, as the node can start them again (remove the taint)".to_owned()

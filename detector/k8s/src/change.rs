@@ -137,7 +137,7 @@ pub(crate) fn patch_status(pod: &PodRef, body: Value) -> Http {
 }
 
 /// Message of the conditions of a mark.
-const MARK_MESSAGE: &str = "a quorum of observers found the node of this pod dead";
+const MARK_MESSAGE: &str = "the stewards found the node of this pod dead or frozen";
 
 /// Message of `DisruptionTarget` on a pod whose phase a steward has set. The kubelet would drop a `reason` beside the phase.
 pub const FAILED_MESSAGE: &str = "the node of this pod is fenced, so a steward has set the pod to Failed";

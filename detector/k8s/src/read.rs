@@ -44,6 +44,11 @@ pub enum Read {
     },
     /// The Leases that the kubelets renew.
     KubeletLeases,
+    /// The same list with the Lease of only one kubelet. Unlike [`Self::KubeletLease`], it needs no permission of its own.
+    Heartbeat {
+        /// Name of the Node.
+        node: String,
+    },
     /// The Leases of all leader elections.
     Leases,
     /// The same from the API server's cache, which also answers while etcd elects a new leader. They may be out of date.
@@ -205,6 +210,11 @@ impl Read {
                 Vec::from_iter(hashes.iter().map(|hash| segment(hash))).join("%2C")
             ),
             Self::KubeletLeases => format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases"),
+            Self::Heartbeat { node } => format!(
+                "{}?fieldSelector=metadata.name%3D{}",
+                Self::KubeletLeases.path(),
+                segment(node)
+            ),
             Self::Leases => LIST_PATH.to_owned(),
             Self::CachedLeases => format!("{LIST_PATH}&resourceVersion=0"),
             Self::Namespace { name } => format!("/api/v1/namespaces/{}", segment(name)),
@@ -235,7 +245,7 @@ impl Read {
             Self::RunningPods { .. } => String::from("pods"),
             Self::KubeletLeases => NODE_LEASES.to_owned(),
             Self::Attachments { .. } => String::from("volumeattachments"),
-            Self::KubeletLease { node } => format!("{NODE_LEASES}/{node}"),
+            Self::KubeletLease { node } | Self::Heartbeat { node } => format!("{NODE_LEASES}/{node}"),
             Self::Node { name }
             | Self::PodsOn { node: name }
             | Self::PodsIn { namespace: name }
@@ -260,7 +270,7 @@ impl Read {
             Self::Leases | Self::CachedLeases => {
                 Answer::Leases(items(body)?.map(|view: LeaseView| view.lease()).collect())
             }
-            Self::KubeletLeases => {
+            Self::KubeletLeases | Self::Heartbeat { .. } => {
                 let named = |view: LeaseView| (view.metadata.name.clone(), view.heartbeat());
                 Answer::Heartbeats(items(body)?.map(named).collect())
             }

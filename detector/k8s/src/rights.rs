@@ -114,7 +114,7 @@ mod tests {
         own("watch", &[names::SETTINGS]),
     ];
 
-    /// What a steward also needs with the option `rebalance`. It has a role of its own, because no admission policy can
+    /// What a steward also needs with the options `rebalance` and `evacuate`. It has a role of its own, because no admission policy can
     /// limit it to certain pods.
     const REBALANCE: Permission = cluster("", "pods/eviction", "create");
 

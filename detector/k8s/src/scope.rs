@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::objects::Taint;
+use crate::objects::{SickCondition, Taint};
 use detector_core::names;
 
 /// Labels of nodes that run a part of the control plane. MicroK8s has its own one.
@@ -51,6 +51,8 @@ pub struct Scope {
     pub enforced_nodes: Labels,
     /// The same for the namespaces of pods.
     pub enforced_namespaces: Labels,
+    /// The conditions for which a node is evacuated.
+    pub sick_conditions: Vec<SickCondition>,
 }
 
 impl Scope {
@@ -117,8 +119,9 @@ impl Labels {
     }
 }
 
-/// A label's key: a name, and perhaps a domain before it.
-fn is_key(key: &str) -> bool {
+/// Whether a text can be a label's key, or the type of a condition: a name, and perhaps a domain before it.
+#[must_use]
+pub fn is_key(key: &str) -> bool {
     let (domain, name) = key
         .split_once('/')
         .map_or((None, key), |(domain, name)| (Some(domain), name));

@@ -1,5 +1,6 @@
 //! The options of agents and stewards: their table, their sources, and their flags.
 
+pub mod evacuate;
 pub mod parse;
 pub mod plan;
 pub mod raw;

@@ -85,18 +85,21 @@ pub fn force_delay(text: &str) -> Result<Duration, String> {
     time.ok_or_else(|| format!("{text:?} is not a number of seconds; allowed: 2-3600, such as 3.5"))
 }
 
-/// Maximum number of names in each list of the forced move.
-pub const MAX_FORCE_NAMES: usize = 16;
+/// Maximum number of names in each list of the forced move, and in the option `evacuate`.
+pub const MAX_SHORT_LIST: usize = 16;
 
 /// Parses such a list. `problem` says what is wrong with a name.
-fn force_names(text: &str, problem: impl Fn(&str) -> Option<&'static str>) -> Result<Vec<String>, String> {
+pub(crate) fn short_list(
+    text: &str,
+    problem: impl Fn(&str) -> Option<&'static str>,
+) -> Result<Vec<String>, String> {
     let names = list(text, |name| match problem(name) {
         None => Ok(name.to_owned()),
         Some(problem) => Err(format!("{name:?} {problem}")),
     })?;
-    if names.len() > MAX_FORCE_NAMES {
+    if names.len() > MAX_SHORT_LIST {
         return Err(format!(
-            "{text:?} has {} names; allowed: up to {MAX_FORCE_NAMES}",
+            "{text:?} has {} names; allowed: up to {MAX_SHORT_LIST}",
             names.len()
         ));
     }
@@ -108,7 +111,7 @@ const NEVER_REVOKE: [&str; 3] = ["nfs.csi.k8s.io", "efs.csi.aws.com", "smb.csi.k
 
 /// Parses names of CSI drivers.
 pub fn drivers(text: &str) -> Result<Vec<String>, String> {
-    force_names(text, |name| {
+    short_list(text, |name| {
         if NEVER_REVOKE.contains(&name) {
             Some(
                 "cannot take a host's access away; allowed: drivers whose detach does, such as ebs.csi.aws.com",
@@ -122,7 +125,7 @@ pub fn drivers(text: &str) -> Result<Vec<String>, String> {
 
 /// Parses the namespaces whose Leases stewards may release.
 pub fn lease_namespaces(text: &str) -> Result<Vec<String>, String> {
-    force_names(text, |name| {
+    short_list(text, |name| {
         if name == NODE_LEASES {
             Some("has the heartbeats of the kubelets; allowed: namespaces with leader elections")
         } else {
@@ -134,7 +137,7 @@ pub fn lease_namespaces(text: &str) -> Result<Vec<String>, String> {
 
 /// Parses the keys of taints that prove that a host is off.
 pub fn off_taints(text: &str) -> Result<Vec<String>, String> {
-    force_names(text, |key| {
+    short_list(text, |key| {
         let is_key = |part: &str| node_name(&part.to_ascii_lowercase().replace('_', "-")).is_ok();
         let is_automatic = key.starts_with("node.kubernetes.io/") && key != names::OUT_OF_SERVICE;
         if is_automatic || key.contains("node-failure-detector") {

@@ -59,6 +59,8 @@ pub enum Kind {
     Keys,
     /// A list of namespaces.
     Namespaces,
+    /// A list of causes of an evacuation.
+    Causes,
 }
 
 impl Kind {
@@ -66,7 +68,12 @@ impl Kind {
     const fn is_list(self) -> bool {
         matches!(
             self,
-            Self::ProcessNames | Self::ProblemRules | Self::Leases | Self::Keys | Self::Namespaces
+            Self::ProcessNames
+                | Self::ProblemRules
+                | Self::Leases
+                | Self::Keys
+                | Self::Namespaces
+                | Self::Causes
         )
     }
 

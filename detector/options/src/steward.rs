@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::evacuate::Evacuate;
 use super::parse::{self, SWITCH, one_of, optional};
 use super::raw::{ConfigError, RawOptions};
 use detector_controller::Force;
@@ -23,11 +24,12 @@ pub fn force(raw: &RawOptions) -> Result<Option<Force>, ConfigError> {
     Ok(raw.get("force", |text| one_of(text, &SWITCH))?.then_some(force))
 }
 
-/// The options that limit the remediation to some nodes and namespaces.
+/// The options that select nodes and namespaces for the remediation.
 pub fn scope(raw: &RawOptions) -> Result<Scope, ConfigError> {
     Ok(Scope {
         protected_nodes: raw.get("protect-nodes", Labels::parse)?,
         enforced_nodes: raw.get("enforce-nodes", Labels::parse)?,
         enforced_namespaces: raw.get("enforce-namespaces", Labels::parse)?,
+        sick_conditions: Evacuate::validate(raw)?.conditions,
     })
 }

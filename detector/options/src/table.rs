@@ -121,6 +121,15 @@ pub const TABLE: &[OptionSpec] = &[
          of theirs has renewed its Lease for a whole period), or on (nothing)",
     ),
     option(
+        "evacuate",
+        Role::Both,
+        Kind::Causes,
+        "",
+        "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, all (these five), and \
+         conditions of the Node as TYPE=STATUS or TYPE=STATUS:SECONDS, which must last for 10 s by default. The default is none. \
+         Example: all,KernelDeadlock=True",
+    ),
+    option(
         "refuse-connections",
         Role::Both,
         Kind::OneOf(&["auto", "on", "off"]),

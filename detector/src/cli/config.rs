@@ -22,6 +22,7 @@ use detector_controller::Settings;
 use detector_core::mode::Mode;
 use detector_core::profile::Profile;
 pub use detector_options::TABLE;
+use detector_options::evacuate::Evacuate;
 use detector_options::steward::{force, kubeconfig, scope};
 
 /// Source of the roster.
@@ -196,6 +197,8 @@ impl AgentConfig {
     /// # Errors
     /// The first invalid value.
     pub fn validate(raw: &RawOptions) -> Result<Self, ConfigError> {
+        // Both roles have this option, but agents look for their causes whether it lists them or not.
+        Evacuate::validate(raw)?;
         Ok(Self {
             common: Common::validate(raw, "agent")?,
             echo: raw.get("echo", |text| one_of(text, &ECHOES))?,
@@ -246,6 +249,7 @@ impl StewardConfig {
             scope: scope(raw)?,
             rebalances: raw.get("rebalance", |text| one_of(text, &SWITCH))?,
             holds_storms: raw.get("hold-storms", |text| one_of(text, &SWITCH))?,
+            evacuate: Evacuate::validate(raw)?.causes,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
             release_leases: raw.get("release-leases", parse::leases)?,

@@ -257,8 +257,7 @@ async fn load_identity(
             // The key stays in memory. A restarted steward has a new key and a new id.
             let key = HostKey(clock::random_key()?);
             let entry = StewardEntry {
-                id: MemberId::of_steward(&format!("{} {:016x}", common.node_name, clock::random()?))
-                    .with_marks(),
+                id: StewardEntry::id_of(&key.public()),
                 node: common.node_name.clone(),
                 address: (ip, config.steward_port).into(),
                 key: key.public(),

@@ -286,6 +286,7 @@ impl StewardMetrics {
             | Step::Spared { .. }
             | Step::Proof { .. }
             | Step::Connections { .. }
+            | Step::Sick { .. }
             | Step::Revoked
             | Step::Returned
             | Step::Closed => {}

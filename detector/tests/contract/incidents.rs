@@ -11,6 +11,7 @@ use detector_controller::incident::{IncidentRecord, Step};
 use detector_controller::node_incident::{
     IncidentReporter, NodeIncident, Obstacle, ReplacementState, ReportCommand,
 };
+use detector_controller::{Sickness, Stop};
 use detector_core::agent::{Agent, AgentCommand};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::keys::HostKey;
@@ -316,6 +317,28 @@ fn writes_and_holds_keep_their_names() {
     ];
     for (hold, name) in holds {
         assert_eq!(serde_json::to_value(hold).unwrap(), name);
+    }
+}
+
+#[test]
+fn causes_and_stops_of_an_evacuation_keep_their_names() {
+    let line = |cause, stop| serde_json::to_value(Step::Sick { cause, stop }).unwrap();
+    let causes = Sickness::BUILT_IN.into_iter().chain([Sickness::Condition]);
+    for (cause, name) in causes.zip(["kubelet", "runtime", "kernel", "storage", "network", "condition"]) {
+        assert_eq!(line(cause, None), json!({"step": "sick", "cause": name}));
+        assert_eq!(cause.name(), name);
+    }
+    for (stop, name) in [
+        (Stop::LeftAlone, "left_alone"),
+        (Stop::SameCause, "same_cause"),
+        (Stop::Spreading, "spreading"),
+        (Stop::Outage, "outage"),
+        (Stop::OlderSteward, "older_steward"),
+        (Stop::Turn, "turn"),
+        (Stop::Budget, "budget"),
+    ] {
+        let wanted = json!({"step": "sick", "cause": "kernel", "stop": name});
+        assert_eq!(line(Sickness::Kernel, Some(stop)), wanted);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Target `incident`: the lines of an incident file.
 
 use detector_controller::incident::{IncidentRecord, SCHEMA, Step};
+use detector_controller::{Sickness, Stop};
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::verdict::{Cause, Causes, Evidence, Hold, Verdict};
 use detector_k8s::call::WriteKind;
@@ -90,6 +91,10 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             refused: 12,
             ended: 3,
             enforced: true,
+        },
+        Step::Sick {
+            cause: Sickness::Kubelet,
+            stop: Some(Stop::Turn),
         },
         Step::Revoked,
         Step::Returned,

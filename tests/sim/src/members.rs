@@ -89,7 +89,12 @@ fn expand(word: u64) -> [u8; 32] {
 /// The first key of a member. It only identifies the member, as the simulation does no cryptography with it.
 #[must_use]
 pub fn first_key(id: MemberId) -> PublicKey {
-    PublicKey(expand(id.0))
+    let mut key = expand(id.0);
+    if let Some(start) = key.first_chunk_mut().filter(|_| id.keeps_fences()) {
+        // The id of a steward follows from its key.
+        *start = id.0.to_be_bytes();
+    }
+    PublicKey(key)
 }
 
 /// A new random key.

@@ -7,7 +7,9 @@ use crate::decide::owner::PodOwner;
 use crate::settings::Force;
 use detector_core::names;
 use detector_core::verdict::Hold;
-use detector_k8s::objects::{ForceConsent, HostContent, Node, Owner, Pod, ReplicaSet, Toleration, placement};
+use detector_k8s::objects::{
+    ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, placement,
+};
 use detector_k8s::read::Answer;
 use detector_k8s::scope::{OFF_TAINTS, REMOVED_BY_OTHERS, is_reserved};
 
@@ -57,13 +59,17 @@ pub(crate) fn replaces_at_once(owner: &Owner) -> bool {
 
 /// Whether Kubernetes may assign a pod with this toleration to a node with our taint for `Dead`.
 pub(crate) fn tolerates_our_taint(toleration: &Toleration) -> bool {
+    tolerates(toleration, OwnTaint::Dead)
+}
+
+/// The same for this taint of ours.
+pub(crate) fn tolerates(toleration: &Toleration, own: OwnTaint) -> bool {
     let effect = toleration.effect.as_deref().unwrap_or("");
     let key = toleration.key.as_deref().unwrap_or("");
     let exists = toleration.operator.as_deref() == Some("Exists");
     // A toleration of our key counts with any operator and value. With `Equal`, only the number of one incident
     // would match, but somebody intended the pod to tolerate our taint.
-    (effect.is_empty() || effect == names::NO_SCHEDULE)
-        && ((key.is_empty() && exists) || [names::DEAD_TAINT, names::OLD_DEAD_TAINT].contains(&key))
+    (effect.is_empty() || effect == names::NO_SCHEDULE) && ((key.is_empty() && exists) || own.has_key(key))
 }
 
 /// Why the pods of this owner are not deleted.

@@ -20,6 +20,8 @@ enum Goal {
     /// How each pod moves without a proof.
     #[default]
     Moves,
+    /// Which pods of a sick node can move. Those with a claim for one node may, too.
+    Evacuation,
     /// Which pods of this node wait for a proof, and whether a detach by one of these CSI drivers covers them.
     Proof { node: String, drivers: Vec<String> },
 }
@@ -47,6 +49,27 @@ impl Survey {
             .iter()
             .filter(|pod| policy::needs_claims(pod, NamespacePolicy::Open));
         survey.need(with_claims.flat_map(reads_of_claims));
+        survey.pods = pods;
+        survey
+    }
+
+    /// Starts a survey of which of these pods can leave a sick node.
+    pub(crate) fn for_evacuation(pods: Vec<Pod>) -> Self {
+        let mut survey = Self {
+            goal: Goal::Evacuation,
+            ..Self::default()
+        };
+        for pod in pods
+            .iter()
+            .filter(|pod| !pod.finished && !policy::belongs_to_node(pod))
+        {
+            let namespace = &pod.id.namespace;
+            survey.need(
+                pod.own_controller()
+                    .and_then(|owner| owner::read_of(namespace, owner)),
+            );
+            survey.need(reads_of_claims(pod).chain([Read::namespace(namespace)]));
+        }
         survey.pods = pods;
         survey
     }
@@ -210,7 +233,7 @@ impl Survey {
     fn read_of_attachments(&self) -> Option<Read> {
         match &self.goal {
             Goal::Proof { node, .. } => Some(Read::Attachments { node: node.clone() }),
-            Goal::Moves => None,
+            Goal::Moves | Goal::Evacuation => None,
         }
     }
 
@@ -277,6 +300,13 @@ impl Survey {
     /// The controller of a pod. None: an answer is missing, or it has another kind of controller.
     pub(crate) fn owner(&self, pod: &Pod) -> Option<PodOwner> {
         PodOwner::of(&pod.id.namespace, pod.owner.as_ref()?, |read| {
+            self.outcome(read).cloned()
+        })
+    }
+
+    /// The same for the controller that a pod returns to after its handover.
+    pub(crate) fn own_controller(&self, pod: &Pod) -> Option<PodOwner> {
+        PodOwner::of(&pod.id.namespace, pod.own_controller()?, |read| {
             self.outcome(read).cloned()
         })
     }

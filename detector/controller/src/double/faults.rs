@@ -100,7 +100,9 @@ impl<'a> Access<'a> {
             Call::Read(Read::Volume { name }) => new(Verb::Read, R::Volumes, "", name),
             Call::Read(Read::Driver { name }) => new(Verb::Read, R::Drivers, "", name),
             Call::Read(Read::Attachments { .. }) => new(Verb::Read, R::Attachments, "", ""),
-            Call::Read(Read::KubeletLease { node }) => new(Verb::Read, R::Leases, NODE_LEASES, node),
+            Call::Read(Read::KubeletLease { node } | Read::Heartbeat { node }) => {
+                new(Verb::Read, R::Leases, NODE_LEASES, node)
+            }
             Call::Read(Read::KubeletLeases) => new(Verb::Read, R::Leases, NODE_LEASES, ""),
             Call::ChangeNode { node, change, .. } => match change {
                 NodeChange::Fence { .. } | NodeChange::Untaint { .. } => new(Update, R::Nodes, "", node),

@@ -207,14 +207,8 @@ impl ApiServer {
                 Ok(Answer::Leases(self.leases.values().cloned().collect()))
             }
             Call::Read(Read::KubeletLease { node }) => get(&self.heartbeats, node).map(Answer::Renewal),
-            Call::Read(Read::KubeletLeases) => {
-                let lease = |&renewed_ms| Heartbeat {
-                    renewed_ms,
-                    duration_s: 40,
-                };
-                let leases = self.heartbeats.iter().map(|(node, at)| (node.clone(), lease(at)));
-                Ok(Answer::Heartbeats(leases.collect()))
-            }
+            Call::Read(Read::KubeletLeases) => Ok(self.list_heartbeats(|_| true)),
+            Call::Read(Read::Heartbeat { node }) => Ok(self.list_heartbeats(|name| name == node)),
             Call::Read(Read::RunningPods { hashes }) => Ok(self.list_pods(|pod| {
                 (pod.ready || pod.marked) && pod.template_hash().is_some_and(|hash| hashes.contains(hash))
             })),
@@ -302,6 +296,15 @@ impl ApiServer {
             } => self.write_condition(node, uid, *verdict),
             Call::Event { .. } => Ok(Answer::Nothing),
         }
+    }
+
+    fn list_heartbeats(&self, selects: impl Fn(&str) -> bool) -> Answer {
+        let lease = |&renewed_ms| Heartbeat {
+            renewed_ms,
+            duration_s: 40,
+        };
+        let leases = self.heartbeats.iter().filter(|(node, _)| selects(node));
+        Answer::Heartbeats(leases.map(|(node, at)| (node.clone(), lease(at))).collect())
     }
 
     fn list_pods(&self, selects: impl Fn(&Pod) -> bool) -> Answer {

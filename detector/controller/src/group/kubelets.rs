@@ -287,7 +287,7 @@ fn shortest_pause(context: &Context) -> Duration {
 /// Whether the silence of their kubelets ends the hold on the silent members.
 fn may_end_hold(context: &Context) -> bool {
     context.outage.extent == Extent::UpToHalf
-        && context.handles_groups()
+        && context.are_all_stewards_current()
         && !context.config.settings.holds_storms
 }
 

@@ -335,7 +335,7 @@ impl NodeRemediation {
         if is_first_entry
             && is_sure
             && context.rank == 0
-            && context.handles_groups()
+            && context.are_all_stewards_current()
             && !context.nodes.has_taint(subject, OwnTaint::Dead)
         {
             taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);

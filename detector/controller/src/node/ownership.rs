@@ -64,7 +64,7 @@ fn within_budget(mut entry: LedgerEntry, is_new: bool, node: &FailedNode, contex
         return entry;
     }
     let is_dry_run = context.is_dry_run_on(entry.subject);
-    let has_groups = context.handles_groups();
+    let has_groups = context.are_all_stewards_current();
     entry.waits = has_groups && !context.ledger.allows(&context.size, &entry, is_dry_run);
     // No move is forced beyond a third, so a place in that time is no turn for it.
     let misses_turn = entry.waits || (has_groups && !context.outage.is_small());

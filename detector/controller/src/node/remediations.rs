@@ -138,7 +138,7 @@ impl Remediations {
         let recent = self.by_member.values().filter(is_recent);
         let mut stragglers = Stragglers::default();
         // With an older steward, a node without a place in the budget gets no taint.
-        if recent.clone().nth(1).is_some() && context.handles_groups() {
+        if recent.clone().nth(1).is_some() && context.are_all_stewards_current() {
             for until in recent.map(|remediation| remediation.awaited_until(context)) {
                 stragglers.patches = stragglers.patches.max(until.patches);
                 stragglers.handovers = stragglers.handovers.max(until.handovers);

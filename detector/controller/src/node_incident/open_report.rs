@@ -258,6 +258,8 @@ impl OpenReport {
                 self.handle_write(*write, object, &record.step, at_ms);
             }
             Step::Failed { reason, .. } if reason == CANCELLED => {}
+            // Older stewards and clients could not read an object with this step.
+            Step::Sick { .. } => {}
             Step::Written { write, object, .. } | Step::Failed { write, object, .. } => {
                 self.handle_write(*write, object, &record.step, at_ms);
             }

@@ -19,7 +19,7 @@ use detector_k8s::read::Read;
 pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 
 /// A survey reuses answers that arrived this long before its list. A user may opt out, or change a Deployment, at any time.
-pub(super) const ANSWER_VALID: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_VALID: Duration = Duration::from_secs(5);
 
 /// The kind of write that stalls while these reads fail.
 const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
@@ -77,7 +77,7 @@ impl PodFacts {
 
     /// Continues the survey.
     pub(super) fn read(&mut self, incident: &Incident, context: &mut Context) {
-        if let Some((_, of)) = self.listed_as {
+        if let Some((_, of)) = self.listed_as.filter(|_| !self.survey.is_over()) {
             let fresh = Fresh::Within {
                 age: ANSWER_VALID,
                 of,

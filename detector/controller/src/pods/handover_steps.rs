@@ -56,8 +56,10 @@ pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
 /// State of a node. Only a node that can run and serve pods gives them back. On a node that nobody can reach, pods are
 /// ready too, and their ReplicaSet would delete the replacements.
 pub(crate) fn state_of(subject: MemberId, context: &Context) -> NodeState {
-    let is_in_remediation =
-        context.nodes.has_taint(subject, OwnTaint::Dead) || context.ledger.get(subject).is_some();
+    let is_in_remediation = context.nodes.has_taint(subject, OwnTaint::Dead)
+        || context.ledger.get(subject).is_some()
+        || context.nodes.has_taint(subject, OwnTaint::Evacuation)
+        || context.sick.get(subject).is_some();
     match context.verdicts.get(subject) {
         Some((boot, Verdict::Dead)) => NodeState::Dead(boot),
         Some((boot, Verdict::Alive)) if !is_in_remediation => NodeState::Recovered(boot),

@@ -373,7 +373,9 @@ impl NodePods {
     fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
         let (subject, due) = (node.incident.subject, self.due_handovers(node, context));
         let has_place = context.ledger.has_death_budget(subject);
-        if due.is_empty() || !(has_place || (context.handles_groups() && !is_rolling(node, context))) {
+        if due.is_empty()
+            || !(has_place || (context.are_all_stewards_current() && !is_rolling(node, context)))
+        {
             return;
         }
         // A dry run causes no replacement, so it neither waits for one nor lets others wait.
@@ -408,7 +410,13 @@ impl NodePods {
                         .note_handover(&work.pod, set.replicas as usize, context.now);
                 }
                 suspects::note_move(&work.pod, node, context);
-                writes::hand_over(&work.pod, deployment.clone(), &node.incident, context);
+                writes::hand_over(
+                    &work.pod,
+                    deployment.clone(),
+                    RequiredVerdict::Dead,
+                    &node.incident,
+                    context,
+                );
                 (work.replace, work.offer) = (Write::Sent(context.now), Offer::Sent);
             }
         }

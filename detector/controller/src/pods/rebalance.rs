@@ -18,7 +18,7 @@ use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::objects::{OwnTaint, Owner, Pod};
 use detector_k8s::read::Read;
 
 /// Pause between two looks at the pods, for example until a replacement is ready.
@@ -134,6 +134,7 @@ impl Rebalancer {
             subject.is_some_and(|subject| {
                 let verdict = context.verdicts.get(subject);
                 verdict.is_some_and(|(_, verdict)| verdict == Verdict::Alive)
+                    && !context.nodes.has_taint(subject, OwnTaint::Evacuation)
             })
         };
         let (node, (_, lost)) = self.lost.iter().find(|(node, _)| is_back(node))?;

@@ -1,4 +1,4 @@
-//! The writes to one pod of a dead node. Each one is refused if the node is back.
+//! The writes to one pod of a dead or sick node. Each one is refused if the node has another verdict by then.
 
 use crate::api::RequiredVerdict;
 use crate::context::Context;
@@ -41,7 +41,13 @@ pub(crate) fn mark(
 
 /// Hands a pod over to its Deployment. This needs no confirmation, as it can be undone. Its ReplicaSet then
 /// creates a replacement at once.
-pub(crate) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, context: &mut Context) {
+pub(crate) fn hand_over(
+    pod: &Pod,
+    deployment: Owner,
+    required: RequiredVerdict,
+    incident: &Incident,
+    context: &mut Context,
+) {
     let handover = Handover {
         owner: pod.owner.clone().unwrap_or_default(),
         boot: incident.boot,
@@ -52,7 +58,7 @@ pub(crate) fn hand_over(pod: &Pod, deployment: Owner, incident: &Incident, conte
         resource_version: pod.resource_version.clone(),
         change: PodChange::HandOver { deployment, handover },
     };
-    let precondition = incident.requires(RequiredVerdict::Dead, Instant::NEVER);
+    let precondition = incident.requires(required, Instant::NEVER);
     context.ensure(
         incident,
         Write::new(WriteKind::HandOver, call).only_if(precondition),

@@ -31,11 +31,12 @@ const OWN: OwnTaint = OwnTaint::Degraded;
 /// Whether a member can start no pod, or has our taint for this.
 pub(super) fn is_degraded(member: MemberId, context: &Context) -> bool {
     (context.verdicts.starts_no_pod(member) == Some(true) || context.nodes.has_taint(member, OWN))
-        && is_known(member, context)
+        && applies_to(member, context)
 }
 
-fn is_known(member: MemberId, context: &Context) -> bool {
-    context.members.contains_key(&member) && context.nodes.get(member).is_some()
+/// An [evacuation](crate::evacuation) removes its taint itself.
+fn applies_to(member: MemberId, context: &Context) -> bool {
+    context.is_known(member) && !context.nodes.has_taint(member, OwnTaint::Evacuation)
 }
 
 /// The rule that sets and removes the taint.
@@ -55,7 +56,7 @@ pub(super) struct DegradedTaint {
 impl Rule for DegradedTaint {
     fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
         let member = subject.incident.subject;
-        if !is_known(member, context) {
+        if !applies_to(member, context) {
             return false;
         }
         let incident = self.observe(member, context);

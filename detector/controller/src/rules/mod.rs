@@ -8,6 +8,7 @@ mod restore;
 use std::collections::BTreeMap;
 
 use crate::context::Context;
+use crate::evacuation::{self, Evacuation};
 use crate::failure::FailedNode;
 use crate::force::{self, ForcedMove, Release};
 use crate::rule::{Rule, Subject};
@@ -40,6 +41,7 @@ const TABLE: &[(When, Start)] = &[
         When::Member(condition::is_outdated),
         start::<condition::Condition>,
     ),
+    (When::Member(evacuation::is_needed), start::<Evacuation>),
     (
         When::Member(degraded::is_degraded),
         start::<degraded::DegradedTaint>,

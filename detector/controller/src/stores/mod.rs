@@ -3,6 +3,7 @@
 pub(super) mod nodes;
 pub(super) mod outage;
 pub(super) mod pace;
+pub(super) mod sick;
 pub(super) mod slices;
 pub(super) mod stragglers;
 pub mod verdicts;

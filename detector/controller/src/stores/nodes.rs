@@ -11,6 +11,7 @@ use detector_k8s::objects::{Node, OwnTaint, is_older};
 struct DryRun {
     dead: Option<bool>,
     degraded: Option<bool>,
+    evacuation: Option<bool>,
     reachable: Option<&'static str>,
 }
 
@@ -98,6 +99,7 @@ impl Nodes {
         let dry_run = self.dry_run.get(&subject).and_then(|written| match own {
             OwnTaint::Dead => written.dead,
             OwnTaint::Degraded => written.degraded,
+            OwnTaint::Evacuation => written.evacuation,
         });
         dry_run.unwrap_or_else(|| {
             self.get(subject)
@@ -117,6 +119,7 @@ impl Nodes {
         match own {
             OwnTaint::Dead => written.dead = Some(has_taint),
             OwnTaint::Degraded => written.degraded = Some(has_taint),
+            OwnTaint::Evacuation => written.evacuation = Some(has_taint),
         }
     }
 

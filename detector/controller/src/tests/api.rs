@@ -25,7 +25,9 @@ impl RemediationHarness {
         self.reads_of_ledger += usize::from(*call == Call::Read(Read::Ledger));
         self.check(call);
         let outcome = self.api.execute(call);
-        if let (Call::Evict { pod }, Outcome::Done(_)) = (call, &outcome) {
+        if let (Call::Evict { pod }, Outcome::Done(_)) = (call, &outcome)
+            && self.reschedules
+        {
             self.reschedule(pod);
         }
         self.show_changes();
@@ -96,6 +98,12 @@ impl RemediationHarness {
             Call::Slice { endpoints, .. } => endpoints
                 .values()
                 .for_each(|node| self.assert_listed(node, "slice")),
+            Call::Mark { pod, .. }
+            | Call::ChangePod {
+                pod,
+                change: PodChange::HandOver { .. },
+                ..
+            } if find(pod).is_some_and(|pod| self.tainted(OwnTaint::Evacuation).contains(&&*pod.node)) => {}
             Call::Mark { pod, .. } if let Some(pod) = find(pod) => {
                 self.assert_listed(&pod.node, "mark");
                 self.assert_tainted(pod, "marked");

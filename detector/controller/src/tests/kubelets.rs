@@ -201,6 +201,30 @@ fn no_pod_is_deleted_beyond_a_third_until_fewer_are_silent() {
 }
 
 #[test]
+fn failing_confirmation_is_given_up_once_fewer_are_silent() {
+    let mut outage = Outage::two_of_five();
+    outage.run_until(ms(11_100));
+    for node in ["n0", "n1"] {
+        outage.harness.verdict(node, Verdict::Dead, None);
+    }
+    outage.run_until(ms(20_000));
+    outage.harness.silent.clear();
+    outage.extent = Extent::UpToAThird;
+    outage.run_until(ms(120_000));
+    let is_left = |call: &Call| {
+        matches!(
+            call,
+            Call::Event {
+                reason: "PodsLeft",
+                ..
+            }
+        )
+    };
+    let left = outage.harness.writes.iter().filter(|(.., call)| is_left(call));
+    assert_eq!((left.count(), outage.harness.count("delete")), (2, 0));
+}
+
+#[test]
 fn deletes_of_a_small_group_wait_for_the_silence_of_its_kubelets() {
     for (living, deleted) in [(&[][..], [0, 2, 4]), (&["n0", "n1"], [0, 0, 0])] {
         let mut outage = Outage::two_of_nine(living);

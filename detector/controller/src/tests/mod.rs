@@ -11,6 +11,7 @@ mod budget;
 mod conflicts;
 mod death;
 mod degraded;
+mod evacuation;
 mod force;
 mod gaps;
 mod groups;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::api::{ApiEvent, Command, Request, RequestId};
 use crate::double::{Access, ApiServer, Effect, Namespace, Try, TryEnd, key};
 use crate::incident::{IncidentRecord, Step};
-use crate::{Config, Force, Remediator, Settings};
+use crate::{Config, Force, Remediator, Settings, Sickness};
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -90,6 +90,10 @@ pub(super) struct RemediationHarness {
     pub(super) is_released: bool,
     /// The option `hold-storms` of the next stewards.
     pub(super) holds_storms: bool,
+    /// The option `evacuate` of the next stewards.
+    pub(super) evacuate: BTreeSet<Sickness>,
+    /// Whether an evicted pod runs on another node at once.
+    pub(super) reschedules: bool,
     /// The options of the forced move for the next stewards.
     pub(super) force: Option<Force>,
     /// Nodes that only this steward observes, as it has other options than the rest.
@@ -110,6 +114,10 @@ pub(super) fn uid(name: &str) -> String {
 
 pub(super) fn id(name: &str) -> MemberId {
     MemberId::of_node(&uid(name))
+}
+
+fn steward_key(n: usize) -> PublicKey {
+    PublicKey([u8::try_from(n + 1).unwrap(); 32])
 }
 
 impl RemediationHarness {
@@ -139,6 +147,8 @@ impl RemediationHarness {
             release_leases: Vec::new(),
             is_released: false,
             holds_storms: false,
+            evacuate: BTreeSet::new(),
+            reschedules: true,
             force: None,
             observed_by: BTreeSet::new(),
             mode,
@@ -315,7 +325,7 @@ impl RemediationHarness {
             id: self.stewards[n].id,
             node: place(n),
             address: ([127, 0, 0, 1], 1).into(),
-            key: PublicKey([0; 32]),
+            key: steward_key(n),
         };
         Roster {
             members: self
@@ -333,7 +343,7 @@ impl RemediationHarness {
         let id = if self.is_released {
             MemberId(n as u64 + 1)
         } else {
-            MemberId((n as u64 + 1) << 32).with_marks()
+            StewardEntry::id_of(&steward_key(n))
         };
         let config = Config {
             own: id,
@@ -343,6 +353,7 @@ impl RemediationHarness {
                 mode: self.mode,
                 rebalances: self.rebalances,
                 holds_storms: self.holds_storms,
+                evacuate: self.evacuate.clone(),
                 release_leases: self.release_leases.clone(),
                 force: self.force.clone(),
                 end_connections_after: Some(Duration::from_secs(10)),

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::http::milliseconds;
 use crate::objects::fence::{Fence, FenceRequest};
 use crate::objects::labels::NodeLabels;
 use crate::objects::placement::Placement;
@@ -61,7 +62,13 @@ pub enum OwnTaint {
     Dead,
     /// For a degraded node that can start no pod.
     Degraded,
+    /// For a sick node whose pods are moved. It is the taint [`Self::Degraded`] with another value, so all that knows or
+    /// removes that one does the same with this.
+    Evacuation,
 }
+
+/// The end of the value of [`OwnTaint::Evacuation`], after the number of the incident.
+const EVACUATION: &str = ".evacuation";
 
 impl OwnTaint {
     /// Key of this taint.
@@ -69,18 +76,36 @@ impl OwnTaint {
     pub const fn key(self) -> &'static str {
         match self {
             Self::Dead => names::DEAD_TAINT,
-            Self::Degraded => names::DEGRADED_TAINT,
+            Self::Degraded | Self::Evacuation => names::DEGRADED_TAINT,
         }
     }
 
-    /// Whether `taint` has the key of this taint, or the one of an earlier version.
+    /// Whether this is the key of this taint, or the one of an earlier version.
     #[must_use]
-    pub fn is(self, taint: &Taint) -> bool {
+    pub fn has_key(self, key: &str) -> bool {
         let old = match self {
             Self::Dead => names::OLD_DEAD_TAINT,
-            Self::Degraded => names::OLD_DEGRADED_TAINT,
+            Self::Degraded | Self::Evacuation => names::OLD_DEGRADED_TAINT,
         };
-        [self.key(), old].contains(&taint.key.as_str())
+        [self.key(), old].contains(&key)
+    }
+
+    /// Whether `taint` is this taint.
+    #[must_use]
+    pub fn is(self, taint: &Taint) -> bool {
+        self.has_key(&taint.key)
+            && taint
+                .value
+                .as_deref()
+                .unwrap_or_default()
+                .ends_with(self.suffix())
+    }
+
+    const fn suffix(self) -> &'static str {
+        match self {
+            Self::Dead | Self::Degraded => "",
+            Self::Evacuation => EVACUATION,
+        }
     }
 
     /// The list of taints, with this taint in it exactly once.
@@ -89,17 +114,17 @@ impl OwnTaint {
         let mut all = self.remove_from(taints);
         all.push(Taint {
             key: self.key().into(),
-            value: Some(incident.to_string()),
+            value: Some(format!("{incident}{}", self.suffix())),
             effect: names::NO_SCHEDULE.into(),
             time_added: None,
         });
         all
     }
 
-    /// The list of taints, without this taint.
+    /// The list of taints, without those that have the key of this taint.
     #[must_use]
     pub fn remove_from(self, taints: &[Taint]) -> Vec<Taint> {
-        let others = taints.iter().filter(|taint| !self.is(taint));
+        let others = taints.iter().filter(|taint| !self.has_key(&taint.key));
         others.cloned().collect()
     }
 }
@@ -114,7 +139,13 @@ impl Taint {
     /// The incident whose number is in this taint, if it is one of ours.
     #[must_use]
     pub fn incident(&self) -> Option<IncidentId> {
-        self.value.as_deref()?.parse().ok()
+        self.value.as_deref()?.trim_end_matches(EVACUATION).parse().ok()
+    }
+
+    /// When it was added, if it says so: wall clock in ms since the epoch, rounded down to seconds.
+    #[must_use]
+    pub fn added_ms(&self) -> Option<u64> {
+        milliseconds(self.time_added.as_deref()?)
     }
 }
 
@@ -165,6 +196,19 @@ pub struct Node {
     pub gate: Option<Record>,
     /// When an operator last asked for a drill: wall clock in ms since the epoch.
     pub drill_ms: Option<u64>,
+    /// A condition that it has, and that the option `evacuate` names. Of several, it is the one with the shortest wait.
+    pub sick_condition: Option<Box<SickCondition>>,
+}
+
+/// A condition of a Node that says that it is sick.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SickCondition {
+    /// Its type.
+    pub name: String,
+    /// `True`, `False` or `Unknown`.
+    pub status: &'static str,
+    /// The time for which it must have this status.
+    pub wait: Duration,
 }
 
 impl Node {

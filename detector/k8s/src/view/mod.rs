@@ -30,10 +30,11 @@ mod slice;
 mod storage;
 mod workload;
 
+pub use crate::http::milliseconds;
 pub use lease::LeaseView;
 pub use node::ZONE;
 pub use node::{ManagedNodeView, NodeView};
-pub use pod::{PodView, milliseconds};
+pub use pod::PodView;
 pub use resource_claim::ResourceClaimView;
 pub use resources::Amounts;
 pub use slice::{MANAGED_BY, SLICE_CONTROLLER, ServiceView, SliceView};

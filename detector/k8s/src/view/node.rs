@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::resources::{Amounts, ResourceList};
 use super::{ConditionView, Meta, Object};
 use crate::objects::fence::{Fence, FenceRequest};
-use crate::objects::{Node, Taint};
+use crate::objects::{Node, SickCondition, Taint};
 use crate::scope::{self, Scope, is_control_plane};
 use detector_core::gate::Record;
 use detector_core::identity::BootId;
@@ -151,7 +151,17 @@ impl NodeView {
                 .map(|wanted| FenceRequest::parse(&wanted.message)),
             gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
             drill_ms: self.drill().and_then(|text| text.split(' ').next()?.parse().ok()),
+            sick_condition: self.sick_condition(scope).cloned().map(Box::new),
         }
+    }
+
+    fn sick_condition<'a>(&self, scope: &'a Scope) -> Option<&'a SickCondition> {
+        let is_met = |sick: &&SickCondition| {
+            let condition = self.condition(&sick.name);
+            condition.is_some_and(|condition| condition.status == sick.status)
+        };
+        let met = scope.sick_conditions.iter().filter(is_met);
+        met.min_by_key(|sick| sick.wait)
     }
 
     fn hostname(&self) -> Option<String> {
@@ -347,6 +357,28 @@ mod tests {
         assert!(going.node(&Scope::default()).spared.is_some() && going.member().leaving);
         let deleted = with(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
         assert!(deleted.member().leaving);
+    }
+
+    #[test]
+    fn sick_condition_needs_its_status_and_the_shortest_wait_counts() {
+        let sick = |name: &str, status, wait| crate::objects::SickCondition {
+            name: name.to_owned(),
+            status,
+            wait: std::time::Duration::from_secs(wait),
+        };
+        let scope = Scope {
+            sick_conditions: vec![sick("A", "True", 9), sick("B", "False", 5), sick("C", "True", 0)],
+            ..Scope::default()
+        };
+        let found = |statuses: [&str; 2]| {
+            let [a, b] = statuses;
+            let conditions = json!([{"type": "A", "status": a}, {"type": "B", "status": b}]);
+            let node = read::<NodeView>(&json!({"status": {"conditions": conditions}})).node(&scope);
+            node.sick_condition.map(|condition| condition.name)
+        };
+        assert_eq!(found(["False", "Unknown"]), None);
+        assert_eq!(found(["True", "True"]).as_deref(), Some("A"));
+        assert_eq!(found(["True", "False"]).as_deref(), Some("B"));
     }
 
     #[test]

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::host_path::HostPath;
 use super::resources::{Amounts, Requirements, ResourceList, combine};
 use super::{ConditionView, Meta, Object};
 use crate::change;
+use crate::http::milliseconds;
 use crate::objects::placement::{Affinity, Placement, Spread};
 use crate::objects::{ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
 use detector_core::names;
@@ -443,12 +443,6 @@ impl PodView {
             addresses: self.addresses(),
         }
     }
-}
-
-/// Milliseconds since the epoch, for a time in an API object. `None` if it is invalid or before the epoch.
-pub fn milliseconds(time: &str) -> Option<u64> {
-    let time: Timestamp = time.parse().ok()?;
-    u64::try_from(time.as_millisecond()).ok()
 }
 
 #[cfg(test)]

@@ -16,14 +16,16 @@ use super::{StewardConfig, TABLE};
 use crate::cli::parse::MAX_LEASES;
 use crate::cli::raw::{Kind, OptionSpec, RawOptions, Role};
 use crate::host::rules::Problem;
-use detector_options::parse::MAX_FORCE_NAMES;
+use detector_controller::Sickness;
+use detector_options::evacuate::ALL;
+use detector_options::parse::MAX_SHORT_LIST;
 
 /// Options that have no place among the other options. The pod gives the name of its Node, and a chart installs no lab.
 /// `mode` and `metrics` have values of their own, as the chart must know them.
 const ELSEWHERE: [&str; 4] = ["node-name", "roster", "mode", "metrics"];
 
 /// Options that must be the same for agents and stewards. So one role alone cannot have them.
-const SHARED: [&str; 2] = ["profile", "port"];
+const SHARED: [&str; 3] = ["profile", "port", "evacuate"];
 
 /// Longest line of a help text in `values.yaml`.
 const WIDTH: usize = 120;
@@ -31,6 +33,8 @@ const WIDTH: usize = 120;
 const ADDRESS: &str = r"([0-9.]+|\[[0-9a-fA-F:.]+\]):[0-9]+";
 
 const NAMESPACE: &str = "[a-z0-9]([a-z0-9-]*[a-z0-9])?";
+
+const NAME: &str = "[a-zA-Z0-9]([a-zA-Z0-9._-]{0,61}[a-zA-Z0-9])?";
 
 const LEASE: &str = "[a-z0-9]([a-z0-9-]*[a-z0-9])?/[a-z0-9]([a-z0-9.-]*[a-z0-9])?";
 
@@ -67,6 +71,12 @@ fn allowed(kind: Kind) -> Value {
             "pattern": r"^([2-9]|[1-9][0-9]{1,2}|[12][0-9]{3}|3[0-5][0-9]{2})(\.[0-9]+)?$",
         }),
         Kind::Keys => names("[a-zA-Z0-9][a-zA-Z0-9._/-]*"),
+        Kind::Causes => {
+            let causes = Sickness::BUILT_IN.map(Sickness::name).join("|");
+            names(&format!(
+                "({ALL}|{causes}|({NAME}/)?{NAME}=(True|False|Unknown)(:[0-9]{{1,4}})?)"
+            ))
+        }
         Kind::Namespaces => {
             let (mut schema, heartbeats) = (names(NAMESPACE), pattern("(^|[, ])kube-node-lease($|,)"));
             (schema["not"], schema["items"]["not"]) = (heartbeats.clone(), heartbeats);
@@ -90,9 +100,9 @@ fn allowed(kind: Kind) -> Value {
 fn names(name: &str) -> Value {
     json!({
         "type": ["string", "array"],
-        "pattern": format!("^({name}(, *{name}){{0,{}}})?$", MAX_FORCE_NAMES - 1),
+        "pattern": format!("^({name}(, *{name}){{0,{}}})?$", MAX_SHORT_LIST - 1),
         "items": pattern(&format!("^{name}$")),
-        "maxItems": MAX_FORCE_NAMES,
+        "maxItems": MAX_SHORT_LIST,
     })
 }
 

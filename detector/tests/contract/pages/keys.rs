@@ -130,7 +130,7 @@ pub(super) fn written() -> String {
             names::DEGRADED_TAINT,
             "Taint",
             "Node",
-            "It has no kubelet or runtime. Stewards also remove the older key `degraded`.",
+            "It has no kubelet or runtime, or is [evacuated](../sick-nodes.md). Stewards also remove the older key `degraded`.",
         ],
         [
             names::OUT_OF_SERVICE,

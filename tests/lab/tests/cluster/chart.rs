@@ -144,13 +144,16 @@ fn leases_are_a_list_or_a_text_and_need_the_option() -> Result<()> {
 }
 
 #[test]
-fn only_rebalance_grants_evictions() -> Result<()> {
+fn only_rebalance_and_evacuate_grant_evictions() -> Result<()> {
     for (value, is_granted) in [
         ("mode=enforce", false),
         ("steward.options.rebalance=off", false),
         ("steward.options.rebalance=false", false),
         ("steward.options.rebalance=on", true),
         ("steward.options.rebalance=true", true),
+        ("options.evacuate=", false),
+        ("options.evacuate=all", true),
+        ("options.evacuate={kubelet,example.com/GPUHealthy=False:30}", true),
     ] {
         let rendered = render(&[value])?.map_err(anyhow::Error::msg)?;
         assert_eq!(rendered.contains("[pods/eviction]"), is_granted, "{value}");

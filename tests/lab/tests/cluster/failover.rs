@@ -193,7 +193,7 @@ pub(crate) fn check_common(found: &RoundResults) -> Result<()> {
     )
 }
 
-fn taints(lab: &Lab, node: &str) -> Result<String> {
+pub(crate) fn taints(lab: &Lab, node: &str) -> Result<String> {
     lab.kubectl(&["get", "node", node, "-o", "jsonpath={.spec.taints[*].key}"])
 }
 
@@ -225,7 +225,7 @@ fn events(lab: &Lab, node: &str) -> Result<BTreeSet<String>> {
     Ok(ours.map(|(_, reason)| reason.to_owned()).collect())
 }
 
-fn await_events(lab: &Lab, node: &str, reasons: &[&str]) -> Result<()> {
+pub(crate) fn await_events(lab: &Lab, node: &str, reasons: &[&str]) -> Result<()> {
     let mut found = BTreeSet::new();
     until("its Events are there", LIMIT, || {
         found = events(lab, node)?;

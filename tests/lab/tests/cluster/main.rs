@@ -9,6 +9,7 @@ mod balancers;
 mod chart;
 mod commands;
 mod connections;
+mod evacuation;
 mod failover;
 mod fence;
 mod gaps;

@@ -21,7 +21,9 @@ impl Api {
             Call::Read(Read::ReplicaSet { name, .. }) | Call::Read(Read::Deployment { name, .. }) => {
                 self.update_status(name);
             }
-            Call::Read(Read::KubeletLease { node }) => self.renew_heartbeat(node, now),
+            Call::Read(Read::KubeletLease { node } | Read::Heartbeat { node }) => {
+                self.renew_heartbeat(node, now);
+            }
             Call::Read(Read::KubeletLeases) => {
                 for node in Vec::from_iter(self.kubelets.keys().cloned()) {
                     self.renew_heartbeat(&node, now);

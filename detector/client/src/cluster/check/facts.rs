@@ -35,7 +35,7 @@ pub(super) struct Facts {
     pub(super) leases: Vec<Lease>,
     /// The Leases in the stewards' option `release-leases`.
     pub(super) released_leases: Vec<String>,
-    /// Whether the stewards have the option `rebalance`, but may not evict pods.
+    /// Whether the stewards have the option `rebalance` or `evacuate`, but may not evict pods.
     pub(super) lacks_evictions: bool,
     /// What matters with the option `force`.
     pub(super) force: ForceFacts,

@@ -169,8 +169,8 @@ fn no_evictions() -> Finding {
     Finding::new(
         "rebalance",
         Level::Degraded,
-        "the option is on, but stewards may not evict pods, so none returns to its node",
-        "set the chart's value steward.options.rebalance, or run `kubectl apply -k deploy/rebalance`",
+        "rebalance or evacuate is set, but stewards may not evict pods, so none returns to its node or leaves a sick one",
+        "set the option as a value of the chart, or run `kubectl apply -k deploy/rebalance`",
         "deploy/README.md#without-helm",
     )
 }

@@ -183,10 +183,14 @@ async fn review(api: &ClusterApi, kind: &str, spec: Value) -> anyhow::Result<boo
     Ok(review.is_some_and(|review| review.pointer("/status/allowed") == Some(&json!(true))))
 }
 
-/// Whether the stewards have the option `rebalance` without its role. Only the chart grants the one with the other.
+/// Whether the stewards have the option `rebalance` or `evacuate` without their role. Only the chart grants the one with the other.
 async fn lacks_evictions(api: &ClusterApi, installation: &Installation) -> anyhow::Result<bool> {
     let values = installation.option("rebalance");
-    if !values.iter().any(|value| value.eq_ignore_ascii_case("on")) {
+    let evacuates = installation
+        .option("evacuate")
+        .iter()
+        .any(|value| !value.is_empty());
+    if !evacuates && !values.iter().any(|value| value.eq_ignore_ascii_case("on")) {
         return Ok(false);
     }
     is_denied(

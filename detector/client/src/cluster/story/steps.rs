@@ -119,6 +119,7 @@ fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
         | Step::Written { .. }
         | Step::Failed { .. }
         | Step::Proof { .. }
+        | Step::Sick { .. }
         | Step::Stalled { .. } => return None,
         Step::Looked { dead: true, evidence } => format!(
             "Second check: {} of {} observers still got no answer. So pods may be deleted.",

@@ -1,0 +1,80 @@
+//! Whether a node is sick, by its verdict, its conditions and the Lease of its kubelet.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::evacuation::lease::{Lease, LeaseWatch};
+use crate::evacuation::sickness::Sickness;
+use crate::task::Incident;
+use detector_core::identity::{BootId, MemberId};
+use detector_core::time::Instant;
+use detector_core::verdict::Verdict;
+
+/// The result of a diagnosis.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Health {
+    /// Nothing starts, and nothing is undone. A wait is not over, or the observers do not hear the node.
+    #[default]
+    Unknown,
+    /// It shows no listed cause.
+    Healthy,
+    Sick(Sickness),
+}
+
+/// The listed causes of which a member shows a sign, each with the time for which that must last.
+pub(super) fn symptoms(member: MemberId, context: &Context) -> BTreeMap<Sickness, Duration> {
+    let listed = context.config.settings.evacuate.iter();
+    let shown = listed.filter(|cause| cause.is_shown(member, context));
+    let condition = context
+        .nodes
+        .get(member)
+        .and_then(|node| node.sick_condition.as_ref());
+    shown
+        .map(|cause| (*cause, Duration::ZERO))
+        .chain(condition.map(|condition| (Sickness::Condition, condition.wait)))
+        .collect()
+}
+
+/// What a steward has seen of one node.
+#[derive(Debug, Default)]
+pub(super) struct Diagnosis {
+    boot: BootId,
+    /// Since when this boot has shown each sign without a break.
+    since: BTreeMap<Sickness, Instant>,
+    /// It runs while a cause depends on it.
+    lease: Option<LeaseWatch>,
+}
+
+impl Diagnosis {
+    pub(super) fn step(&mut self, incident: &Incident, context: &mut Context) -> Health {
+        let member = incident.subject;
+        if std::mem::replace(&mut self.boot, incident.boot) != incident.boot {
+            (self.since, self.lease) = Default::default();
+        }
+        let symptoms = symptoms(member, context);
+        self.since.retain(|cause, _| symptoms.contains_key(cause));
+        let lease = if symptoms.keys().any(|cause| cause.rules().is_kubelet_silent) {
+            let watch = self.lease.get_or_insert_with(|| LeaseWatch::new(member, context));
+            watch.step(incident, context)
+        } else {
+            self.lease = None;
+            context.sick.followed.remove(&member);
+            Lease::Renewed
+        };
+        let is_heard = context.verdicts.heard_boot(member).is_some();
+        let is_partial = matches!(context.verdicts.get(member), Some((_, Verdict::Partial)));
+        let mut is_sure = context.verdicts.starts_no_pod(member).is_some() && !is_partial;
+        for (cause, wait) in symptoms {
+            let since = *self.since.entry(cause).or_insert(context.now);
+            match cause.rules().is_kubelet_silent.then_some(lease) {
+                Some(Lease::Renewed) => {}
+                None | Some(Lease::Overdue) if is_heard && context.reached(since + wait) => {
+                    return Health::Sick(cause);
+                }
+                _ => is_sure = false,
+            }
+        }
+        if is_sure { Health::Healthy } else { Health::Unknown }
+    }
+}

@@ -1,0 +1,263 @@
+//! The work on the pods of a tainted node: it repeats [rounds](super::round), sends their writes, and reports the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::api::RequiredVerdict;
+use crate::context::Context;
+use crate::evacuation::fate::Stay;
+use crate::evacuation::round::{Action, BLOCKS, Findings, Round, Unfinished};
+use crate::evacuation::sickness::Sickness;
+use crate::incident::Step;
+use crate::pods::writes::{self, MarkForm};
+use crate::queue::{Event, Write};
+use crate::schedule::SLOW_TURN;
+use crate::task::Incident;
+use detector_core::time::Instant;
+use detector_k8s::call::{Call, WriteKind};
+use detector_k8s::objects::{Pod, PodRef};
+
+const KINDS: [WriteKind; 3] = [WriteKind::HandOver, WriteKind::Mark, WriteKind::Evict];
+
+/// The pause between two rounds is this part of the time without progress, within the next two limits.
+const PAUSE_DIVISOR: u32 = 10;
+const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
+/// It is at least this for each member, because the API server searches all pods for the replacements.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
+
+/// The pod of a StatefulSet is evicted when all rounds of this time have allowed it. One round can fall between the end of
+/// another pod and the creation of its successor.
+const STATEFUL_WAIT: Duration = Duration::from_secs(1);
+
+/// No try of an eviction starts later than this after its round.
+const ROUND_VALID: Duration = Duration::from_secs(5);
+
+/// After this time without progress, the operator is told.
+const STALLED_AFTER: Duration = Duration::from_mins(2);
+
+/// Number of pods that an Event names.
+const NAMED_PODS: usize = 3;
+
+/// What the operator was told last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Told {
+    Nothing,
+    Stalled,
+    Done,
+    /// A dry run has recorded its one round. A further one would find the same.
+    Preview,
+}
+
+/// This steward's work on the pods of one node.
+#[derive(Debug)]
+pub(super) struct Drain {
+    started_at: Instant,
+    round: Round,
+    /// The findings of the last round.
+    last: Option<Findings>,
+    /// When the open pods last changed.
+    progress_at: Instant,
+    /// Since when all rounds have found each write due.
+    due_since: BTreeMap<(PodRef, Action), Instant>,
+    /// The pods that were open in any round.
+    moved: BTreeSet<PodRef>,
+    told: Told,
+}
+
+/// Cancels the reads and writes of the work on the pods.
+pub(super) fn cancel(incident: &Incident, context: &mut Context) {
+    let task = context.task(incident);
+    context.queue.cancel(task, |kind, _| KINDS.contains(&kind));
+    context.stop_reading(incident, |_, blocks| blocks == BLOCKS);
+}
+
+impl Drain {
+    /// `started_ms`: the time in the taint.
+    pub(super) fn new(started_ms: Option<u64>, context: &Context) -> Self {
+        let age = started_ms.map_or(0, |ms| context.wall_ms(context.now).saturating_sub(ms));
+        Self {
+            started_at: context.now.before(Duration::from_millis(age)),
+            round: Round::starting(context.moment()),
+            last: None,
+            progress_at: context.now,
+            due_since: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            told: Told::Nothing,
+        }
+    }
+
+    pub(super) const fn started_at(&self) -> Instant {
+        self.started_at
+    }
+
+    /// Whether a pod has yet to move, as far as is known.
+    pub(super) fn has_work(&self) -> bool {
+        self.last.as_ref().is_none_or(|last| !last.open.is_empty())
+    }
+
+    /// Drops the round that was interrupted.
+    pub(super) fn restart(&mut self, context: &Context) {
+        (self.round, self.progress_at) = (Round::starting(context.moment()), context.now);
+        self.due_since.clear();
+    }
+
+    /// Continues the round. `turn`: the number of stewards that write before this one. None: it only looks.
+    pub(super) fn step(
+        &mut self,
+        cause: Sickness,
+        turn: Option<u32>,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
+        let is_dry_run = context.is_dry_run_on(incident.subject);
+        if self.told == Told::Preview {
+            if is_dry_run {
+                return;
+            }
+            self.told = Told::Nothing;
+            self.restart(context);
+        }
+        if turn.is_none() {
+            let task = context.task(incident);
+            context.queue.cancel(task, |kind, _| KINDS.contains(&kind));
+        }
+        let none = BTreeSet::new();
+        let stateful = self.last.as_ref().map_or(&none, |last| &last.stateful);
+        match self
+            .round
+            .step(cause, self.started_at, stateful, incident, context)
+        {
+            Err(Unfinished::Waiting) => return,
+            Err(Unfinished::Failed) => self.due_since.clear(),
+            Ok(mut findings) => {
+                let writes = std::mem::take(&mut findings.writes);
+                self.write(writes, turn, incident, context);
+                self.note(findings, incident, context);
+                if is_dry_run && turn.is_some() {
+                    self.told = Told::Preview;
+                } else if let Some(turn) = turn {
+                    self.report(turn == 0, incident, context);
+                }
+            }
+        }
+        // It may begin while writes are in flight, and then finds the same ones. The queue sends each only once.
+        self.round = Round::starting(context.after(self.pause(context)));
+    }
+
+    fn pause(&self, context: &Context) -> Duration {
+        let members = u32::try_from(context.size.members).unwrap_or(u32::MAX);
+        let growing = context.now.since(self.progress_at) / PAUSE_DIVISOR;
+        growing
+            .clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+            .max(PAUSE_PER_MEMBER.saturating_mul(members))
+    }
+
+    /// Sends those of these writes for which the turn of this steward has come.
+    fn write(
+        &mut self,
+        writes: Vec<(Pod, Action)>,
+        turn: Option<u32>,
+        incident: &Incident,
+        context: &mut Context,
+    ) {
+        let before = std::mem::take(&mut self.due_since);
+        let Some(turn) = turn else {
+            return;
+        };
+        for (pod, action) in writes {
+            let key = (pod.id.clone(), action.clone());
+            let since = before.get(&key).copied().unwrap_or(context.now);
+            self.due_since.insert(key, since);
+            let mut wait = SLOW_TURN * turn;
+            if action == Action::EvictStateful {
+                wait += STATEFUL_WAIT;
+            }
+            if context.now < since + wait && !context.is_dry_run_on(incident.subject) {
+                continue;
+            }
+            let required = RequiredVerdict::Heard;
+            match action {
+                Action::HandOver(deployment) => {
+                    writes::hand_over(&pod, deployment, required, incident, context);
+                }
+                Action::Mark => writes::mark(&pod, MarkForm::Complete, required, incident, context),
+                Action::Evict | Action::EvictStateful => {
+                    let write = Write::new(WriteKind::Evict, Call::Evict { pod: pod.id });
+                    let precondition = incident.requires(required, context.now + ROUND_VALID);
+                    context.ensure(incident, write.only_if(precondition));
+                }
+            }
+        }
+    }
+
+    /// Records the pods that stay, and notes the nodes that have got replacements.
+    fn note(&mut self, findings: Findings, incident: &Incident, context: &mut Context) {
+        let last = self.last.take().unwrap_or_default();
+        for (pod, stay) in &findings.stays {
+            self.moved.remove(pod);
+            if last.stays.get(pod) != Some(stay) {
+                let (pod, reason) = (pod.to_string(), stay.text().to_owned());
+                context.record(incident, Step::Spared { pod, reason });
+            }
+        }
+        for node in &findings.receivers {
+            if let Some(receiver) = context.nodes.find(node) {
+                context
+                    .sick
+                    .note_receiver(receiver, incident.subject, context.now);
+            }
+        }
+        if findings.open != last.open {
+            (self.progress_at, self.told) = (context.now, Told::Nothing);
+        }
+        self.moved.extend(findings.open.iter().cloned());
+        self.last = Some(findings);
+    }
+
+    /// Tells the operator once that all pods have their result, or that some have waited for long.
+    fn report(&mut self, is_first: bool, incident: &Incident, context: &mut Context) {
+        let Some(last) = self.last.as_ref().filter(|_| self.told == Told::Nothing) else {
+            return;
+        };
+        let event = if last.open.is_empty() {
+            self.told = Told::Done;
+            let stay = |(pod, stay): (&PodRef, &Stay)| format!("{pod} ({})", stay.text());
+            let (moved, stays) = (
+                std::mem::take(&mut self.moved).len(),
+                some_of(last.stays.iter().map(stay)),
+            );
+            // A steward that starts later has seen nothing move.
+            let is_new = moved > 0 || context.now.since(self.started_at) < STALLED_AFTER;
+            is_new.then(|| {
+                Event::normal(
+                    "NodeEvacuated",
+                    format!("pods that run elsewhere now: {moved}; that stay: {stays}"),
+                )
+            })
+        } else if context.now.since(self.progress_at) >= STALLED_AFTER {
+            self.told = Told::Stalled;
+            let note = format!(
+                "these pods wait for a replacement that is Ready, or for their PodDisruptionBudget: {}",
+                some_of(last.open.iter().map(PodRef::to_string))
+            );
+            Some(Event::alarm("EvacuationStalled", note))
+        } else {
+            None
+        };
+        if let Some(event) = event.filter(|_| is_first) {
+            context.create_event(incident, event);
+        }
+    }
+}
+
+/// The first of these texts, and the number of the others.
+fn some_of(texts: impl ExactSizeIterator<Item = String>) -> String {
+    let (count, named) = (texts.len(), Vec::from_iter(texts.take(NAMED_PODS)).join(", "));
+    match count {
+        0 => String::from("none"),
+        1..=NAMED_PODS => named,
+        _ => format!("{named} and {} more", count - NAMED_PODS),
+    }
+}

@@ -1,0 +1,103 @@
+//! What becomes of each pod of a sick node. Its host lives, so nothing is forced, and no pod goes on a mere hope.
+
+use crate::decide::action::{DeleteReason, PodAction, StayReason};
+use crate::decide::candidates::{Candidates, Fit};
+use crate::decide::owner::PodOwner;
+use crate::decide::survey::Survey;
+use crate::decide::{moves, policy};
+use detector_core::names;
+use detector_k8s::objects::{HostContent, OwnTaint, Owner, Pod};
+
+/// The next step of a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// It is handed over to this Deployment.
+    HandOver(Owner),
+    /// It was handed over. It goes when its ReplicaSet has this number of ready pods without it.
+    TakeOut {
+        replicas: u32,
+    },
+    /// It belongs to a StatefulSet, which starts its successor when it has ended.
+    Evict,
+    Stay(Stay),
+    /// It belongs to its node, or has ended or is ending.
+    Ignore,
+}
+
+/// Why a pod stays on a sick node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stay {
+    /// It would stay on a dead node too.
+    Reason(StayReason),
+    NoHandover,
+    CannotEnd,
+    HostData,
+    NoOtherNode,
+    LastEndpoint,
+}
+
+impl Stay {
+    /// The reason in incident records and Events.
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::Reason(reason) => reason.text(),
+            Self::NoHandover => "it can get no replacement while it runs",
+            Self::CannotEnd => "StatefulSet: its host may be unable to end it",
+            Self::HostData => "StatefulSet: it keeps data in a hostPath volume",
+            Self::NoOtherNode => "StatefulSet: it fits on no other node",
+            Self::LastEndpoint => "StatefulSet: it is the last ready endpoint of a Service",
+        }
+    }
+}
+
+/// The fate of a pod. `ends_pods`: kubelet, runtime and disk of its host work. None: an answer is missing.
+pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candidates<'_>) -> Option<Fate> {
+    // The other stewards do the work of one on a sick host, and its replacement often has no node.
+    let is_steward = pod.id.namespace == names::NAMESPACE;
+    if policy::belongs_to_node(pod) || pod.finished || pod.terminating || is_steward {
+        return Some(Fate::Ignore);
+    }
+    if let Some(reason) = policy::closed_reason(pod, survey.policy_of(&pod.id.namespace)?) {
+        return Some(Fate::Stay(Stay::Reason(reason)));
+    }
+    if pod.handover.is_some() {
+        return Some(match survey.own_controller(pod)? {
+            PodOwner::Known(set, _) => Fate::TakeOut {
+                replicas: set.replicas,
+            },
+            PodOwner::Gone => Fate::Ignore,
+            PodOwner::Unreadable => Fate::Stay(Stay::NoHandover),
+        });
+    }
+    let mut tolerations = pod.tolerations.iter();
+    if tolerations.any(|toleration| policy::tolerates(toleration, OwnTaint::Evacuation)) {
+        return Some(Fate::Stay(Stay::Reason(StayReason::ToleratesTaint)));
+    }
+    if pod.owner.as_ref().is_some_and(Owner::is_stateful_set) {
+        return Some(why_not_evicted(pod, ends_pods, survey, candidates).map_or(Fate::Evict, Fate::Stay));
+    }
+    Some(
+        match (moves::action(pod, true, survey, candidates)?, survey.owner(pod)) {
+            (PodAction::HandOver(deployment), _) => Fate::HandOver(deployment),
+            // A dead pod is deleted to keep the spread. This one may still serve, so its replacement comes first.
+            (PodAction::Delete(DeleteReason::KeepsSpread), Some(PodOwner::Known(set, _))) => {
+                Fate::HandOver(set.owner?)
+            }
+            (PodAction::Delete(_), _) => Fate::Stay(Stay::NoHandover),
+            (PodAction::Stay(reason), _) => Fate::Stay(Stay::Reason(reason)),
+        },
+    )
+}
+
+/// Why the pod of a StatefulSet stays.
+fn why_not_evicted(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candidates<'_>) -> Option<Stay> {
+    // A ResourceClaim may be bound to a device of this host.
+    let is_bound = candidates.is_bound(&pod.placement) || !pod.resource_claims.is_empty();
+    if !ends_pods {
+        Some(Stay::CannotEnd)
+    } else if pod.host_content == HostContent::Data {
+        Some(Stay::HostData)
+    } else {
+        (is_bound || moves::fit(pod, survey, candidates) != Fit::OtherNode).then_some(Stay::NoOtherNode)
+    }
+}

@@ -1,0 +1,201 @@
+//! The evacuation of a node that is sick but alive.
+//!
+//! 1. The [`diagnosis`] finds a [cause](sickness) that the option `evacuate` lists.
+//! 2. Unless something [stops](stops) it, the node gets our taint `degraded`, with a value that says "evacuation".
+//! 3. The [`drain`] hands its pods over, and takes each one out when its replacement is Ready.
+//! 4. When the cause has been gone for [`DEGRADED_UNTAINT_AFTER`], the taint is removed. The pods that are still there then
+//!    [return](crate::pods::handovers) to their ReplicaSets.
+//!
+//! The taint and the handed-over pods are all the state that there is, so this needs no ledger entry. Each steward follows the
+//! evacuation, and writes in its turn what those before it have not written.
+
+mod diagnosis;
+mod drain;
+mod fate;
+mod lease;
+mod round;
+pub(crate) mod sickness;
+pub(crate) mod stops;
+
+use crate::context::Context;
+use crate::evacuation::diagnosis::{Diagnosis, Health};
+use crate::evacuation::drain::Drain;
+use crate::evacuation::sickness::Sickness;
+use crate::evacuation::stops::Stop;
+use crate::incident::Step;
+use crate::queue::Event;
+use crate::rule::{Rule, Subject};
+use crate::schedule::{RETRY, SLOW_TURN};
+use crate::stores::sick::SickNode;
+use crate::taints::{self, TaintChange};
+use crate::task::Incident;
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::profile::DEGRADED_UNTAINT_AFTER;
+use detector_core::time::Instant;
+use detector_k8s::objects::{OwnTaint, Taint};
+
+const OWN: OwnTaint = OwnTaint::Evacuation;
+
+/// Whether a member shows a listed cause, or has the taint of an evacuation.
+pub(crate) fn is_needed(member: MemberId, context: &Context) -> bool {
+    context.is_known(member)
+        && (context.nodes.has_taint(member, OWN) || !diagnosis::symptoms(member, context).is_empty())
+}
+
+/// The rule that evacuates one node.
+#[derive(Debug, Default)]
+pub(crate) struct Evacuation {
+    /// Created by this steward, or found in the taint. None: the node has been neither sick nor tainted.
+    id: Option<IncidentId>,
+    diagnosis: Diagnosis,
+    /// The health of the node, and since when it has been so.
+    health: (Health, Instant),
+    /// The evacuated node from which this one had got pods when it turned sick.
+    source: Option<MemberId>,
+    /// The stop as it was recorded last, and when. None: nothing is recorded about this sickness.
+    recorded: Option<(Option<Stop>, Instant)>,
+    /// The work on the pods, while the node has the taint.
+    drain: Option<Drain>,
+}
+
+impl Rule for Evacuation {
+    fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+        let member = subject.incident.subject;
+        self.note_taint(member, context);
+        if !is_needed(member, context) {
+            context.sick.forget(member);
+            if self.id.is_some() {
+                context.record(&self.incident(member, context), Step::Closed);
+            }
+            return false;
+        }
+        let health = self.diagnosis.step(&self.incident(member, context), context);
+        if health != self.health.0 {
+            self.handle_change(health, member, context);
+        }
+        let incident = self.incident(member, context);
+        match health {
+            Health::Sick(cause) => self.treat(cause, &incident, context),
+            Health::Healthy => self.end(&incident, context),
+            Health::Unknown => {}
+        }
+        true
+    }
+}
+
+impl Evacuation {
+    fn incident(&self, member: MemberId, context: &Context) -> Incident {
+        let boot = context.verdicts.get(member).map_or(BootId(0), |(boot, _)| boot);
+        context.incident(self.id.unwrap_or_default(), member, boot)
+    }
+
+    /// Starts the work on the pods when the taint appears, and ends it when the taint is gone.
+    fn note_taint(&mut self, member: MemberId, context: &mut Context) {
+        if !context.nodes.has_taint(member, OWN) {
+            if self.drain.take().is_some() {
+                self.cancel_drain(member, context);
+            }
+            return;
+        }
+        // The taint of a dry run is not on the Node.
+        let taint = context.nodes.get(member).and_then(|node| node.own_taint(OWN));
+        self.id = taint.and_then(Taint::incident).or(self.id);
+        let started_ms = taint.and_then(Taint::added_ms);
+        self.drain.get_or_insert_with(|| Drain::new(started_ms, context));
+    }
+
+    fn cancel_drain(&mut self, member: MemberId, context: &mut Context) {
+        let incident = self.incident(member, context);
+        drain::cancel(&incident, context);
+        if let Some(drain) = &mut self.drain {
+            drain.restart(context);
+        }
+    }
+
+    fn handle_change(&mut self, health: Health, member: MemberId, context: &mut Context) {
+        (self.health, self.recorded) = ((health, context.now), None);
+        context.sick.remove(member);
+        self.cancel_drain(member, context);
+        // Neither a taint nor its removal may arrive after its reason has gone.
+        let task = context.task(&self.incident(member, context));
+        context
+            .queue
+            .cancel(task, |kind, _| taints::kinds(OWN).contains(&kind));
+        if let Health::Sick(_) = health {
+            let boot = self.incident(member, context).boot;
+            self.id
+                .get_or_insert_with(|| IncidentId::mint(context.config.own, boot, context.now.0));
+            if self.drain.is_none() {
+                self.source = self.source.or(context.sick.source_of(member, context.now));
+            }
+        }
+    }
+
+    /// Taints the node and moves its pods, unless something stops that.
+    fn treat(&mut self, cause: Sickness, incident: &Incident, context: &mut Context) {
+        // Other nodes decide about the stops, and no change of theirs runs this rule.
+        context.wake_at(context.now + RETRY);
+        let member = incident.subject;
+        let is_real = !context.is_dry_run_on(member);
+        let has_work = self.drain.as_ref().is_none_or(Drain::has_work);
+        let has_begun = self.drain.is_some() || context.sick.get(member).is_some_and(|node| node.has_turn);
+        let mut node = SickNode {
+            cause,
+            since: self.health.1,
+            source: self.source,
+            evacuated_at: self.drain.as_ref().map(Drain::started_at),
+            has_turn: is_real && has_work && has_begun,
+        };
+        let stop = stops::find(member, &node, context);
+        if stop == Some(Stop::LeftAlone) {
+            context.sick.remove(member);
+        } else {
+            if self.drain.is_none() {
+                node.has_turn = is_real && stop.is_none();
+            }
+            context.sick.insert(member, node);
+        }
+        // A steward never acts on its own host, but it must know when the turn of that host ends.
+        let turn = (incident.node != context.config.own_node).then(|| context.rank_beside(&incident.node));
+        if has_work && self.recorded.is_none_or(|(recorded, _)| recorded != stop) {
+            self.recorded = Some((stop, context.now));
+            context.record(incident, Step::Sick { cause, stop });
+            if let Some(stop) = stop {
+                stop.report(
+                    &cause.describe(member, context),
+                    turn == Some(0),
+                    incident,
+                    context,
+                );
+            }
+        }
+        let turn = turn.filter(|_| stop.is_none());
+        if let Some(drain) = &mut self.drain {
+            drain.step(cause, turn, incident, context);
+        } else if let Some((turn, (_, since))) = turn.zip(self.recorded)
+            && context.reached(since + SLOW_TURN * turn)
+        {
+            let note = format!(
+                "the node is sick ({}), so its pods are moved: incident {}",
+                cause.describe(member, context),
+                incident.id
+            );
+            let event = Event::warning("NodeEvacuating", note);
+            taints::write((OWN, TaintChange::Add), Some(event), incident, context);
+        }
+    }
+
+    /// Removes the taint from a node that has recovered.
+    fn end(&self, incident: &Incident, context: &mut Context) {
+        let due = self.health.1 + DEGRADED_UNTAINT_AFTER + SLOW_TURN * context.rank;
+        let starts_pods = context.verdicts.starts_no_pod(incident.subject) == Some(false);
+        if self.drain.is_some() && starts_pods && context.reached(due) {
+            let note = format!(
+                "as far as is known, the node is not sick any more: incident {}",
+                incident.id
+            );
+            let event = Event::normal("NodeUntainted", note);
+            taints::write((OWN, TaintChange::Remove), Some(event), incident, context);
+        }
+    }
+}

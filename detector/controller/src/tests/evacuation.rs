@@ -1,0 +1,634 @@
+//! The evacuation of a sick node: its causes, the order of its writes, and all that stops it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::world::{RemediationHarness, START, WALL, kind, ms, steps, uid};
+use crate::double::{ApiFault, Effect, Resource, Verb, key};
+use crate::incident::Step;
+use crate::{Sickness, Stop};
+use detector_core::mode::Mode;
+use detector_core::verdict::{Cause, Verdict};
+use detector_k8s::call::Call;
+use detector_k8s::objects::{HostContent, OwnTaint, Pod, SickCondition, TEMPLATE_HASH, Toleration, Volume};
+use detector_k8s::read::Read;
+
+/// Twenty nodes, so that two can have the taint. `n0` and `n1` have two pods of the Deployment, and no other node has any.
+/// The stewards run on the last nodes.
+struct Cluster {
+    harness: RemediationHarness,
+    /// The nodes whose kubelets do not renew their Leases.
+    frozen: BTreeSet<&'static str>,
+    tenths: u64,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        Self::with(Mode::Enforce, |_| {})
+    }
+
+    fn with(mode: Mode, change: impl FnOnce(&mut RemediationHarness)) -> Self {
+        let mut harness = RemediationHarness::new(20, 0, mode);
+        (harness.evacuate, harness.reschedules) = (Sickness::BUILT_IN.into(), false);
+        harness.set_deployment();
+        harness.replica_set().replicas = 4;
+        let api = &mut harness.api;
+        api.pods.retain(|_, pod| ["n0", "n1"].contains(&&*pod.node));
+        api.slices
+            .retain(|_, slice| ["web-n0", "web-n1"].contains(&&*slice.name));
+        api.heartbeats = api.nodes.keys().map(|name| (name.clone(), 0)).collect();
+        for pod in api.pods.values_mut() {
+            pod.labels.insert(TEMPLATE_HASH.into(), "h".into());
+        }
+        change(&mut harness);
+        for _ in 0..3 {
+            harness.add_steward();
+        }
+        for name in Vec::from_iter(harness.api.nodes.keys().cloned()) {
+            harness.verdict(&name, Verdict::Alive, None);
+        }
+        let mut cluster = Self {
+            harness,
+            frozen: BTreeSet::new(),
+            tenths: 0,
+        };
+        cluster.run(10_000);
+        cluster
+    }
+
+    /// Lets time pass, in which the kubelets renew their Leases every 10 s.
+    fn run(&mut self, milliseconds: u64) {
+        for _ in 0..milliseconds / 100 {
+            self.tenths += 1;
+            for (node, renewed) in &mut self.harness.api.heartbeats {
+                if self.tenths.is_multiple_of(100) && !self.frozen.contains(node.as_str()) {
+                    *renewed = self.tenths;
+                }
+            }
+            self.harness.run(ms(100));
+        }
+    }
+
+    fn sicken(&mut self, node: &str, cause: Cause, milliseconds: u64) {
+        self.harness.degrade(node, &[cause]);
+        self.run(milliseconds);
+    }
+
+    fn freeze(&mut self, node: &'static str, milliseconds: u64) {
+        self.frozen.insert(node);
+        self.sicken(node, Cause::Agent, milliseconds);
+    }
+
+    fn set_condition(&mut self, node: &str, wait_s: Option<u64>) {
+        let condition = wait_s.map(|wait_s| SickCondition {
+            name: "GPUHealthy".into(),
+            status: "False",
+            wait: Duration::from_secs(wait_s),
+        });
+        let change = self
+            .harness
+            .api
+            .update_node(node, |node| node.sick_condition = condition.map(Box::new));
+        assert!(change.is_some());
+        self.harness.show_changes();
+    }
+
+    /// Adds a ready pod that was created now.
+    fn start(&mut self, node: &str, name: &str, kind: &str) -> &mut Pod {
+        let created_ms = WALL.ms_of(self.harness.now);
+        let pod = self.harness.add_pod(node, name, kind);
+        pod.created_ms = created_ms;
+        pod.labels.insert(TEMPLATE_HASH.into(), "h".into());
+        pod
+    }
+
+    /// Starts a replacement on each of these nodes, and lets a second pass.
+    fn replace_on(&mut self, nodes: &[&str]) {
+        for node in nodes {
+            self.start(node, "new", "ReplicaSet");
+        }
+        self.run(1_000);
+    }
+
+    fn evacuated(&self) -> Vec<&str> {
+        self.harness.tainted(OwnTaint::Evacuation)
+    }
+
+    /// The numbers of handovers, evictions and marks.
+    fn counts(&self) -> [usize; 3] {
+        ["hand over", "evict", "mark"].map(|kind| self.harness.count(kind))
+    }
+
+    fn notes(&self, of: &str) -> Vec<&str> {
+        let notes = self.harness.writes.iter().filter_map(|(.., call)| match call {
+            Call::Event { reason, note, .. } if *reason == of => note.split(": incident ").next(),
+            _ => None,
+        });
+        notes.collect()
+    }
+
+    /// The stops that the first steward has recorded about this node.
+    fn stops(&self, node: &str) -> Vec<Option<Stop>> {
+        let records = self.harness.stewards[0].records.iter();
+        let stops = records.filter_map(|record| match record.step {
+            Step::Sick { stop, .. } if record.node == node => Some(stop),
+            _ => None,
+        });
+        stops.collect()
+    }
+
+    /// The pods that the first steward has left, with the reasons.
+    fn stays(&self) -> Vec<String> {
+        let stays = steps(&self.harness.stewards[0])
+            .into_iter()
+            .filter_map(|step| match step {
+                Step::Spared { pod, reason } => Some(format!("{pod}: {reason}")),
+                _ => None,
+            });
+        stays.collect()
+    }
+}
+
+/// A cluster in which `n0` has only these pods of a StatefulSet, and `n5` has a further one.
+fn with_stateful(names: &[&str], change: impl FnOnce(&mut RemediationHarness)) -> Cluster {
+    Cluster::with(Mode::Enforce, |harness| {
+        harness.api.pods.retain(|_, pod| pod.node != "n0");
+        for name in names {
+            harness.add_pod("n0", name, "StatefulSet");
+        }
+        harness.add_pod("n5", "db", "StatefulSet");
+        change(harness);
+    })
+}
+
+#[test]
+fn each_pod_is_evicted_only_when_a_replacement_is_ready() {
+    for cause in [Cause::Runtime, Cause::Kernel, Cause::Storage, Cause::Network] {
+        let mut cluster = Cluster::new();
+        cluster.sicken("n0", cause, 100);
+        assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 0, 0]));
+        cluster.start("n2", "new", "ReplicaSet").ready = false;
+        cluster.run(3_000);
+        assert_eq!(cluster.counts(), [2, 0, 0]);
+        cluster.replace_on(&["n2"]);
+        assert_eq!(cluster.harness.terminating("n0"), ["n0-web-b"]);
+        cluster.replace_on(&["n3"]);
+        cluster.run(60_000);
+        assert_eq!(cluster.counts(), [2, 2, 0], "no other steward writes");
+        assert_eq!(cluster.harness.count("degraded"), 1);
+        assert_eq!(
+            cluster.notes("NodeEvacuating"),
+            [format!("the node is sick ({cause}), so its pods are moved")]
+        );
+        assert_eq!(
+            cluster.notes("NodeEvacuated"),
+            ["pods that run elsewhere now: 2; that stay: none"]
+        );
+        assert!(cluster.harness.entries().is_empty());
+        assert!(
+            cluster
+                .harness
+                .stewards
+                .iter()
+                .all(|steward| steward.alarms.is_empty())
+        );
+    }
+}
+
+#[test]
+fn cause_that_is_not_listed_moves_nothing() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+        harness.evacuate = [Sickness::Kernel].into();
+    });
+    cluster.sicken("n0", Cause::Storage, 0);
+    cluster.freeze("n1", 60_000);
+    assert_eq!(cluster.harness.kinds(), [""; 0]);
+    let mut reads = cluster.harness.tries.iter();
+    assert!(!reads.any(|(.., call)| matches!(call, Call::Read(Read::Heartbeat { .. }))));
+}
+
+#[test]
+fn named_condition_must_last_for_its_wait() {
+    let mut cluster = Cluster::new();
+    for wait_s in [Some(10), None, Some(10)] {
+        cluster.set_condition("n0", wait_s);
+        cluster.run(9_900);
+        assert_eq!(cluster.evacuated(), [""; 0]);
+    }
+    cluster.run(300);
+    assert_eq!(cluster.counts(), [2, 0, 0]);
+    cluster.run(60_000);
+    assert_eq!(
+        cluster.harness.count("give back"),
+        0,
+        "although the verdict is Alive"
+    );
+    assert_eq!(
+        cluster.notes("NodeEvacuating"),
+        ["the node is sick (GPUHealthy is False), so its pods are moved"]
+    );
+}
+
+#[test]
+fn frozen_host_gets_marks_and_its_pods_back_when_it_recovers() {
+    let mut cluster = Cluster::new();
+    cluster.freeze("n0", 11_900);
+    assert_eq!(cluster.evacuated(), [""; 0]);
+    cluster.run(300);
+    assert_eq!(cluster.counts(), [2, 0, 0]);
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(30_000);
+    assert_eq!(cluster.counts(), [2, 0, 2]);
+
+    cluster.frozen.clear();
+    cluster.harness.verdict("n0", Verdict::Alive, None);
+    for pod in ["n0-web-a", "n0-web-b"] {
+        cluster
+            .harness
+            .api
+            .update_pod(&uid(pod), |pod| (pod.ready, pod.ready_in) = (true, None));
+    }
+    cluster.harness.show_changes();
+    cluster.run(9_900);
+    assert_eq!(
+        (cluster.evacuated(), cluster.harness.count("give back")),
+        (vec!["n0"], 0)
+    );
+    cluster.run(2_000);
+    assert_eq!(cluster.harness.tainted(OwnTaint::Degraded), [""; 0]);
+    assert_eq!(cluster.harness.count("give back"), 2);
+    assert_eq!(cluster.harness.terminating("n0"), [""; 0]);
+}
+
+#[test]
+fn crashed_agent_and_restarting_kubelet_move_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n1", Cause::Agent, 6_900);
+    // Its last renewal is almost a period old. It is missed after 3 s, and back after 13 s.
+    cluster.frozen.insert("n0");
+    cluster.run(6_000);
+    cluster.sicken("n0", Cause::Kubelet, 9_900);
+    cluster.harness.api.heartbeats.insert("n0".into(), 1);
+    cluster.frozen.clear();
+    cluster.run(3_000);
+    cluster.harness.verdict("n0", Verdict::Alive, None);
+    cluster.run(120_000);
+    assert_eq!((cluster.stops("n0"), cluster.stops("n1")), (vec![], vec![]));
+    assert_eq!(cluster.counts(), [0; 3]);
+}
+
+#[test]
+fn time_without_the_api_server_does_not_count_against_a_kubelet() {
+    let mut cluster = Cluster::new();
+    cluster.freeze("n0", 3_000);
+    let fault = ApiFault::new(Resource::Leases, Effect::Hang).on(Verb::Read);
+    cluster.harness.api.faults.add(fault);
+    cluster.run(20_000);
+    cluster.harness.api.faults.clear();
+    cluster.run(11_000);
+    assert_eq!(cluster.evacuated(), [""; 0]);
+    cluster.run(30_000);
+    assert_eq!(cluster.evacuated(), ["n0"]);
+}
+
+#[test]
+fn dead_kubelet_turns_the_plain_taint_into_an_evacuation() {
+    let mut cluster = Cluster::new();
+    cluster.frozen.insert("n0");
+    cluster.sicken("n0", Cause::Kubelet, 11_000);
+    assert_eq!(
+        (cluster.harness.count("degraded"), cluster.evacuated()),
+        (1, vec![])
+    );
+    cluster.run(60_000);
+    assert_eq!(
+        (cluster.harness.count("degraded"), cluster.evacuated()),
+        (2, vec!["n0"])
+    );
+    assert_eq!(cluster.harness.api.nodes["n0"].taints.len(), 2);
+}
+
+#[test]
+fn pending_replacements_cost_no_pod_and_raise_one_alarm() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 600_000);
+    assert_eq!(cluster.counts(), [2, 0, 0]);
+    assert_eq!(cluster.notes("EvacuationStalled").len(), 1);
+    assert_eq!(cluster.harness.stewards[0].alarms.len(), 1);
+    let lists = cluster.harness.tries.iter();
+    let lists = lists.filter(|(_, steward, call)| *steward == 0 && *call == Call::Read(Read::pods_on("n0")));
+    assert!(lists.count() < 100, "the pauses grow");
+}
+
+#[test]
+fn disruption_budget_and_last_endpoint_hold() {
+    let mut cluster = Cluster::new();
+    cluster.harness.add_slice("only", "only", &["n0-web-a"]);
+    cluster
+        .harness
+        .api
+        .disruption_budgets
+        .insert(key("shop", "ReplicaSet"), 6);
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.replace_on(&["n2", "n3"]);
+    assert_eq!(cluster.harness.terminating("n0"), [""; 0]);
+    cluster.harness.api.disruption_budgets.clear();
+    cluster.run(30_000);
+    assert_eq!(cluster.harness.terminating("n0"), ["n0-web-b"]);
+    cluster.harness.add_slice("only", "only", &["n0-web-a", "n2-new"]);
+    cluster.run(10_000);
+    assert_eq!(cluster.harness.terminating("n0"), ["n0-web-a", "n0-web-b"]);
+}
+
+#[test]
+fn second_node_with_the_same_cause_stops_both_until_it_is_opted_out() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.sicken("n1", Cause::Storage, 0);
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(1_200_000);
+    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 0, 0]));
+    assert_eq!(cluster.stops("n0"), [None, Some(Stop::SameCause)]);
+    assert_eq!(cluster.stops("n1"), [Some(Stop::SameCause)]);
+    assert_eq!(cluster.notes("EvacuationStopped").len(), 2);
+    assert!(
+        cluster
+            .harness
+            .stewards
+            .iter()
+            .all(|steward| steward.alarms.len() == 2)
+    );
+
+    cluster
+        .harness
+        .api
+        .update_node("n1", |node| node.spared = Some("opted out"));
+    cluster.harness.show_changes();
+    cluster.run(12_000);
+    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 2, 0]));
+}
+
+#[test]
+fn same_cause_long_after_an_evacuation_is_another_fault_within_the_budget() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(600_000);
+    cluster.sicken("n7", Cause::Storage, 602_000);
+    cluster.sicken("n8", Cause::Storage, 10_000);
+    assert_eq!(cluster.evacuated(), ["n0", "n7"]);
+    assert_eq!(cluster.stops("n8"), [Some(Stop::Budget)]);
+}
+
+#[test]
+fn nodes_with_different_causes_take_turns() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 0);
+    cluster.sicken("n1", Cause::Kernel, 5_000);
+    assert_eq!(
+        (cluster.evacuated(), cluster.stops("n1")),
+        (vec!["n0"], vec![Some(Stop::Turn)])
+    );
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(3_000);
+    assert_eq!(cluster.evacuated(), ["n0", "n1"]);
+    assert_eq!(cluster.counts(), [4, 2, 0]);
+}
+
+#[test]
+fn replacement_on_another_sick_node_replaces_nothing() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.sicken("n7", Cause::Kernel, 100);
+    cluster.replace_on(&["n2", "n7"]);
+    cluster.run(30_000);
+    assert_eq!(cluster.counts(), [2, 1, 0]);
+}
+
+#[test]
+fn node_that_fails_after_it_got_a_pod_stops_the_evacuation() {
+    for dies in [false, true] {
+        let mut cluster = Cluster::new();
+        cluster.sicken("n0", Cause::Storage, 100);
+        cluster.replace_on(&["n2"]);
+        if dies {
+            cluster.harness.kill_node("n2");
+        } else {
+            cluster.sicken("n2", Cause::Kernel, 0);
+        }
+        cluster.replace_on(&["n3", "n4"]);
+        cluster.run(30_000);
+        assert_eq!(
+            (cluster.evacuated(), cluster.harness.count("evict")),
+            (vec!["n0"], 1)
+        );
+        assert_eq!(cluster.stops("n0"), [None, Some(Stop::Spreading)]);
+    }
+}
+
+#[test]
+fn pod_that_froze_one_host_is_not_moved_from_the_next() {
+    let mut cluster = Cluster::new();
+    cluster.freeze("n0", 13_000);
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.frozen.clear();
+    cluster.harness.verdict("n0", Verdict::Alive, None);
+    cluster.run(60_000);
+    cluster.freeze("n2", 60_000);
+    assert_eq!(
+        (cluster.evacuated(), cluster.stops("n2")),
+        (vec![], vec![Some(Stop::Spreading)])
+    );
+}
+
+#[test]
+fn older_steward_and_opt_out_stop_the_evacuation() {
+    let mut old = Cluster::with(Mode::Enforce, |harness| harness.is_released = true);
+    let mut spared = Cluster::with(Mode::Enforce, |harness| {
+        harness
+            .api
+            .update_node("n0", |node| node.spared = Some("opted out"));
+    });
+    for (cluster, stop) in [(&mut old, Stop::OlderSteward), (&mut spared, Stop::LeftAlone)] {
+        cluster.sicken("n0", Cause::Storage, 30_000);
+        assert_eq!(
+            (cluster.harness.kinds(), cluster.stops("n0")),
+            (vec![], vec![Some(stop)])
+        );
+    }
+}
+
+#[test]
+fn any_steward_continues_after_any_write() {
+    for kill_after in 1..=10 {
+        let mut cluster = Cluster::new();
+        cluster.harness.kill_after = Some(cluster.harness.writes.len() + kill_after);
+        cluster.sicken("n0", Cause::Storage, 10_000);
+        cluster.replace_on(&["n2", "n3"]);
+        cluster.run(10_000);
+        assert_eq!(cluster.counts(), [2, 2, 0], "killed after write {kill_after}");
+    }
+}
+
+#[test]
+fn steward_on_the_sick_host_writes_nothing_and_delays_nobody() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n19", Cause::Storage, 100);
+    assert_eq!(cluster.evacuated(), ["n19"]);
+    let writes = cluster.harness.writes.iter();
+    let writers = writes.filter_map(|(_, steward, call)| kind(call).map(|_| *steward));
+    assert_eq!(Vec::from_iter(writers), [1]);
+}
+
+#[test]
+fn steward_that_starts_keeps_the_taint_of_a_frozen_host() {
+    let mut cluster = Cluster::new();
+    cluster.freeze("n0", 13_000);
+    for steward in &mut cluster.harness.stewards {
+        steward.alive = false;
+    }
+    cluster.harness.add_steward();
+    cluster.freeze("n0", 60_000);
+    assert_eq!(
+        (cluster.evacuated(), cluster.harness.count("give back")),
+        (vec!["n0"], 0)
+    );
+}
+
+#[test]
+fn mode_observe_records_each_write_once() {
+    let mut cluster = Cluster::with(Mode::Observe, |_| {});
+    cluster.sicken("n0", Cause::Storage, 300_000);
+    cluster.harness.verdict("n0", Verdict::Alive, None);
+    cluster.run(30_000);
+    assert_eq!(cluster.harness.writes, []);
+    let dry_runs = cluster.harness.stewards[0].dry_runs.iter();
+    assert_eq!(
+        Vec::from_iter(dry_runs.filter_map(|(_, call)| kind(call))),
+        ["degraded", "hand over", "hand over", "untaint"]
+    );
+    assert_eq!(cluster.stops("n0"), [None]);
+}
+
+#[test]
+fn pause_switch_interrupts_the_evacuation() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    let pause = |value: &str| crate::api::ApiEvent::Paused(Some(value.into()));
+    cluster.harness.show(&pause("true"));
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(30_000);
+    assert_eq!(cluster.counts(), [2, 0, 0]);
+    cluster.harness.show(&pause("false"));
+    cluster.run(1_500);
+    assert_eq!(cluster.counts(), [2, 2, 0]);
+}
+
+#[test]
+fn pods_that_cannot_move_are_reported_once() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+        harness.deployment().surges = false;
+        harness.api.pods.get_mut(&uid("n0-web-b")).unwrap().opted_out = true;
+        harness.add_pod("n0", "job", "Job");
+        harness
+            .add_pod("n0", "tolerant", "ReplicaSet")
+            .tolerations
+            .push(Toleration {
+                key: Some(OwnTaint::Degraded.key().into()),
+                ..Toleration::default()
+            });
+        harness.add_pod("n0", "db", "StatefulSet");
+    });
+    cluster.sicken("n0", Cause::Storage, 300_000);
+    assert_eq!(cluster.counts(), [0; 3]);
+    assert_eq!(
+        cluster.stays(),
+        [
+            "shop/n0-db: StatefulSet: its host may be unable to end it",
+            "shop/n0-job: Job: it may fail if its pod is deleted",
+            "shop/n0-tolerant: tolerates our taint: its replacement would return to this node",
+            "shop/n0-web-a: it can get no replacement while it runs",
+            "shop/n0-web-b: opted out by its annotation",
+        ]
+    );
+    let [note] = cluster.notes("NodeEvacuated")[..] else {
+        panic!("{:?}", cluster.notes("NodeEvacuated"));
+    };
+    assert!(
+        note.starts_with("pods that run elsewhere now: 0; that stay: shop/n0-db (")
+            && note.ends_with(" and 2 more")
+    );
+}
+
+#[test]
+fn pods_of_a_stateful_set_go_one_after_the_other() {
+    let mut cluster = with_stateful(&["db-0", "db-1"], |_| {});
+    cluster.sicken("n0", Cause::Network, 20_000);
+    assert_eq!(cluster.harness.terminating("n0"), ["n0-db-0"]);
+    // Its successor has the same name.
+    let mut successor = cluster.harness.api.pods.remove(&uid("n0-db-0")).unwrap();
+    (successor.id.uid, successor.node) = ("successor".into(), "n2".into());
+    (successor.terminating, successor.ready) = (false, false);
+    cluster.harness.api.pods.insert("successor".into(), successor);
+    cluster.run(20_000);
+    assert_eq!(cluster.harness.count("evict"), 1);
+    cluster
+        .harness
+        .api
+        .update_pod("successor", |pod| pod.ready = true);
+    cluster.run(10_000);
+    assert_eq!(cluster.harness.terminating("n0"), ["n0-db-1"]);
+    assert_eq!(cluster.harness.count("evict"), 2);
+}
+
+#[test]
+fn pod_of_a_stateful_set_stays_if_its_eviction_could_do_harm() {
+    fn db(harness: &mut RemediationHarness) -> &mut Pod {
+        harness.api.pods.get_mut(&uid("n0-db")).unwrap()
+    }
+    type Change = fn(&mut RemediationHarness);
+    let changes: [(Change, usize); 8] = [
+        (|_| {}, 1),
+        (
+            |harness| harness.api.pods.get_mut(&uid("n5-db")).unwrap().ready = false,
+            0,
+        ),
+        (|harness| _ = harness.add_pod("n0", "web", "ReplicaSet"), 0),
+        (|harness| harness.add_slice("db", "db", &["n0-db"]), 0),
+        (|harness| db(harness).host_content = HostContent::Data, 0),
+        (|harness| db(harness).tolerations.clear(), 0),
+        (|harness| db(harness).claims.push("disk".into()), 0),
+        (
+            |harness| {
+                db(harness).claims.push("disk".into());
+                harness.api.volumes.insert(key("shop", "disk"), Volume::default());
+            },
+            1,
+        ),
+    ];
+    for (nth, (change, evictions)) in changes.into_iter().enumerate() {
+        let mut cluster = with_stateful(&["db"], change);
+        cluster.set_condition("n0", Some(0));
+        cluster.run(30_000);
+        assert_eq!(cluster.harness.count("evict"), evictions, "case {nth}");
+    }
+    // The option need not list what keeps a host from ending its pods.
+    let mut cluster = with_stateful(&["db"], |harness| harness.evacuate.clear());
+    cluster.set_condition("n0", Some(0));
+    cluster.sicken("n0", Cause::Storage, 30_000);
+    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [0; 3]));
+}
+
+#[test]
+fn death_during_an_evacuation_is_remediated() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.harness.kill_node("n0");
+    let died_at = cluster.harness.now - START;
+    cluster.replace_on(&["n2", "n3"]);
+    cluster.run(30_000);
+    assert_eq!(cluster.harness.tainted(OwnTaint::Dead), ["n0"]);
+    let later = cluster.harness.writes.iter().filter(|(at, ..)| *at >= died_at);
+    let kinds: BTreeSet<&str> = later.filter_map(|(.., call)| kind(call)).collect();
+    assert_eq!(kinds, ["ledger", "mark", "slice", "taint"].into());
+}
