@@ -106,7 +106,7 @@ pub enum Cause {
     Kernel,
     /// An interface that the host needs has a problem, or nothing serves the network of its pods.
     Network,
-    /// Nothing can be written to one of the host's file systems.
+    /// Nothing can be written to one of the host's file systems: it is read-only, or its disk hangs.
     Storage,
     /// The file with the host's key was missing when the agent last checked it. Nothing is lost yet, but an
     /// operator should know.

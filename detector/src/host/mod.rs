@@ -2,16 +2,17 @@
 //!
 //! ```text
 //!  interfaces, services, pids, pod_checks, storage ──HostProblem──▶ problems ─▶ conditions and Events, and bits for the mesh
-//!  log_rules, user_rules, disk_checks ──────────────┘
+//!  log_rules, user_rules, disk_checks, hung_disk ───┘
 //!  kubelet (its healthz) ─────────────────────────────────────────▶ a bit for the mesh
 //! ```
 //!
-//! [`rules`] lists all problems. These modules do IO: [`kernel_log`], [`kubelet`], [`processes`], [`systemd`], and
+//! [`rules`] lists all problems. These modules do IO: [`hung_disk`], [`kernel_log`], [`kubelet`], [`processes`], [`systemd`], and
 //! [`disk_checks`] with [`ipamd`], [`pstore`] and [`xfs`].
 
 use std::fmt;
 
 pub mod disk_checks;
+pub mod hung_disk;
 pub mod interfaces;
 pub mod ipamd;
 pub mod kernel_log;

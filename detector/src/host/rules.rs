@@ -188,6 +188,10 @@ problems! {
     // The file system does not recover by itself.
     FilesystemReadOnly: "FilesystemReadOnly", Storage, condition(0, 5);
 
+    /// The disk of the kubelet or the container runtime has requests in flight, and completes none.
+    // It is found after 2 s. The kernel's drivers give up on a request after 30 s, and reset the device.
+    DiskHung: "DiskHung", Storage, condition(28, 5);
+
     /// The container runtime does not run any more.
     // systemd restarts the runtime after 5 s.
     ContainerRuntimeNotRunning: "ContainerRuntimeNotRunning", ContainerRuntime, condition(15, 5);

@@ -310,7 +310,7 @@ fn options_accept_each_documented_value() {
 }
 
 /// Each problem of `--problem-rules`, with its severity, and the seconds until it is reported and over.
-const PROBLEMS: [(&str, Severity, u64, u64); 31] = [
+const PROBLEMS: [(&str, Severity, u64, u64); 32] = [
     ("ForkFailedOutOfPIDs", Severity::Condition, 0, 60),
     ("MissingLoopbackInterface", Severity::Condition, 1, 5),
     ("InterfaceMissing", Severity::Condition, 5, 5),
@@ -318,6 +318,7 @@ const PROBLEMS: [(&str, Severity, u64, u64); 31] = [
     ("InterfaceNotRunning", Severity::Condition, 5, 5),
     ("NodeAddressMissing", Severity::Condition, 10, 5),
     ("FilesystemReadOnly", Severity::Condition, 0, 5),
+    ("DiskHung", Severity::Condition, 28, 5),
     ("ContainerRuntimeNotRunning", Severity::Condition, 15, 5),
     ("ContainersOutOfPIDs", Severity::Condition, 0, 60),
     ("PodStuckTerminating", Severity::Condition, 0, 180),

@@ -641,7 +641,7 @@ fn pods_that_do_not_end_keep_their_event() {
 }
 
 /// Problems of the host, and the condition that each makes False.
-const PROBLEMS: [(&str, Option<&str>); 31] = [
+const PROBLEMS: [(&str, Option<&str>); 32] = [
     ("ForkFailedOutOfPIDs", Some("KernelReady")),
     ("MissingLoopbackInterface", Some("NetworkingReady")),
     ("InterfaceMissing", Some("NetworkingReady")),
@@ -652,6 +652,7 @@ const PROBLEMS: [(&str, Option<&str>); 31] = [
     ("PodsUnreachable", Some("NetworkingReady")),
     ("KubeProxyNotHealthy", Some("NetworkingReady")),
     ("FilesystemReadOnly", Some("StorageReady")),
+    ("DiskHung", Some("StorageReady")),
     ("ContainerRuntimeNotRunning", Some("ContainerRuntimeReady")),
     ("ContainersOutOfPIDs", Some("ContainerRuntimeReady")),
     ("PodStuckTerminating", Some("ContainerRuntimeReady")),

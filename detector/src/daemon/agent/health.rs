@@ -13,6 +13,7 @@ use std::time::Duration;
 use detector::cli::config::AgentConfig;
 use detector::clock;
 use detector::host::disk_checks::{self, DiskFindings};
+use detector::host::hung_disk::HungDisks;
 use detector::host::interfaces::Interfaces;
 use detector::host::kernel_log::KernelLog;
 use detector::host::kubelet;
@@ -38,6 +39,10 @@ use tokio::task::spawn_blocking;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while something is wrong. A short one finds a recovery soon.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two reads of the disks' counters.
+const DISK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which these disks are looked up. They hardly ever change, and a host can have thousands of mounts.
+const MOUNTS_INTERVAL: Duration = Duration::from_mins(5);
 /// Delay from a change of the interfaces to their check. Pods start in bursts, and each adds an interface and
 /// routes.
 const INTERFACES_DELAY: Duration = Duration::from_millis(100);
@@ -101,6 +106,8 @@ impl HealthMonitor {
             interface_problems: Vec::new(),
             storage: Storage::default(),
             storage_problems: Vec::new(),
+            disks: HungDisks::default(),
+            disk_problems: Vec::new(),
             tcp_checks,
             pods: PodReachability::default(),
             pod_problem: None,
@@ -164,6 +171,9 @@ struct HealthTask {
     storage: Storage,
     /// Read-only file systems, from the last check.
     storage_problems: Vec<HostProblem>,
+    disks: HungDisks,
+    /// Disks that hang, from the last check.
+    disk_problems: Vec<HostProblem>,
     tcp_checks: TcpCheckHandle,
     pods: PodReachability,
     /// Unreachable pods, from the last check.
@@ -195,6 +205,7 @@ impl HealthTask {
             .ok();
         // The first check comes at once. The agent only misses services that it has seen.
         let mut checked_at = None;
+        let (mut disks_due, mut mounts_due) = (Instant(0), Instant(0));
         while !updates.is_closed() {
             let interval = if self.is_process_check_urgent() {
                 RECHECK_INTERVAL
@@ -223,6 +234,14 @@ impl HealthTask {
                 () = clock::sleep_until(check_at) => {
                     self.check_all().await;
                     checked_at = Some(clock::now());
+                }
+                () = clock::sleep_until(disks_due) => {
+                    if clock::now() >= mounts_due {
+                        self.disks.handle_mounts(&mounts());
+                        mounts_due = clock::now() + MOUNTS_INTERVAL;
+                    }
+                    self.disk_problems = self.disks.check();
+                    disks_due = clock::now() + DISK_INTERVAL;
                 }
                 Ok(()) = interface_change => self.interfaces_changed_at = clock::now(),
                 event = log_message => match event {
@@ -274,6 +293,7 @@ impl HealthTask {
             &self.interface_problems[..],
             &self.services.problems(),
             &self.storage_problems,
+            &self.disk_problems,
             &self.disk_findings.borrow().problems,
         ]
         .concat();

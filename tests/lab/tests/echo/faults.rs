@@ -7,11 +7,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use detector::host::hung_disk::HungDisks;
 use detector::host::kernel_log::KernelLog;
 use detector::host::problems::HostProblem;
 use detector::host::processes::{log_reports_hung_tasks, mounts, waiting_in_the_kernel};
 use detector::host::rules::Problem;
-use detector::host::storage::{Storage, describe_hung_task};
+use detector::host::storage::{Mount, Storage, describe_hung_task};
 use detector::signals::{KernelSignal, KernelSignals};
 use detector_lab::skip::skipped;
 use detector_lab::wait::until;
@@ -188,6 +189,39 @@ fn process_hung_in_the_kernel_is_reported() -> Result<()> {
             let still = still?.note;
             ensure!(still.contains("sh ("), "{still}");
             Ok(())
+        })
+    })
+}
+
+/// A loop device stops answering when the file system of its image is frozen.
+#[test]
+fn disk_that_stops_answering_is_found_until_it_answers() -> Result<()> {
+    in_a_guest("disk_that_stops_answering_is_found_until_it_answers", |_| {
+        mounted(|point, _| {
+            let place = point.display();
+            File::create(point.join("disk"))?.set_len(1 << 20)?;
+            run(&format!("busybox losetup /dev/loop5 {place}/disk"))?;
+            let mut disks = HungDisks::default();
+            disks.handle_mounts(&[Mount {
+                device: "loop5".to_owned(),
+                point: "/var/lib".to_owned(),
+                ..Mount::default()
+            }]);
+            let write = "busybox dd if=/dev/zero of=/dev/loop5 bs=4k count=1 conv=fsync 2>/dev/null";
+            run(write)?;
+            ensure!(
+                disks.check().is_empty() && disks.check().is_empty(),
+                "an idle disk hangs"
+            );
+            run(&format!("busybox fsfreeze --freeze {place}"))?;
+            let writer = Command::new("/bin/sh").args(["-c", write]).spawn()?;
+            let found = until("the disk hangs", PATIENCE, || Ok(!disks.check().is_empty()));
+            run(&format!("busybox fsfreeze --unfreeze {place}"))?;
+            ended(writer)?;
+            let after = disks.check();
+            run("busybox losetup -d /dev/loop5")?;
+            ensure!(after.is_empty(), "{after:?}");
+            found
         })
     })
 }
