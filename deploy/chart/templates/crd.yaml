@@ -25,6 +25,7 @@ spec:
     - {name: Mistaken, type: boolean, jsonPath: .mistaken, priority: 1}
     - {name: Steward, type: string, jsonPath: .steward, priority: 1}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    - {name: Sick, type: string, jsonPath: .sick.cause, priority: 1, description: The cause of an evacuation}
     schema:
       openAPIV3Schema:
         type: object
@@ -41,11 +42,18 @@ spec:
           replacements: {type: string, description: The worst state in workloads.}
           recoveredMs: {type: integer, format: int64, description: When each moved pod had a Ready replacement.}
           mistaken: {type: boolean, description: The same boot was heard again after Dead. The host was only paused or cut off.}
-          drill: {type: boolean, description: An operator asked for this silence.}
-          heardAgainMs: {type: integer, format: int64, description: When the host was heard again.}
+          drill: {type: boolean, description: An operator asked for this silence or sickness.}
+          heardAgainMs: {type: integer, format: int64, description: When the host was heard again or its evacuation ended.}
           endedMs: {type: integer, format: int64, description: When nothing was left to do.}
           omittedSteps: {type: integer, description: Number of steps that did not fit into the timeline.}
           omittedPods: {type: integer, description: Number of pods that did not fit.}
+          sick:
+            type: object
+            description: The host lived but showed a cause that the option evacuate lists.
+            properties:
+              cause: {type: string, description: The first cause.}
+              evidence: {type: string, description: What showed it.}
+              stopped: {type: string, description: Why the stewards had stopped when they last looked.}
           timeline:
             type: array
             description: What the steward saw and did. The steps are those of its incident log.

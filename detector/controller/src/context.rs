@@ -292,6 +292,10 @@ impl Context {
         !self.stewards.is_empty() && self.stewards.iter().all(StewardEntry::is_current)
     }
 
+    pub(super) fn has_other_stewards(&self) -> bool {
+        self.stewards.iter().any(|steward| steward.id != self.config.own)
+    }
+
     /// Whether no steward in the roster would remove our taint from a fenced host.
     pub(super) fn do_all_stewards_keep_fences(&self) -> bool {
         !self.stewards.is_empty() && self.stewards.iter().all(|steward| steward.id.keeps_fences())

@@ -191,6 +191,9 @@ pub enum Step {
     Sick {
         /// The cause.
         cause: Sickness,
+        /// What shows it.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        evidence: String,
         /// Why no pod is moved now. None: the evacuation begins, or goes on.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stop: Option<Stop>,

@@ -3,6 +3,7 @@
 use crate::api::{ApiEvent, Command, RequestId};
 use crate::cache::LONGEST_AGE;
 use crate::context::Context;
+use crate::evacuation::sickness::Sickness;
 use crate::force;
 use crate::force::gate_notices::GateNotices;
 use crate::group::kubelets::Kubelets;
@@ -19,12 +20,13 @@ use crate::pods::stuck::StuckPods;
 use crate::queue::stalls::CallEnd;
 use crate::queue::{Pending, Purpose};
 use crate::settings::Config;
+use crate::stores::sick::Sign;
 use crate::stores::verdicts::{self, Verdicts};
 use crate::task::{Incident, RuleId, Task};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
-use detector_core::profile::{HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
+use detector_core::profile::{AGENT_STALE, HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
 use detector_core::roster::Roster;
 use detector_core::time::{Instant, Wall};
 use detector_k8s::call::{Call, WriteKind};
@@ -176,6 +178,9 @@ impl Remediator {
                     self.remediations.touch_all();
                 }
             }
+            JudgeEvent::Lossy { subject, count } => {
+                self.note_sign(*subject, Sickness::Link, Sign::Loss(*count), now + AGENT_STALE);
+            }
             JudgeEvent::ConfirmationResult {
                 subject,
                 dead,
@@ -199,6 +204,20 @@ impl Remediator {
         self.context.judge_event = Some(event.clone());
         self.run_until_idle();
         self.context.judge_event = None;
+    }
+
+    /// Handles that an operator asks to treat a member as sick until then. The option `evacuate` must list the cause.
+    pub fn handle_drill(&mut self, subject: MemberId, cause: Sickness, until: Instant, now: Instant) {
+        self.set_now(now);
+        self.note_sign(subject, cause, Sign::Drill, until);
+        self.run_until_idle();
+    }
+
+    fn note_sign(&mut self, subject: MemberId, cause: Sickness, sign: Sign, until: Instant) {
+        if self.context.config.settings.evacuate.contains(&cause) && self.context.is_known(subject) {
+            self.context.sick.note_sign(subject, cause, sign, until);
+            self.remediations.touch(subject);
+        }
     }
 
     /// Handles an event from a watch, or the answer to a call.

@@ -22,7 +22,7 @@ pub struct Settings {
     pub rebalances: bool,
     /// Whether nothing is done while more than a third of the members are silent, whatever their kubelets show.
     pub holds_storms: bool,
-    /// The built-in causes for which a living node is evacuated. The scope has the conditions.
+    /// The causes for which a living node is evacuated. The scope has the conditions that the user names.
     pub evacuate: BTreeSet<Sickness>,
     /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
     /// refuse no connections at all.

@@ -23,7 +23,7 @@ const STATUSES: [(&str, &str); 3] = [("True", "True"), ("False", "False"), ("Unk
 /// The value of the option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evacuate {
-    /// The built-in causes.
+    /// The causes.
     pub causes: BTreeSet<Sickness>,
     /// The conditions that the user names.
     pub conditions: Vec<SickCondition>,
@@ -42,6 +42,7 @@ impl Evacuate {
         let mut value = Self::default();
         for word in parse::short_list(text, |_| None)? {
             if let Some((name, rest)) = word.split_once('=') {
+                value.causes.insert(Sickness::Condition);
                 value.conditions.push(condition(name, rest)?);
             } else if word.eq_ignore_ascii_case(ALL) {
                 value.causes.extend(Sickness::BUILT_IN);
@@ -89,7 +90,7 @@ mod tests {
         assert_eq!(Evacuate::parse(""), Ok(Evacuate::default()));
         assert_eq!(Evacuate::parse("all").unwrap().causes, Sickness::BUILT_IN.into());
         let value = Evacuate::parse("Storage, example.com/GPUHealthy=false:0,KernelDeadlock=True").unwrap();
-        assert_eq!(value.causes, [Sickness::Storage].into());
+        assert_eq!(value.causes, [Sickness::Storage, Sickness::Condition].into());
         let conditions = value.conditions.iter();
         assert_eq!(
             Vec::from_iter(conditions.map(|sick| (sick.name.as_str(), sick.status, sick.wait.as_secs()))),
@@ -105,7 +106,7 @@ mod tests {
         for (text, error) in [
             (
                 "all,disk",
-                r#""disk" is unknown; allowed: kubelet, runtime, kernel, storage, network, all, or a condition"#,
+                r#""disk" is unknown; allowed: kubelet, runtime, kernel, storage, network, link, all, or a condition"#,
             ),
             ("condition", r#""condition" is unknown"#),
             (

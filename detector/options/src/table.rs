@@ -125,9 +125,9 @@ pub const TABLE: &[OptionSpec] = &[
         Role::Both,
         Kind::Causes,
         "",
-        "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, all (these five), and \
+        "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, all (these six), and \
          conditions of the Node as TYPE=STATUS or TYPE=STATUS:SECONDS, which must last for 10 s by default. The default is none. \
-         Example: all,KernelDeadlock=True",
+         Example: all,GPUHealthy=False",
     ),
     option(
         "refuse-connections",

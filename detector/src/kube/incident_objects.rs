@@ -15,6 +15,7 @@ use crate::clock;
 use crate::kube::client::Servers;
 use crate::kube::steward::StewardOutput;
 use crate::kube::steward::watches::WatchUpdate;
+use detector_controller::Sickness;
 use detector_controller::cache::Cache;
 use detector_controller::incident::IncidentRecord;
 use detector_controller::node_incident::{
@@ -61,9 +62,9 @@ impl IncidentObjects {
         self.reporter.handle_record(record, is_first, now);
     }
 
-    /// Handles that an operator silences this node now.
-    pub(super) fn handle_drill(&mut self, node: &str, until: Instant) {
-        self.reporter.handle_drill(node, until);
+    /// Handles that an operator silences this node now, or fakes a sickness.
+    pub(super) fn handle_drill(&mut self, node: &str, cause: Option<Sickness>, until: Instant) {
+        self.reporter.handle_drill(node, cause, until);
     }
 
     pub(super) fn handle_answer(&mut self, answer: IncidentAnswer, now: Instant) {

@@ -305,12 +305,19 @@ impl RemediationLoop {
         let drill = view
             .drill()
             .and_then(|text| self.drills.handle_annotation(text, wall_ms));
-        if let Some(drill) = drill {
-            let node = &view.metadata.name;
+        let Some((drill, cause)) = drill else {
+            return;
+        };
+        let (node, subject) = (&view.metadata.name, MemberId::of_node(&view.metadata.uid));
+        let until = now + drill.length;
+        self.incidents.handle_drill(node, cause, until);
+        if let Some(cause) = cause {
+            tracing::warn!(node, length = ?drill.length, cause = cause.name(), "an operator tests the evacuation");
+            self.remediator.handle_drill(subject, cause, until, now);
+        } else {
             tracing::warn!(node, length = ?drill.length, "an operator tests the detection: the host is silent for a while");
-            self.incidents.handle_drill(node, now + drill.length);
             output.ask(JudgeRequest::Drill {
-                subject: MemberId::of_node(&view.metadata.uid),
+                subject,
                 drill,
                 is_own_host: *node == self.own_node,
             });

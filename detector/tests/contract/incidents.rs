@@ -126,6 +126,7 @@ fn full_object() -> Value {
     json!({
         "node": "n1", "boot": "00000000000000b0", "steward": "n9", "startedMs": 1_767_225_600_123_u64, "verdict": "Dead",
         "mode": "enforce", "detectedMs": 130, "podsMoved": 1, "replacements": "ready", "recoveredMs": 1_040, "mistaken": true,
+        "sick": {"cause": "link", "evidence": "f", "stopped": "g"},
         "drill": true, "heardAgainMs": 9_000, "endedMs": 22_000, "omittedSteps": 1, "omittedPods": 2,
         "timeline": [{"at_ms": 70, "repeats": 1, "last_ms": 80, "step": "suspected"}],
         "pods": {"shop/web-5d-a": {"outcome": "moved", "decidedMs": 150, "writtenMs": 160, "repeats": 2, "why": "a", "kubernetesMs": 3,
@@ -226,7 +227,8 @@ fn resource_has_each_field_and_keeps_its_columns() {
             "Proof",
             "Mistaken",
             "Steward",
-            "Age"
+            "Age",
+            "Sick"
         ]
     );
 }
@@ -322,10 +324,20 @@ fn writes_and_holds_keep_their_names() {
 
 #[test]
 fn causes_and_stops_of_an_evacuation_keep_their_names() {
-    let line = |cause, stop| serde_json::to_value(Step::Sick { cause, stop }).unwrap();
-    let causes = Sickness::BUILT_IN.into_iter().chain([Sickness::Condition]);
-    for (cause, name) in causes.zip(["kubelet", "runtime", "kernel", "storage", "network", "condition"]) {
-        assert_eq!(line(cause, None), json!({"step": "sick", "cause": name}));
+    let line = |cause, stop| {
+        let evidence = "e".to_owned();
+        json!(Step::Sick {
+            cause,
+            evidence,
+            stop
+        })
+    };
+    let names = "kubelet runtime kernel storage network link condition";
+    for (cause, name) in Sickness::all().zip(names.split(' ')) {
+        assert_eq!(
+            line(cause, None),
+            json!({"step": "sick", "cause": name, "evidence": "e"})
+        );
         assert_eq!(cause.name(), name);
     }
     for (stop, name) in [
@@ -337,7 +349,7 @@ fn causes_and_stops_of_an_evacuation_keep_their_names() {
         (Stop::Turn, "turn"),
         (Stop::Budget, "budget"),
     ] {
-        let wanted = json!({"step": "sick", "cause": "kernel", "stop": name});
+        let wanted = json!({"step": "sick", "cause": "kernel", "evidence": "e", "stop": name});
         assert_eq!(line(Sickness::Kernel, Some(stop)), wanted);
     }
 }

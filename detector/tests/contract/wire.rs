@@ -18,8 +18,8 @@ use detector_core::message::news::LostSubject;
 use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
 use detector_core::message::steward_news::{NewsVerdict, StewardNews};
 use detector_core::message::{
-    Ability, ConfirmRequest, DecodeError, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, MemberNews,
-    Message, NewsDigest, Report, RosterPart, RosterRequest, SignedNews, TcpPingAnswer,
+    Ability, ConfirmRequest, DecodeError, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, LossCount,
+    MemberNews, Message, NewsDigest, Report, RosterPart, RosterRequest, SignedNews, TcpPingAnswer,
 };
 use detector_core::roster::{RosterRevision, RosterVersion};
 use detector_core::seal::{Header, open, seal};
@@ -460,6 +460,15 @@ fn short_messages_keep_their_bytes() {
     check_message(&Message::Ping(0x0102_0304_0506_0708), "07 0102030405060708");
     check_message(&Message::Pong(0x0102_0304_0506_0708), "08 0102030405060708");
     check_message(&Message::Stuck(0x0102_0304), "0b 01020304");
+    let losses = vec![(
+        MemberId(7),
+        LossCount {
+            probes: 32,
+            lost: 9,
+            lost_lately: 2,
+        },
+    )];
+    check_message(&Message::Losses(losses), "18 01 0000000000000007 20 09 02");
 }
 
 #[test]

@@ -94,6 +94,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         },
         Step::Sick {
             cause: Sickness::Kubelet,
+            evidence: "the kubelet is down".to_owned(),
             stop: Some(Stop::Turn),
         },
         Step::Revoked,

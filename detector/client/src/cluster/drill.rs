@@ -1,10 +1,11 @@
 //! `detector cluster drill`: lets a healthy host be silent for some seconds, and prints how fast the stewards declared it
-//! dead.
+//! dead. With `--cause`, the stewards treat it as sick instead.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use clap::builder::{ArgPredicate, PossibleValuesParser};
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -12,8 +13,9 @@ use super::api::ClusterApi;
 use super::incident_list::IncidentList;
 use super::installation::Installation;
 use super::status::{is_stale, remark};
-use super::story::count;
+use super::story::{count, results};
 use super::{confirm, pause, print, print_error, yes};
+use detector_controller::Sickness;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{MeshStatus, write_interval};
 use detector_core::message::MAX_DRILL;
@@ -45,8 +47,15 @@ pub(super) fn command() -> Command {
             Arg::new("seconds")
                 .long("seconds")
                 .default_value("5")
+                .default_value_if("cause", ArgPredicate::IsPresent, "20")
                 .value_parser(clap::value_parser!(u64).range(1..=MAX_DRILL.as_secs()))
-                .help("Length of the silence"),
+                .help("Length of the silence, or of the sickness, for which the default is 20"),
+        )
+        .arg(
+            Arg::new("cause")
+                .long("cause")
+                .value_parser(PossibleValuesParser::new(Sickness::all().map(Sickness::name)))
+                .help("Test the evacuation instead: the stewards treat the node as sick. Their option evacuate must list this cause"),
         )
         .arg(yes())
 }
@@ -69,10 +78,17 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
         Err(reason) => bail!("no drill of {node}: {reason}"),
     };
     let moves_pods = mesh.mode == Mode::Enforce && installation.paused.is_none();
-    let question = format!(
-        "The stewards will move the pods of {node}, as after a real death, but a drill never forces a pod. \
-         `kubectl detector plan {node}` lists them. Start the drill?"
-    );
+    let cause = options.get_one::<String>("cause");
+    let question = if cause.is_some() {
+        format!(
+            "The stewards will evacuate {node}, as if it were sick. They may evict its pods. Start the drill?"
+        )
+    } else {
+        format!(
+            "The stewards will move the pods of {node}, as after a real death, but a drill never forces a pod. \
+             `kubectl detector plan {node}` lists them. Start the drill?"
+        )
+    };
     if moves_pods && !confirm(options, &question)? {
         print_error("nothing was changed");
         return Ok(ExitCode::FAILURE);
@@ -87,10 +103,20 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
             json!({"metadata": {"annotations": {names::DRILL: value}}}),
         )
     };
+    let length = Duration::from_secs(seconds);
+    if let Some(cause) = cause {
+        api.send::<Value>(&annotate(json!(format!("{asked_ms} {seconds} {cause}"))))
+            .await?;
+        print(&format!("{node} counts as sick for {seconds} s\n"))?;
+        pause(length).await;
+        api.send::<Value>(&annotate(Value::Null)).await?;
+        let mut reports = reports(api, &node, asked_ms).await?;
+        print(&describe_evacuation(&node, cause, reports.pop().as_ref())?)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let request = annotate(json!(format!("{asked_ms} {seconds}")));
     api.send::<Value>(&request).await?;
     print(&format!("{node} is silent for {seconds} s\n"))?;
-    let length = Duration::from_secs(seconds);
     let report = tokio::select! {
         report = await_report(api, &node, asked_ms, length) => report,
         _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted; the host sends again after {seconds} s")),
@@ -154,13 +180,7 @@ async fn await_report(
     let mut last = None;
     for _ in 0..(length + REPORT_LIMIT).as_secs() {
         pause(POLL).await;
-        let incidents = IncidentList::from_cluster(api)
-            .await?
-            .incidents
-            .into_iter()
-            .map(|incident| incident.report);
-        let mut own = incidents.filter(|report| is_of_drill(report, node, asked_ms));
-        last = own.next_back().or(last);
+        last = reports(api, node, asked_ms).await?.pop().or(last);
         if let Some(report) = last.take_if(|report| report.verdict == Some(Verdict::Dead)) {
             return Ok(report);
         }
@@ -174,6 +194,29 @@ async fn await_report(
              try again in a minute. Otherwise, see `kubectl detector check`"
         ),
     }
+}
+
+/// The incidents of this drill, the oldest first.
+async fn reports(api: &ClusterApi, node: &str, asked_ms: u64) -> anyhow::Result<Vec<NodeIncident>> {
+    let incidents = IncidentList::from_cluster(api).await?.incidents;
+    let reports = incidents.into_iter().map(|incident| incident.report);
+    Ok(reports
+        .filter(|report| is_of_drill(report, node, asked_ms))
+        .collect())
+}
+
+/// What came of a faked sickness. It is an error if the stewards have not begun, or have stopped.
+fn describe_evacuation(node: &str, cause: &str, report: Option<&NodeIncident>) -> anyhow::Result<String> {
+    let Some((report, sick)) = report.and_then(|report| Some((report, report.sick.as_ref()?))) else {
+        bail!("{node} was not evacuated. The option evacuate of the stewards must list the cause {cause}");
+    };
+    if let Some(why) = &sick.stopped {
+        bail!("the stewards have stopped the evacuation of {node}: {why}");
+    }
+    Ok(format!(
+        "{} `kubectl detector explain {node}` has the details.\n",
+        results::summary(report)
+    ))
 }
 
 fn is_of_drill(report: &NodeIncident, node: &str, asked_ms: u64) -> bool {

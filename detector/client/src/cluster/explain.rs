@@ -319,6 +319,24 @@ mod tests {
     }
 
     #[test]
+    fn sickness_is_told_with_its_cause_evidence_and_result() {
+        let pods = json!({"a/db": {"outcome": "deleted", "decidedMs": 1, "writtenMs": 2},
+            "a/job": {"outcome": "stayed", "decidedMs": 1, "why": StayReason::Job.text()}});
+        let sick = json!({"cause": "link", "evidence": "a third is lost", "stopped": "it spreads"});
+        let report = json!({"node": "n", "sick": sick, "mode": "enforce", "podsMoved": 1, "pods": pods});
+        let text = explain(&incident(report));
+        for part in [
+            "n lived, but was sick with the cause link: a third is lost.",
+            "since the diagnosis",
+            "Evicted, so that",
+            "Stayed on the sick node",
+            "stopped the evacuation: it spreads.",
+        ] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
+    }
+
+    #[test]
     fn silent_node_without_an_incident_is_explained_by_the_hold() {
         let mut mesh = crate::cluster::fixture::mesh(3);
         mesh.hold = Some(detector_core::verdict::Hold::Storm);

@@ -67,7 +67,10 @@ fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView) -> Strin
     reports.sort_by_key(|(at, _)| *at);
     let mut output = String::new();
     if !reports.is_empty() {
-        output.push_str("\nWHAT THE HOST REPORTED BEFORE IT FELL SILENT\n");
+        output.push_str(match incident.sick {
+            Some(_) => "\nWHAT THE HOST REPORTED AROUND THE DIAGNOSIS\n",
+            None => "\nWHAT THE HOST REPORTED BEFORE IT FELL SILENT\n",
+        });
     }
     let omitted = reports.len().saturating_sub(MAX_REPORTS);
     if omitted > 0 {

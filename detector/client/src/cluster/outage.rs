@@ -45,7 +45,9 @@ pub(super) fn tell(mesh: &MeshStatus, incidents: &[NamedIncident]) -> Option<Str
             mesh.members
         ),
     };
-    let is_open = |node: &str, report: &NodeIncident| report.node == node && report.heard_again_ms.is_none();
+    let is_open = |node: &str, report: &NodeIncident| {
+        report.node == node && report.sick.is_none() && report.heard_again_ms.is_none()
+    };
     let newest = |node| {
         incidents
             .iter()

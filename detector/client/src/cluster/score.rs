@@ -4,6 +4,7 @@
 
 pub(super) mod windows;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
@@ -62,6 +63,23 @@ pub(super) struct Score {
     /// The gate of each Node that has opted in, with its lapses since the host's boot.
     #[serde(skip_serializing_if = "Gates::is_empty")]
     pub(super) gates: Gates,
+    /// The evacuations, by their cause.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) sick: BTreeMap<String, SickScore>,
+}
+
+/// How often one cause of an evacuation was found.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct SickScore {
+    /// Number of incidents.
+    pub(super) times: usize,
+    /// Number of those in which the stewards stopped.
+    pub(super) stopped: usize,
+    /// Number of pods that they moved.
+    pub(super) moved_pods: usize,
+    /// Number of pods that they would have moved in mode `enforce`.
+    pub(super) would_move_pods: usize,
 }
 
 /// One death. All times count from the start of the incident.
@@ -196,6 +214,17 @@ impl Score {
         let report = &incident.report;
         if report.drill {
             self.drills += 1;
+            return;
+        }
+        if let Some(sick) = &report.sick {
+            let score = self.sick.entry(sick.cause.clone()).or_default();
+            score.times += 1;
+            score.stopped += usize::from(sick.stopped.is_some());
+            let pods = match report.mode {
+                Some(Mode::Enforce) => &mut score.moved_pods,
+                Some(Mode::Observe) | None => &mut score.would_move_pods,
+            };
+            *pods = pods.saturating_add(report.pods_moved);
             return;
         }
         if report.verdict != Some(Verdict::Dead) {
@@ -426,6 +455,15 @@ pub(super) fn totals(score: &Score) -> Vec<String> {
             verdict.name
         )
     }));
+    lines.extend(score.sick.iter().map(|(cause, sick)| {
+        format!(
+            "Sick with the cause {cause}: {}, and the stewards stopped in {} of them. They moved {}, and would have moved {} more.",
+            count(sick.times, "incident"),
+            sick.stopped,
+            count(sick.moved_pods, "pod"),
+            sick.would_move_pods
+        )
+    }));
     let left_out = [
         (score.drills, "drill", ""),
         (
@@ -474,6 +512,25 @@ mod tests {
 
     fn pod(outcome: &str, kubernetes_ms: Option<u64>) -> Value {
         json!({"outcome": outcome, "decidedMs": 200, "kubernetesMs": kubernetes_ms})
+    }
+
+    #[test]
+    fn each_cause_of_a_sickness_is_counted_without_its_drills() {
+        let sick = |cause: &str, stopped: Option<&str>| json!({"cause": cause, "stopped": stopped});
+        let score = score(vec![
+            json!({"sick": sick("link", None), "mode": "observe", "podsMoved": 2}),
+            json!({"sick": sick("link", Some("why"))}),
+            json!({"sick": sick("link", None), "mode": "enforce", "podsMoved": 1}),
+            json!({"sick": sick("kernel", None), "drill": true}),
+        ]);
+        assert_eq!(
+            json!(score)["sick"],
+            json!({"link": {"times": 3, "stopped": 1, "movedPods": 1, "wouldMovePods": 2}})
+        );
+        assert!(
+            in_one_line(&score).contains("cause link: 3 incidents, and the stewards stopped in 1 of them")
+        );
+        assert_eq!((score.without_action, score.drills), (0, 1));
     }
 
     #[test]

@@ -160,7 +160,7 @@ impl Situation<'_> {
         } else if node.is_observed || mesh.is_some_and(|mesh| mesh.mode == Mode::Observe) {
             "the stewards only observe this node. Remove it yourself: see deploy/troubleshooting.md#a-taint-stays-or-is-missing"
         } else if own == OwnTaint::Degraded && node.own_taint(OwnTaint::Evacuation).is_some() {
-            "it was evacuated because it is sick, and the Events of its Node tell the cause. The taint goes 10 s after the cause"
+            "it was evacuated because it is sick, and `explain` tells the cause. The taint goes 10 s after the cause, if its agent runs"
         } else if own == OwnTaint::Degraded {
             "it goes 10 s after the kubelet and the container runtime work again"
         } else if node.fence.is_some() {

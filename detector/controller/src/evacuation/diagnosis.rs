@@ -9,12 +9,12 @@ use crate::evacuation::sickness::Sickness;
 use crate::task::Incident;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::time::Instant;
-use detector_core::verdict::Verdict;
+use detector_core::verdict::{Cause, Verdict};
 
 /// The result of a diagnosis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Health {
-    /// Nothing starts, and nothing is undone. A wait is not over, or the observers do not hear the node.
+    /// Nothing starts, and nothing is undone. A wait is not over, or the agent of the node does not report.
     #[default]
     Unknown,
     /// It shows no listed cause.
@@ -36,6 +36,18 @@ pub(super) fn symptoms(member: MemberId, context: &Context) -> BTreeMap<Sickness
         .collect()
 }
 
+/// Whether the verdict has all problems of this member. An agent that is away or down reports none.
+pub(super) fn is_reporting(member: MemberId, context: &Context) -> bool {
+    let causes = context.verdicts.causes(member);
+    match context.verdicts.get(member) {
+        Some((_, Verdict::Alive)) => true,
+        Some((_, Verdict::Degraded)) => {
+            !causes.is_empty() && causes.iter().all(|cause| cause != Cause::Agent)
+        }
+        _ => false,
+    }
+}
+
 /// What a steward has seen of one node.
 #[derive(Debug, Default)]
 pub(super) struct Diagnosis {
@@ -54,7 +66,10 @@ impl Diagnosis {
         }
         let symptoms = symptoms(member, context);
         self.since.retain(|cause, _| symptoms.contains_key(cause));
-        let lease = if symptoms.keys().any(|cause| cause.rules().is_kubelet_silent) {
+        let needs_lease = |cause: Sickness, context: &Context| {
+            cause.rules().is_kubelet_silent && !context.sick.is_drill(member, cause, context.now)
+        };
+        let lease = if symptoms.keys().any(|cause| needs_lease(*cause, context)) {
             let watch = self.lease.get_or_insert_with(|| LeaseWatch::new(member, context));
             watch.step(incident, context)
         } else {
@@ -63,11 +78,13 @@ impl Diagnosis {
             Lease::Renewed
         };
         let is_heard = context.verdicts.heard_boot(member).is_some();
-        let is_partial = matches!(context.verdicts.get(member), Some((_, Verdict::Partial)));
-        let mut is_sure = context.verdicts.starts_no_pod(member).is_some() && !is_partial;
+        let mut is_sure = is_reporting(member, context);
         for (cause, wait) in symptoms {
             let since = *self.since.entry(cause).or_insert(context.now);
-            match cause.rules().is_kubelet_silent.then_some(lease) {
+            if let Some((_, until)) = context.sick.sign(member, cause, context.now) {
+                context.wake_at(until);
+            }
+            match needs_lease(cause, context).then_some(lease) {
                 Some(Lease::Renewed) => {}
                 None | Some(Lease::Overdue) if is_heard && context.reached(since + wait) => {
                     return Health::Sick(cause);

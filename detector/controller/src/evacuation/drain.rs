@@ -24,12 +24,19 @@ const PAUSE_DIVISOR: u32 = 10;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
+/// The longest pause if no pod is open. A node can stay sick for days.
+const IDLE_PAUSE: Duration = Duration::from_mins(5);
+
 /// It is at least this for each member, because the API server searches all pods for the replacements.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
 
 /// The pod of a StatefulSet is evicted when all rounds of this time have allowed it. One round can fall between the end of
 /// another pod and the creation of its successor.
 const STATEFUL_WAIT: Duration = Duration::from_secs(1);
+
+/// A pod is marked for this time before its eviction. kube-proxy needs up to a second to take it out of its Services, and many
+/// programs close their port as soon as they are told to end.
+const PROXY_WAIT: Duration = Duration::from_millis(1_500);
 
 /// No try of an eviction starts later than this after its round.
 const ROUND_VALID: Duration = Duration::from_secs(5);
@@ -108,6 +115,7 @@ impl Drain {
         &mut self,
         cause: Sickness,
         turn: Option<u32>,
+        is_stopped: bool,
         incident: &Incident,
         context: &mut Context,
     ) {
@@ -119,11 +127,7 @@ impl Drain {
             self.told = Told::Nothing;
             self.restart(context);
         }
-        if turn.is_none() {
-            let task = context.task(incident);
-            context.queue.cancel(task, |kind, _| KINDS.contains(&kind));
-        }
-        let none = BTreeSet::new();
+        let (none, mut is_waiting) = (BTreeSet::new(), false);
         let stateful = self.last.as_ref().map_or(&none, |last| &last.stateful);
         match self
             .round
@@ -132,8 +136,14 @@ impl Drain {
             Err(Unfinished::Waiting) => return,
             Err(Unfinished::Failed) => self.due_since.clear(),
             Ok(mut findings) => {
-                let writes = std::mem::take(&mut findings.writes);
-                self.write(writes, turn, incident, context);
+                let mut writes = std::mem::take(&mut findings.writes);
+                writes.retain(|(pod, _)| !is_stopped || findings.unwanted.contains(&pod.id));
+                is_waiting = self.write(writes, turn, incident, context);
+                let turn = turn.filter(|_| !is_stopped);
+                if context.sick.is_drill(incident.subject, cause, context.now) {
+                    // These pods have made no node sick.
+                    findings.receivers.clear();
+                }
                 self.note(findings, incident, context);
                 if is_dry_run && turn.is_some() {
                     self.told = Told::Preview;
@@ -143,40 +153,53 @@ impl Drain {
             }
         }
         // It may begin while writes are in flight, and then finds the same ones. The queue sends each only once.
-        self.round = Round::starting(context.after(self.pause(context)));
+        self.round = Round::starting(context.after(self.pause(is_waiting, context)));
     }
 
-    fn pause(&self, context: &Context) -> Duration {
+    /// `is_waiting`: a write is due in some seconds.
+    fn pause(&self, is_waiting: bool, context: &Context) -> Duration {
         let members = u32::try_from(context.size.members).unwrap_or(u32::MAX);
+        let longest = match (is_waiting, self.has_work()) {
+            (true, _) => SHORTEST_PAUSE,
+            (false, true) => LONGEST_PAUSE,
+            (false, false) => IDLE_PAUSE,
+        };
         let growing = context.now.since(self.progress_at) / PAUSE_DIVISOR;
         growing
-            .clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+            .clamp(SHORTEST_PAUSE, longest)
             .max(PAUSE_PER_MEMBER.saturating_mul(members))
     }
 
-    /// Sends those of these writes for which the turn of this steward has come.
+    /// Sends those of these writes for which the turn of this steward has come. Returns whether one must still wait.
     fn write(
         &mut self,
         writes: Vec<(Pod, Action)>,
         turn: Option<u32>,
         incident: &Incident,
         context: &mut Context,
-    ) {
+    ) -> bool {
         let before = std::mem::take(&mut self.due_since);
         let Some(turn) = turn else {
-            return;
+            return false;
         };
+        let mut is_waiting = false;
         for (pod, action) in writes {
             let key = (pod.id.clone(), action.clone());
             let since = before.get(&key).copied().unwrap_or(context.now);
             self.due_since.insert(key, since);
-            let mut wait = SLOW_TURN * turn;
-            if action == Action::EvictStateful {
-                wait += STATEFUL_WAIT;
-            }
-            if context.now < since + wait && !context.is_dry_run_on(incident.subject) {
-                continue;
-            }
+            let turn_at = since + SLOW_TURN * turn;
+            let due_at = match action {
+                Action::Evict => turn_at + PROXY_WAIT,
+                Action::EvictStateful => turn_at + STATEFUL_WAIT,
+                Action::HandOver(_) | Action::Mark => turn_at,
+            };
+            let is_early = context.now < due_at && !context.is_dry_run_on(incident.subject);
+            is_waiting |= is_early;
+            let action = match action {
+                Action::Evict if is_early && context.now >= turn_at && pod.ready => Action::Mark,
+                _ if is_early => continue,
+                action => action,
+            };
             let required = RequiredVerdict::Heard;
             match action {
                 Action::HandOver(deployment) => {
@@ -190,6 +213,7 @@ impl Drain {
                 }
             }
         }
+        is_waiting
     }
 
     /// Records the pods that stay, and notes the nodes that have got replacements.

@@ -65,7 +65,7 @@ pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candid
             PodOwner::Known(set, _) => Fate::TakeOut {
                 replicas: set.replicas,
             },
-            PodOwner::Gone => Fate::Ignore,
+            PodOwner::Gone => Fate::TakeOut { replicas: 0 },
             PodOwner::Unreadable => Fate::Stay(Stay::NoHandover),
         });
     }

@@ -13,7 +13,8 @@ use detector_k8s::objects::lease::Heartbeat;
 use detector_k8s::read::{Answer, Read};
 
 /// A Lease is overdue if it has not changed for a period and this time. The wait begins 3 s after the fault, when the agent
-/// or the kubelet is missed. So a kubelet may restart for 15 s.
+/// or the kubelet is missed. So a kubelet may restart for 15 s. After a renewal, the wait is a period longer: the agent may
+/// have been down for long, and a kubelet that restarts just before its next renewal needs that time.
 const MARGIN: Duration = Duration::from_secs(2);
 
 /// Pause between two reads.
@@ -42,6 +43,7 @@ pub(super) struct LeaseWatch {
     /// The Lease, and since when it is known to be unchanged while the API server answers.
     last: Option<(Heartbeat, Instant)>,
     has_failed: bool,
+    has_seen_renewal: bool,
     state: Lease,
 }
 
@@ -54,6 +56,7 @@ impl LeaseWatch {
             due,
             last: None,
             has_failed: false,
+            has_seen_renewal: false,
             state: Lease::Unknown,
         }
     }
@@ -89,17 +92,18 @@ impl LeaseWatch {
         };
         let since = match self.last {
             Some((last, _)) if last != lease => {
-                self.state = Lease::Renewed;
+                (self.state, self.has_seen_renewal) = (Lease::Renewed, true);
                 reading.arrived_at
             }
             Some((_, since)) if !was_down => since,
             _ => reading.arrived_at,
         };
         self.last = Some((lease, since));
-        let overdue_at = since + period + MARGIN;
+        let overdue_at = since + period * (1 + u32::from(self.has_seen_renewal)) + MARGIN;
         if reading.sent.at >= overdue_at {
             self.state = Lease::Overdue;
-        } else if overdue_at < self.due.at {
+        } else if overdue_at < self.due.at && since < reading.arrived_at {
+            // A Lease that has just changed keeps its pause, or many crashed agents would cause too many reads.
             self.due = context.after(overdue_at.since(context.now));
         }
         self.state

@@ -99,7 +99,11 @@ impl Evacuation {
         }
         // The taint of a dry run is not on the Node.
         let taint = context.nodes.get(member).and_then(|node| node.own_taint(OWN));
-        self.id = taint.and_then(Taint::incident).or(self.id);
+        let id = taint.and_then(Taint::incident).or(self.id);
+        if std::mem::replace(&mut self.id, id) != id {
+            // The next record tells the report of this sickness its new id.
+            self.recorded = None;
+        }
         let started_ms = taint.and_then(Taint::added_ms);
         self.drain.get_or_insert_with(|| Drain::new(started_ms, context));
     }
@@ -159,20 +163,22 @@ impl Evacuation {
         let turn = (incident.node != context.config.own_node).then(|| context.rank_beside(&incident.node));
         if has_work && self.recorded.is_none_or(|(recorded, _)| recorded != stop) {
             self.recorded = Some((stop, context.now));
-            context.record(incident, Step::Sick { cause, stop });
+            let evidence = cause.describe(member, context);
+            let step = Step::Sick {
+                cause,
+                evidence: evidence.clone(),
+                stop,
+            };
+            context.record(incident, step);
             if let Some(stop) = stop {
-                stop.report(
-                    &cause.describe(member, context),
-                    turn == Some(0),
-                    incident,
-                    context,
-                );
+                self.cancel_drain(member, context);
+                stop.report(&evidence, turn == Some(0), incident, context);
             }
         }
-        let turn = turn.filter(|_| stop.is_none());
         if let Some(drain) = &mut self.drain {
-            drain.step(cause, turn, incident, context);
-        } else if let Some((turn, (_, since))) = turn.zip(self.recorded)
+            let turn = turn.filter(|_| stop != Some(Stop::LeftAlone));
+            drain.step(cause, turn, stop.is_some(), incident, context);
+        } else if let Some((turn, (None, since))) = turn.zip(self.recorded)
             && context.reached(since + SLOW_TURN * turn)
         {
             let note = format!(
@@ -187,9 +193,11 @@ impl Evacuation {
 
     /// Removes the taint from a node that has recovered.
     fn end(&self, incident: &Incident, context: &mut Context) {
-        let due = self.health.1 + DEGRADED_UNTAINT_AFTER + SLOW_TURN * context.rank;
+        let due = self.health.1 + DEGRADED_UNTAINT_AFTER + SLOW_TURN * context.rank_beside(&incident.node);
         let starts_pods = context.verdicts.starts_no_pod(incident.subject) == Some(false);
-        if self.drain.is_some() && starts_pods && context.reached(due) {
+        // The steward on that node may be the last one that has not got the option yet.
+        let is_own = incident.node == context.config.own_node && context.has_other_stewards();
+        if self.drain.is_some() && starts_pods && !is_own && context.reached(due) {
             let note = format!(
                 "as far as is known, the node is not sick any more: incident {}",
                 incident.id

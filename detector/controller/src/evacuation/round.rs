@@ -5,10 +5,13 @@ use std::sync::Arc;
 
 use crate::cache::{Fresh, Reading};
 use crate::context::Context;
+use crate::decide::action::StayReason;
 use crate::decide::survey::Survey;
+use crate::evacuation::diagnosis::is_reporting;
 use crate::evacuation::fate::{self, Fate, Stay};
 use crate::evacuation::sickness::Sickness;
 use crate::pods::facts::ANSWER_VALID;
+use crate::suspects;
 use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
@@ -37,6 +40,8 @@ pub(super) enum Action {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) writes: Vec<(Pod, Action)>,
+    /// The handed-over pods whose ReplicaSets want no pod any more. They run old code, so they also go during a stop.
+    pub(super) unwanted: BTreeSet<PodRef>,
     /// The pods that have yet to go, or to run elsewhere.
     pub(super) open: BTreeSet<PodRef>,
     pub(super) stays: BTreeMap<PodRef, Stay>,
@@ -116,6 +121,11 @@ impl Round {
         let findings = &mut decisions.findings;
         for (pod, fate) in fates.ok_or(Unfinished::Failed)? {
             match fate {
+                Fate::HandOver(_) | Fate::Evict if suspects::is_suspect(pod, context) => {
+                    findings
+                        .stays
+                        .insert(pod.id.clone(), Stay::Reason(StayReason::Suspect));
+                }
                 Fate::HandOver(deployment) => {
                     findings.open.insert(pod.id.clone());
                     findings.writes.push((pod.clone(), Action::HandOver(deployment)));
@@ -131,6 +141,12 @@ impl Round {
         }
         decisions.take_out(&handed_over, cause, context)?;
         decisions.evict_stateful(&evictable, stateful, context)?;
+        // A steward that has just started does not know which pod was evicted last.
+        let is_ending = |pod: &Pod| pod.terminating && pod.owner.as_ref().is_some_and(Owner::is_stateful_set);
+        if survey.all_pods().iter().any(is_ending) {
+            let writes = &mut decisions.findings.writes;
+            writes.retain(|(_, action)| *action != Action::EvictStateful);
+        }
         Ok(decisions.findings)
     }
 }
@@ -139,6 +155,7 @@ impl Round {
 fn ends_pods(incident: &Incident, context: &Context) -> bool {
     let node = context.nodes.get(incident.subject);
     node.is_some_and(|node| !node.is_lost && !node.is_not_ready)
+        && is_reporting(incident.subject, context)
         && Sickness::BUILT_IN
             .iter()
             .all(|cause| cause.rules().ends_pods || !cause.is_shown(incident.subject, context))
@@ -206,6 +223,9 @@ impl Decisions<'_> {
             // All stewards keep the same pods, and prefer those that serve.
             old.sort_by_key(|pod| (!pod.ready, &pod.id));
             for (nth, pod) in old.into_iter().enumerate() {
+                if replicas == 0 {
+                    self.findings.unwanted.insert(pod.id.clone());
+                }
                 let action = if nth < missing || self.last_endpoints.contains(&pod.id.uid) {
                     None
                 } else if !cause.rules().is_kubelet_silent {
@@ -241,15 +261,13 @@ impl Decisions<'_> {
             let mut all = namespace.pods().unwrap_or_default().iter();
             match all.find(|pod| pod.id.name == gone.name) {
                 Some(successor) if successor.id != *gone && successor.ready => self.note_receiver(successor),
-                Some(_) => {
+                // Its set may have been scaled down. That must not keep other nodes from their turn.
+                None if ids.is_empty() => {}
+                // Its set may be unable to create a successor, and then must lose no further pod.
+                _ => {
                     self.findings.open.insert(gone.clone());
                     self.findings.stateful.insert(gone.clone());
                 }
-                // Its set is about to create it, or was scaled down. The next eviction waits for a further round.
-                None => self
-                    .findings
-                    .stateful
-                    .extend((!ids.is_empty()).then(|| gone.clone())),
             }
         }
         let next = pods.iter().min_by_key(|pod| &pod.id);

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
+use crate::stores::sick::Sign;
 use detector_core::identity::MemberId;
 use detector_core::verdict::Cause;
 
@@ -16,10 +17,12 @@ pub enum Sickness {
     Runtime,
     /// No process can start.
     Kernel,
-    /// A file system is read-only.
+    /// A file system is read-only, or a disk hangs.
     Storage,
     /// An interface is down, or nothing serves the network of the pods.
     Network,
+    /// The link loses packets.
+    Link,
     /// The Node has a condition that the option names.
     Condition,
 }
@@ -38,13 +41,19 @@ pub(super) struct Rules {
 
 impl Sickness {
     /// The causes that the word `all` lists. A condition must be named.
-    pub const BUILT_IN: [Self; 5] = [
+    pub const BUILT_IN: [Self; 6] = [
         Self::Kubelet,
         Self::Runtime,
         Self::Kernel,
         Self::Storage,
         Self::Network,
+        Self::Link,
     ];
+
+    /// All causes.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::BUILT_IN.into_iter().chain([Self::Condition])
+    }
 
     /// Its word in the option and in records.
     #[must_use]
@@ -59,6 +68,7 @@ impl Sickness {
             Self::Kernel => ("kernel", &[Cause::Kernel], false, false),
             Self::Storage => ("storage", &[Cause::Storage], false, false),
             Self::Network => ("network", &[Cause::Network], false, true),
+            Self::Link => ("link", &[], false, true),
             Self::Condition => ("condition", &[], false, true),
         };
         Rules {
@@ -69,14 +79,25 @@ impl Sickness {
         }
     }
 
-    /// Whether the verdict about this member has a sign of this cause.
+    /// Whether this member has a sign of this cause. A condition of its Node does not count here.
     pub(super) fn is_shown(self, member: MemberId, context: &Context) -> bool {
         let mut causes = context.verdicts.causes(member).iter();
         causes.any(|cause| self.rules().signs.contains(&cause))
+            || context.sick.sign(member, self, context.now).is_some()
     }
 
-    /// The evidence, for Events.
+    /// The evidence, for people.
     pub(super) fn describe(self, member: MemberId, context: &Context) -> String {
+        match context.sick.sign(member, self, context.now) {
+            Some((Sign::Drill, _)) => return format!("a drill of the cause {}", self.name()),
+            Some((Sign::Loss(count), _)) => {
+                return format!(
+                    "its observers have lost {} of {} probes",
+                    count.lost, count.probes
+                );
+            }
+            None => {}
+        }
         let rules = self.rules();
         let causes = context.verdicts.causes(member).iter();
         let signs = causes.filter(|cause| rules.signs.contains(cause));

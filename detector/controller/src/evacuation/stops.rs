@@ -31,7 +31,7 @@ pub enum Stop {
 }
 
 impl Stop {
-    const fn describe(self) -> &'static str {
+    pub(crate) const fn describe(self) -> &'static str {
         match self {
             Self::LeftAlone => "it has opted out, is protected, or is being removed",
             Self::SameCause => "a second node shows the same cause, so the cause may not be the node",

@@ -89,6 +89,7 @@ impl Draft {
             return true;
         }
         if stored.node != own.node
+            || stored.cause() != own.cause()
             || !is_same_boot(stored.boot, own.boot)
             || self.other_names.contains(&object.name)
         {
@@ -113,6 +114,7 @@ fn failed_until_ms(report: &NodeIncident) -> u64 {
         (Some(heard_ms), _) => heard_ms,
         // Such a host is still heard.
         (None, Some(Verdict::Leaving | Verdict::Deaf)) => u64::MAX,
+        (None, _) if report.sick.is_some() => u64::MAX,
         (None, _) => report
             .last_failure_ms()
             .unwrap_or_default()

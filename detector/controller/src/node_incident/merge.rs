@@ -33,6 +33,10 @@ impl NodeIncident {
             self.mode = own.mode.or(self.mode);
         }
         self.drill |= own.drill;
+        if let Some(own) = own.sick.take() {
+            let stopped = own.stopped.clone();
+            self.sick.get_or_insert(own).stopped = stopped;
+        }
         self.merge_timeline(&own);
         self.merge_end(&own);
         self.omitted_pods = self.omitted_pods.max(own.omitted_pods);

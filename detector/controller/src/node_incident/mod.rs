@@ -1,5 +1,5 @@
 //! The content of a `NodeIncident`, a custom resource that `kubectl get nodeincidents` shows. Stewards write one for
-//! each node that they remediate, or would remediate. The client commands read them.
+//! each node that they remediate or evacuate, or would. The client commands read them.
 //!
 //! All times in it count from [`NodeIncident::started_ms`]. Several stewards may write one object: each merges what it
 //! knows into what is stored. Earlier versions must be able to read it, and they reject a timeline with an unknown step.
@@ -72,6 +72,9 @@ pub struct NodeIncident {
     /// The worst verdict.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub verdict: Option<Verdict>,
+    /// The host lived, but showed a cause of an evacuation. Such an incident has no verdict, and begins with the diagnosis.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sick: Option<SickReport>,
     /// Whether the steward wrote its decisions to Kubernetes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
@@ -88,10 +91,10 @@ pub struct NodeIncident {
     pub recovered_ms: Option<u64>,
     /// The same boot was heard again after `Dead`. So the host was only paused or cut off.
     pub mistaken: bool,
-    /// An operator asked for this silence, see [`detector_core::names::DRILL`].
+    /// An operator asked for this silence or sickness, see [`detector_core::names::DRILL`].
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
-    /// When the host was heard again, also after a reboot.
+    /// When the host was heard again, also after a reboot. For a sick one: when its evacuation ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub heard_again_ms: Option<u64>,
     /// When nothing was left to do. The host may still be dead.
@@ -136,6 +139,10 @@ impl NodeIncident {
     pub fn followed_pods(&self) -> impl Iterator<Item = (&String, &PodReport)> {
         self.moving_pods()
             .filter(|(name, _)| name.split('/').next() != Some(names::NAMESPACE))
+    }
+
+    fn cause(&self) -> Option<&str> {
+        self.sick.as_ref().map(|sick| sick.cause.as_str())
     }
 
     /// Whether the node needed a remediation.
@@ -221,13 +228,26 @@ const fn is_zero(number: &usize) -> bool {
     *number == 0
 }
 
+/// Why a living node was evacuated, or would have been. It has texts, so that this version can read the causes of later ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SickReport {
+    /// The [name](crate::Sickness::name) of the first cause.
+    pub cause: String,
+    /// What showed it.
+    pub evidence: String,
+    /// Why the stewards had stopped when they last looked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<String>,
+}
+
 /// What a steward does with a pod of a dead node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PodOutcome {
     /// The pod is handed over to its Deployment, so that its ReplicaSet creates a replacement.
     Moved,
-    /// The pod is deleted after the confirmation, or by force. Its owner then replaces it.
+    /// The pod is deleted after the confirmation or by force, or evicted from a sick node. Its owner then replaces it.
     Deleted,
     /// The pod is left to Kubernetes.
     Stayed,

@@ -9,7 +9,7 @@ use super::replacements::{LabelSelector, Places, PodChange, Replacements};
 use super::timeline::silence_ms;
 use super::{
     ForceReport, KubernetesReaction, LeaseReport, MAX_LEASES, MAX_PODS, MAX_TEXT, NodeIncident, PodOutcome,
-    PodReport, ReplacementState, StallReport, WriteReport, cut,
+    PodReport, ReplacementState, SickReport, StallReport, WriteReport, cut,
 };
 use crate::cache::Cache;
 use crate::incident::{CANCELLED, IncidentRecord, Step};
@@ -34,6 +34,9 @@ const WRITE_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), LONGEST_WRITE
 
 /// An incident without a new step for this time is forgotten. Kubernetes evicts the pods of a lost node after 6 min.
 const FORGET_AFTER: Duration = Duration::from_secs(20 * 60);
+
+/// A sickness that has not ended is kept for this further time, as it can last for days without a step.
+const SICKNESS_KEPT: Duration = Duration::from_hours(7 * 24);
 
 /// Interval at which a steward looks what Kubernetes does by itself.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
@@ -131,7 +134,8 @@ pub(super) struct OpenReport {
     read_host: Timer,
     read_owners: Timer,
     check_at: Instant,
-    pub(super) forget_at: Instant,
+    /// [`FORGET_AFTER`] after its last record.
+    quiet_at: Instant,
 }
 
 impl OpenReport {
@@ -176,7 +180,7 @@ impl OpenReport {
             read_host: Timer::new(now + READ_HOST_AFTER),
             read_owners: Timer::new(Instant::NEVER),
             check_at: now + CHECK_INTERVAL,
-            forget_at: now + FORGET_AFTER,
+            quiet_at: now + FORGET_AFTER,
         }
     }
 
@@ -195,6 +199,23 @@ impl OpenReport {
 
     pub(super) const fn is_back(&self) -> bool {
         self.report.heard_again_ms.is_some()
+    }
+
+    pub(super) const fn is_sickness(&self) -> bool {
+        self.report.sick.is_some()
+    }
+
+    /// The name of the cause of a sickness.
+    pub(super) fn cause(&self) -> Option<&str> {
+        self.report.cause()
+    }
+
+    pub(super) fn is_open_sickness(&self) -> bool {
+        self.is_sickness() && !self.is_over()
+    }
+
+    pub(super) fn forget_at(&self) -> Instant {
+        self.quiet_at + SICKNESS_KEPT * u32::from(self.is_open_sickness())
     }
 
     pub(super) const fn set_drill(&mut self) {
@@ -238,7 +259,7 @@ impl OpenReport {
         }
         let at_ms = self.ms(instant(record));
         (self.has_changed, self.must_evaluate) = (true, true);
-        self.forget_at = now + FORGET_AFTER;
+        self.quiet_at = now + FORGET_AFTER;
         match &record.step {
             Step::Verdict { verdict, .. } => {
                 self.handle_verdict(record, *verdict, at_ms, now);
@@ -258,8 +279,21 @@ impl OpenReport {
                 self.handle_write(*write, object, &record.step, at_ms);
             }
             Step::Failed { reason, .. } if reason == CANCELLED => {}
-            // Older stewards and clients could not read an object with this step.
-            Step::Sick { .. } => {}
+            // Older stewards and clients could not read a timeline with this step.
+            Step::Sick {
+                cause,
+                evidence,
+                stop,
+            } => {
+                let sick = self.report.sick.get_or_insert_with(|| SickReport {
+                    cause: cause.name().to_owned(),
+                    evidence: cut(evidence, MAX_TEXT),
+                    stopped: None,
+                });
+                // An evicted pod may be gone before the next list, which would then not show its workload.
+                self.must_read_host |= stop.is_none() && self.is_own;
+                sick.stopped = stop.map(|stop| stop.describe().to_owned());
+            }
             Step::Written { write, object, .. } | Step::Failed { write, object, .. } => {
                 self.handle_write(*write, object, &record.step, at_ms);
             }
@@ -282,6 +316,9 @@ impl OpenReport {
                 self.report.add_step(&record.step, at_ms);
             }
             Step::Closed | Step::Returned => {
+                if self.is_sickness() {
+                    self.note_heard_again(at_ms, now);
+                }
                 self.report.ended_ms = Some(at_ms);
                 self.report.add_step(&record.step, at_ms);
             }
@@ -343,6 +380,12 @@ impl OpenReport {
         match write {
             WriteKind::HandOver => self.handle_pod(object, PodOutcome::Moved, step, at_ms),
             WriteKind::Delete => self.handle_pod(object, PodOutcome::Deleted, step, at_ms),
+            WriteKind::Evict if self.is_sickness() => {
+                let is_handed_over = |pod: &PodReport| pod.outcome == PodOutcome::Moved;
+                if !self.report.pods.get(object).is_some_and(is_handed_over) {
+                    self.handle_pod(object, PodOutcome::Deleted, step, at_ms);
+                }
+            }
             WriteKind::Lease => self.handle_release(object, step, at_ms),
             // The owner of a failed pod may delete it before a steward does.
             WriteKind::Force | WriteKind::FailPod => {
@@ -494,7 +537,7 @@ impl OpenReport {
         if !self.is_own || report.mode != Some(Mode::Enforce) || report.is_settled() {
             return Instant(0);
         }
-        report.heard_again_ms.map_or(self.forget_at, |heard_ms| {
+        report.heard_again_ms.map_or(self.quiet_at, |heard_ms| {
             let end_ms = report
                 .started_ms
                 .saturating_add(heard_ms)
@@ -542,7 +585,8 @@ impl OpenReport {
             .replacements
             .changes(&self.report, places, self.clock.ms_of(now))
         {
-            if workload.state == ReplacementState::Ready {
+            // The pods of a sick node serve until they are replaced, so there is no outage to recover from.
+            if workload.state == ReplacementState::Ready && !self.is_sickness() {
                 recovered.push(Duration::from_millis(workload.since_ms));
             }
             self.report.workloads.insert(name, workload);

@@ -10,6 +10,7 @@ use super::draft::Draft;
 use super::open_report::{LONGEST_WRITE_PAUSE, OpenReport, Query, due, instant};
 use super::replacements::{LabelSelector, Places, PodChange};
 use super::timeline::silence_ms;
+use crate::Sickness;
 use crate::cache::Cache;
 use crate::incident::{IncidentRecord, Step};
 use detector_core::identity::IncidentId;
@@ -20,6 +21,9 @@ use detector_k8s::read::Read;
 
 /// Maximum number of incidents at once. Those that are too many are only in the incident log.
 pub(super) const MAX_OPEN: usize = 100;
+
+/// Maximum number of sick nodes among them. A fault of all nodes must not take the place of the deaths.
+const MAX_OPEN_SICKNESSES: usize = 10;
 
 /// Maximum number of nodes whose last verdicts are kept for an incident that may follow.
 const MAX_RECENT_NODES: usize = 256;
@@ -66,8 +70,8 @@ pub struct IncidentReporter {
     retry_at: Instant,
     reading: BTreeMap<ReportId, Query>,
     recovered: Vec<Duration>,
-    /// The node in the last drill, and when the drill ends.
-    drill: Option<(String, Instant)>,
+    /// The node in the last drill, the cause that it fakes, and when it ends.
+    drill: Option<(String, Option<Sickness>, Instant)>,
 }
 
 impl IncidentReporter {
@@ -81,8 +85,10 @@ impl IncidentReporter {
         if let Some(open) = id.and_then(|id| self.open.get_mut(&id)) {
             open.is_own |= is_first;
             open.handle_record(record, now);
-            let drill = self.drill.as_ref();
-            if !open.is_back() && drill.is_some_and(|(node, until)| *node == record.node && now < *until) {
+            let is_faked = |(node, faked, until): &(String, Option<Sickness>, Instant)| {
+                *node == record.node && now < *until && open.cause() == faked.map(Sickness::name)
+            };
+            if !open.is_back() && self.drill.as_ref().is_some_and(is_faked) {
                 open.set_drill();
             }
         }
@@ -96,18 +102,31 @@ impl IncidentReporter {
         }
     }
 
-    /// Handles that an operator silences this node until then.
-    pub fn handle_drill(&mut self, node: &str, until: Instant) {
-        self.drill = Some((node.to_owned(), until));
+    /// Handles that an operator silences this node until then, or fakes a sickness.
+    pub fn handle_drill(&mut self, node: &str, cause: Option<Sickness>, until: Instant) {
+        self.drill = Some((node.to_owned(), cause, until));
     }
 
     /// The incident that a record belongs to. It is opened if the record calls for one.
     fn incident_of(&mut self, record: &IncidentRecord, now: Instant) -> Option<ReportId> {
-        let mut of_node = self
+        let of_node = self
             .open
             .iter()
             .rev()
             .filter(|(_, open)| open.node() == record.node);
+        // A sick node can fall silent or die. That is another incident, whose records have other ids.
+        let is_sick = matches!(record.step, Step::Sick { .. });
+        let mut sicknesses = of_node.clone().filter(|(_, open)| open.is_sickness());
+        let sickness =
+            sicknesses.find(|(_, open)| open.has_id(record.incident) || (is_sick && !open.is_over()));
+        if let Some((id, _)) = sickness {
+            return Some(*id);
+        }
+        if is_sick {
+            let others = self.open.values().filter(|open| open.is_open_sickness());
+            return (others.count() < MAX_OPEN_SICKNESSES).then(|| self.open(record, &[], false, now))?;
+        }
+        let mut of_node = of_node.filter(|(_, open)| !open.is_sickness());
         let newest = of_node.clone().next();
         let is_failure = match record.step {
             Step::Verdict { verdict, .. } => verdict.needs_remediation(),
@@ -278,8 +297,9 @@ impl IncidentReporter {
         if let Some(watch) = self.poll_watch(now) {
             return Some(watch);
         }
-        self.open
-            .retain(|id, open| now < open.forget_at || self.writing == Some(*id) || !open.watches.is_empty());
+        self.open.retain(|id, open| {
+            now < open.forget_at() || self.writing == Some(*id) || !open.watches.is_empty()
+        });
         self.poll_read(now).or_else(|| self.poll_write(now))
     }
 
@@ -352,7 +372,7 @@ impl IncidentReporter {
             due(self.writing.is_none(), open.write_at().max(self.retry_at))
                 .min(due(self.may_read(*id), open.read_at()))
                 .min(open.unwatch_at())
-                .min(due(self.writing != Some(*id), open.forget_at))
+                .min(due(self.writing != Some(*id), open.forget_at()))
         });
         times.min().unwrap_or(Instant::NEVER)
     }

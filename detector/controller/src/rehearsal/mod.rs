@@ -148,6 +148,7 @@ impl Rehearser {
             JudgeEvent::Changed { .. }
             | JudgeEvent::Held { .. }
             | JudgeEvent::Outage { .. }
+            | JudgeEvent::Lossy { .. }
             | JudgeEvent::ConfirmationResult { .. }
             | JudgeEvent::GateProven { .. }
             | JudgeEvent::HealthyRounds { .. } => return,

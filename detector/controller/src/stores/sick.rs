@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
+use detector_core::message::LossCount;
 use detector_core::time::Instant;
 
 /// A node that turns sick this long after the start of an evacuation has a fault of its own, even with the same cause.
@@ -13,6 +14,15 @@ const APART: Duration = Duration::from_mins(10);
 
 /// For this time after a node has got evacuated pods, they are blamed if it fails.
 const BLAME: Duration = Duration::from_hours(1);
+
+/// A sign of a cause that neither the verdict nor the Node has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sign {
+    /// The observers lose probes.
+    Loss(LossCount),
+    /// An operator fakes the cause.
+    Drill,
+}
 
 /// A sick node.
 #[derive(Clone, Copy, Debug)]
@@ -47,6 +57,8 @@ pub(crate) struct SickNodes {
     nodes: BTreeMap<MemberId, SickNode>,
     /// The nodes that have got evacuated pods, each with the node that these came from, and when.
     receivers: BTreeMap<MemberId, (MemberId, Instant)>,
+    /// Each sign with the time at which it expires.
+    signs: BTreeMap<(MemberId, Sickness), (Sign, Instant)>,
     /// The members whose kubelet's Lease is being read.
     pub(crate) followed: BTreeSet<MemberId>,
 }
@@ -73,6 +85,21 @@ impl SickNodes {
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.nodes.remove(&member);
         self.followed.remove(&member);
+        self.signs.retain(|(of, _), _| *of != member);
+    }
+
+    pub(crate) fn note_sign(&mut self, member: MemberId, cause: Sickness, sign: Sign, until: Instant) {
+        self.signs.insert((member, cause), (sign, until));
+    }
+
+    /// The sign of this cause and its end, unless it has expired.
+    pub(crate) fn sign(&self, member: MemberId, cause: Sickness, now: Instant) -> Option<(Sign, Instant)> {
+        let sign = self.signs.get(&(member, cause));
+        sign.copied().filter(|(_, until)| now < *until)
+    }
+
+    pub(crate) fn is_drill(&self, member: MemberId, cause: Sickness, now: Instant) -> bool {
+        matches!(self.sign(member, cause, now), Some((Sign::Drill, _)))
     }
 
     /// Notes that `receiver` runs a replacement for a pod of `source`.

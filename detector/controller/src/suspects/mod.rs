@@ -128,6 +128,13 @@ pub(super) fn held(pod: &Pod, node: &FailedNode, context: &Context) -> Option<Su
         .suspect(&visit.workload, visit.died_ms)
 }
 
+/// Whether this pod of a living node is young, and belongs to a workload that is suspect now.
+pub(super) fn is_suspect(pod: &Pod, context: &Context) -> bool {
+    let (now_ms, history) = (context.wall_ms(context.now), context.ledger.history.get());
+    now_ms.saturating_sub(pod.bound_ms) < YOUNG_MS
+        && workload_of(pod).is_some_and(|workload| history.suspect(&workload, now_ms).is_some())
+}
+
 /// Notes that this pod gets a replacement. That happens before the write, whose answer may be lost.
 pub(super) fn note_move(pod: &Pod, node: &FailedNode, context: &mut Context) {
     let now_ms = context.wall_ms(context.now);

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::world::{RemediationHarness, START, WALL, kind, ms, steps, uid};
+use super::world::{RemediationHarness, START, WALL, id, kind, ms, steps, uid};
 use crate::double::{ApiFault, Effect, Resource, Verb, key};
 use crate::incident::Step;
 use crate::{Sickness, Stop};
+use detector_core::judge::JudgeEvent;
+use detector_core::message::LossCount;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Verdict};
 use detector_k8s::call::Call;
@@ -102,12 +104,12 @@ impl Cluster {
         pod
     }
 
-    /// Starts a replacement on each of these nodes, and lets a second pass.
+    /// Starts a replacement on each of these nodes, and lets the time of a mark and an eviction pass.
     fn replace_on(&mut self, nodes: &[&str]) {
         for node in nodes {
             self.start(node, "new", "ReplicaSet");
         }
-        self.run(1_000);
+        self.run(3_000);
     }
 
     fn evacuated(&self) -> Vec<&str> {
@@ -174,7 +176,7 @@ fn each_pod_is_evicted_only_when_a_replacement_is_ready() {
         assert_eq!(cluster.harness.terminating("n0"), ["n0-web-b"]);
         cluster.replace_on(&["n3"]);
         cluster.run(60_000);
-        assert_eq!(cluster.counts(), [2, 2, 0], "no other steward writes");
+        assert_eq!(cluster.counts(), [2, 2, 2], "no other steward writes");
         assert_eq!(cluster.harness.count("degraded"), 1);
         assert_eq!(
             cluster.notes("NodeEvacuating"),
@@ -193,6 +195,108 @@ fn each_pod_is_evicted_only_when_a_replacement_is_ready() {
                 .all(|steward| steward.alarms.is_empty())
         );
     }
+}
+
+#[test]
+fn pod_leaves_its_services_before_it_is_evicted() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.start("n2", "new", "ReplicaSet");
+    cluster.run(1_500);
+    assert_eq!(cluster.counts(), [2, 0, 1]);
+    cluster.run(1_500);
+    assert_eq!(cluster.counts(), [2, 1, 1]);
+}
+
+#[test]
+fn lossy_link_counts_while_the_judge_repeats_it() {
+    let mut cluster = Cluster::new();
+    let (subject, count) = (
+        id("n0"),
+        LossCount {
+            probes: 256,
+            lost: 77,
+            lost_lately: 20,
+        },
+    );
+    for _ in 0..30 {
+        cluster.harness.judge(&JudgeEvent::Lossy { subject, count });
+        cluster.run(1_000);
+    }
+    assert_eq!(
+        cluster.notes("NodeEvacuating"),
+        ["the node is sick (its observers have lost 77 of 256 probes), so its pods are moved"]
+    );
+    cluster.run(11_500);
+    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 0, 0]));
+    cluster.run(1_000);
+    assert_eq!(cluster.evacuated(), [""; 0]);
+}
+
+#[test]
+fn drill_fakes_each_listed_cause_and_blames_no_pod() {
+    for cause in Sickness::all() {
+        let mut cluster = Cluster::new();
+        let now = cluster.harness.now;
+        for steward in &mut cluster.harness.stewards {
+            steward
+                .remediator
+                .handle_drill(id("n0"), cause, now + ms(20_000), now);
+        }
+        // The harness executes their commands with its next input.
+        cluster.harness.verdict("n1", Verdict::Alive, None);
+        cluster.run(100);
+        // The harness does not list conditions.
+        assert_eq!(
+            cluster.evacuated().is_empty(),
+            cause == Sickness::Condition,
+            "{cause:?}"
+        );
+        cluster.replace_on(&["n2", "n3"]);
+        cluster.run(30_000);
+        cluster.sicken("n2", Cause::Storage, 100);
+        assert_eq!(cluster.evacuated(), ["n2"], "{cause:?}");
+    }
+}
+
+#[test]
+fn agent_that_does_not_report_ends_no_evacuation() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.harness.verdict("n0", Verdict::Away, None);
+    cluster.run(60_000);
+    // Its kubelet renews its Lease, as that of a thrashing host does now and then.
+    cluster.sicken("n0", Cause::Agent, 60_000);
+    assert_eq!(
+        (cluster.evacuated(), cluster.harness.count("give back")),
+        (vec!["n0"], 0)
+    );
+}
+
+#[test]
+fn pods_that_their_replica_set_does_not_want_go_during_a_stop() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Storage, 100);
+    cluster.sicken("n1", Cause::Storage, 10_000);
+    cluster.harness.replica_set().replicas = 0;
+    cluster.run(20_000);
+    assert_eq!(cluster.harness.terminating("n0"), ["n0-web-a", "n0-web-b"]);
+    assert_eq!(cluster.stops("n0"), [None, Some(Stop::SameCause)]);
+}
+
+#[test]
+fn kubelet_may_restart_long_after_the_agent_has_crashed() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Agent, 39_900);
+    // It misses one renewal.
+    cluster.frozen.insert("n0");
+    cluster.run(1_000);
+    cluster.frozen.clear();
+    cluster.run(60_000);
+    assert_eq!(cluster.stops("n0"), []);
+    cluster.frozen.insert("n0");
+    cluster.run(30_000);
+    assert_eq!(cluster.evacuated(), ["n0"]);
 }
 
 #[test]
@@ -336,7 +440,7 @@ fn disruption_budget_and_last_endpoint_hold() {
     cluster.run(30_000);
     assert_eq!(cluster.harness.terminating("n0"), ["n0-web-b"]);
     cluster.harness.add_slice("only", "only", &["n0-web-a", "n2-new"]);
-    cluster.run(10_000);
+    cluster.run(12_000);
     assert_eq!(cluster.harness.terminating("n0"), ["n0-web-a", "n0-web-b"]);
 }
 
@@ -364,8 +468,8 @@ fn second_node_with_the_same_cause_stops_both_until_it_is_opted_out() {
         .api
         .update_node("n1", |node| node.spared = Some("opted out"));
     cluster.harness.show_changes();
-    cluster.run(12_000);
-    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 2, 0]));
+    cluster.run(24_000);
+    assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [2, 2, 2]));
 }
 
 #[test]
@@ -392,7 +496,7 @@ fn nodes_with_different_causes_take_turns() {
     cluster.replace_on(&["n2", "n3"]);
     cluster.run(3_000);
     assert_eq!(cluster.evacuated(), ["n0", "n1"]);
-    assert_eq!(cluster.counts(), [4, 2, 0]);
+    assert_eq!(cluster.counts(), [4, 2, 2]);
 }
 
 #[test]
@@ -402,7 +506,7 @@ fn replacement_on_another_sick_node_replaces_nothing() {
     cluster.sicken("n7", Cause::Kernel, 100);
     cluster.replace_on(&["n2", "n7"]);
     cluster.run(30_000);
-    assert_eq!(cluster.counts(), [2, 1, 0]);
+    assert_eq!(cluster.counts(), [2, 1, 1]);
 }
 
 #[test]
@@ -466,7 +570,7 @@ fn any_steward_continues_after_any_write() {
         cluster.sicken("n0", Cause::Storage, 10_000);
         cluster.replace_on(&["n2", "n3"]);
         cluster.run(10_000);
-        assert_eq!(cluster.counts(), [2, 2, 0], "killed after write {kill_after}");
+        assert_eq!(cluster.counts(), [2, 2, 2], "killed after write {kill_after}");
     }
 }
 
@@ -520,8 +624,8 @@ fn pause_switch_interrupts_the_evacuation() {
     cluster.run(30_000);
     assert_eq!(cluster.counts(), [2, 0, 0]);
     cluster.harness.show(&pause("false"));
-    cluster.run(1_500);
-    assert_eq!(cluster.counts(), [2, 2, 0]);
+    cluster.run(3_500);
+    assert_eq!(cluster.counts(), [2, 2, 2]);
 }
 
 #[test]
@@ -567,6 +671,8 @@ fn pods_of_a_stateful_set_go_one_after_the_other() {
     assert_eq!(cluster.harness.terminating("n0"), ["n0-db-0"]);
     // Its successor has the same name.
     let mut successor = cluster.harness.api.pods.remove(&uid("n0-db-0")).unwrap();
+    cluster.run(20_000);
+    assert_eq!(cluster.harness.count("evict"), 1, "there is no successor yet");
     (successor.id.uid, successor.node) = ("successor".into(), "n2".into());
     (successor.terminating, successor.ready) = (false, false);
     cluster.harness.api.pods.insert("successor".into(), successor);

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::judge::changed;
 use super::world::{RemediationHarness, WALL, ms, steps, uid};
+use crate::Sickness;
 use crate::api::ApiEvent;
 use crate::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::mode::Mode;
-use detector_core::verdict::{Causes, Verdict};
+use detector_core::verdict::{Cause, Causes, Verdict};
 use detector_k8s::call::Call;
 use detector_k8s::objects::Pod;
 
@@ -64,6 +65,23 @@ impl RemediationHarness {
         assert_eq!(all.len(), 1, "{all:?}");
         all[0].iter().map(ToString::to_string).collect()
     }
+}
+
+#[test]
+fn young_pod_of_a_suspect_stays_on_a_sick_node() {
+    let mut harness = after_first_death();
+    assert!(!harness.visit("n1", SECOND));
+    for steward in &mut harness.stewards {
+        steward.alive = false;
+    }
+    harness.evacuate = [Sickness::Storage].into();
+    harness.add_steward();
+    harness.start_pod("n2");
+    harness.run(SECOND);
+    harness.degrade("n2", &[Cause::Storage]);
+    harness.run(20 * SECOND);
+    let is_handed_over = |pod: &str| harness.api.pods[&uid(pod)].handover.is_some();
+    assert!(is_handed_over("n2-web-a") && !is_handed_over("n2-gpu-0"));
 }
 
 #[test]

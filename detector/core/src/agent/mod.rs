@@ -409,6 +409,12 @@ impl Agent {
         if let Some(info) = self.info.take_due(&self.observer, now) {
             self.send_to_stewards(&info, now);
         }
+        if self.observer.loss_counts().any(|(_, count)| count.is_lossy()) {
+            let losses = Message::Losses(self.observer.loss_counts().collect());
+            for steward in self.stewards.iter().filter(|steward| steward.is_current) {
+                self.control.send(steward.id, &losses, Delivery::Once, now);
+            }
+        }
     }
 
     fn send_to_stewards(&mut self, message: &Message, now: Instant) {

@@ -22,6 +22,8 @@ pub(super) struct StewardHost {
     /// steward's own id. None if it may be this host. Then the messages do not prove that the own receive
     /// path works.
     pub(super) host: Option<MemberId>,
+    /// See [`StewardEntry::is_current`]. An older steward would count a [`crate::message::Message::Losses`] as malformed.
+    pub(super) is_current: bool,
 }
 
 /// The members and stewards with which one agent exchanges packets.
@@ -131,5 +133,6 @@ fn host_of(steward: &StewardEntry, roster: &Roster, own: MemberId) -> StewardHos
     StewardHost {
         id: steward.id,
         host: host.filter(|host| *host != own),
+        is_current: steward.is_current(),
     }
 }

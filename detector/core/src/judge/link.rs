@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::gate::{GateNotice, NodeState};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::message::refusal_list::RefusedAddress;
-use crate::message::{Ability, Drill, GoodbyeReason};
+use crate::message::{Ability, Drill, GoodbyeReason, LossCount};
 use crate::time::Instant;
 use crate::verdict::{Causes, Evidence, Hold, Verdict};
 
@@ -92,6 +92,13 @@ pub enum JudgeEvent {
         members: Vec<(MemberId, Instant)>,
         /// Their share.
         extent: Extent,
+    },
+    /// The link of a member loses packets. The event comes at least once a second while that lasts, as it can get lost.
+    Lossy {
+        /// The member.
+        subject: MemberId,
+        /// The newest probes of its observers.
+        count: LossCount,
     },
     /// The answer to [`JudgeRequest::Confirm`].
     ConfirmationResult {

@@ -5,11 +5,14 @@ use std::collections::BTreeMap;
 use crate::clock_offset::PeerTime;
 use crate::identity::{BootId, MemberId};
 use crate::judge::{JudgeEvent, JudgeRequest};
-use crate::message::{Ability, Goodbye, HeardSubject, Heartbeat, Hint, Message, Report, TcpPingAnswer};
+use crate::message::{
+    Ability, Goodbye, HeardSubject, Heartbeat, Hint, LossCount, Message, Report, TcpPingAnswer,
+};
 use crate::time::Instant;
 use crate::verdict::Evidence;
 
 use super::dead::Requester;
+use super::lossy::ObservedLoss;
 use super::peer::Peer;
 use super::records::{MessageStamp, SignOfLife, StoredReport};
 use super::subject::Subject;
@@ -58,6 +61,7 @@ impl Judge {
             Message::HeardSubjects(heard) => self.handle_heard_subjects(from, &stamp, heard),
             Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, now),
             Message::Goodbye(goodbye) => self.handle_goodbye(from, stamp, *goodbye),
+            Message::Losses(counts) => self.handle_losses(from, counts, now),
             // The steward itself keeps votes, and what operators want to know.
             Message::Pong(_) | Message::AgentInfo(_) | Message::Vote(_) | Message::GateStatus(_) => {}
             // These messages are for agents only.
@@ -265,6 +269,17 @@ impl Judge {
             let has_changed = state(subject) != old_state;
             if has_changed || subject.dead.is_dead() || self.ticking_subjects.contains(&heard.subject) {
                 self.evaluate(heard.subject, now);
+            }
+        }
+    }
+
+    /// Stores the counts of an observer. The sweep weighs them.
+    fn handle_losses(&mut self, from: MemberId, counts: &[(MemberId, LossCount)], now: Instant) {
+        let all = counts.iter().map(|(_, count)| *count).sum();
+        for (subject, count) in counts {
+            let subject = self.find_subject(*subject);
+            if let Some(record) = subject.and_then(|subject| subject.records.get_mut(from)) {
+                record.loss = Some(ObservedLoss::new(*count, all, now));
             }
         }
     }

@@ -11,7 +11,7 @@
 //! sign of life, and `Deaf` until the next echo. Missing reports end neither, as observers may be cut off
 //! later, or may pause their frequent probes.
 //!
-//! Each file builds only on those before it: `thresholds`, `peer`, `records` and `weigh`; the states `dead`,
+//! Each file builds only on those before it: `thresholds`, `peer`, `lossy`, `records` and `weigh`; the states `dead`,
 //! `deaf`, `health`, `recovery` and `silences` of a subject; `subject`; and this file with the table of all members.
 //!
 //! # Why a healthy host is not declared dead
@@ -38,6 +38,7 @@ mod dead;
 mod deaf;
 mod health;
 mod link;
+mod lossy;
 mod messages;
 mod peer;
 mod records;
@@ -273,6 +274,9 @@ impl Judge {
         for id in ids {
             self.evaluate(id, now);
             self.count_healthy_round(id, now);
+            let entry = self.members.get_mut(&id);
+            let lossy = entry.and_then(|entry| entry.subject.lossy_event(&self.profile, now));
+            self.commands.extend(lossy.map(Command::Event));
             self.ping(id, false, now);
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::clock_offset::{ClockOffset, PeerTime, offset_between};
 use crate::identity::{BootId, MemberId};
 use crate::judge::ObserverReport;
+use crate::judge::lossy::ObservedLoss;
 use crate::judge::peer::Peer;
 use crate::judge::thresholds::{ObserverSilence, loss_weight};
 use crate::message::{Ability, HeardSubject, MAX_LOSSES, Report};
@@ -263,6 +264,8 @@ pub(super) struct ObserverRecord {
     pub(super) last_echo: Option<SignOfLife>,
     /// State of the agent in the current boot.
     pub(super) agent: Option<ObservedAgent>,
+    /// Its newest counts of lost probes.
+    pub(super) loss: Option<ObservedLoss>,
     /// Newest report about the current boot.
     pub(super) report: Option<StoredReport>,
     /// The answer to the confirmation round in progress.
@@ -282,6 +285,7 @@ impl ObserverRecord {
             last_sign: None,
             last_echo: None,
             agent: None,
+            loss: None,
             report: None,
             answer: None,
             early_report: None,

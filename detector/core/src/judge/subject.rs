@@ -5,6 +5,7 @@ use crate::judge::JudgeEvent;
 use crate::judge::dead::{ConfirmationRound, DeadState, Requester, Suspicion};
 use crate::judge::deaf::DeafState;
 use crate::judge::health::HostHealth;
+use crate::judge::lossy::LinkState;
 use crate::judge::peer::Peer;
 use crate::judge::records::ObserverRecords;
 use crate::judge::recovery::Recovery;
@@ -55,6 +56,7 @@ pub(super) struct Subject {
     awaited_since: Option<Instant>,
     /// The last messages of its agent.
     pub(super) health: HostHealth,
+    link: LinkState,
 
     /// The suspicion, which needs half of the evidence for `Dead`.
     suspicion: Option<Suspicion>,
@@ -112,6 +114,7 @@ impl Subject {
             key_heard_at: None,
             awaited_since: None,
             health: HostHealth::new(now),
+            link: LinkState::default(),
             suspicion: None,
             storm_silence: None,
             gone_since: None,
@@ -438,6 +441,19 @@ impl Subject {
             subject: Some(self.id),
             hold,
             at: now,
+        })
+    }
+
+    /// Returns an event if its link loses packets. A host that has stalled for a window may drop them because it is busy.
+    pub(super) fn lossy_event(&mut self, profile: &Profile, now: Instant) -> Option<JudgeEvent> {
+        let observed = self.records.iter().filter_map(|record| record.loss.as_ref());
+        let count = self
+            .link
+            .update(observed, self.records.quorum().max(2), profile, now)?;
+        let is_busy = self.health.longest_stall(&self.records) >= profile.window;
+        (!is_busy && !self.shares_identity).then_some(JudgeEvent::Lossy {
+            subject: self.id,
+            count,
         })
     }
 

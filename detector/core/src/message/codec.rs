@@ -9,8 +9,8 @@ use thiserror::Error;
 use super::refusal_list::{MAX_ADDRESSES, MAX_PARTS, RefusalScope, RefusedAddress};
 use super::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
-    MAX_DRILL, MAX_HEARD_SUBJECTS, MAX_INFO_TEXT, MAX_LINKS, MAX_LOSSES, Message, RefusalList, Report,
-    TcpPingAnswer,
+    LossCount, MAX_DRILL, MAX_HEARD_SUBJECTS, MAX_INFO_TEXT, MAX_LINKS, MAX_LOSSES, Message, RefusalList,
+    Report, TcpPingAnswer,
 };
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::time::nanos;
@@ -45,6 +45,7 @@ const BALLOT: u8 = 20;
 const VOTE: u8 = 21;
 const GATE_NOTICE: u8 = 22;
 const GATE_STATUS: u8 = 23;
+const LOSSES: u8 = 24;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -121,6 +122,7 @@ impl Message {
             Self::Vote(vote) => (VOTE, vote.host, 0),
             Self::GateNotice(_) => (GATE_NOTICE, MemberId(0), 0),
             Self::GateStatus(_) => (GATE_STATUS, MemberId(0), 0),
+            Self::Losses(_) => (LOSSES, MemberId(0), 0),
         };
         MessageTopic { kind, subject, nonce }
     }
@@ -208,6 +210,7 @@ impl Message {
             Self::Vote(vote) => gate::encode_ballot(VOTE, vote, out),
             Self::GateNotice(notice) => gate::encode_notice(notice, out),
             Self::GateStatus(status) => gate::encode_status(status, out),
+            Self::Losses(counts) => encode_losses(counts, out),
         }
     }
 
@@ -280,6 +283,7 @@ impl Message {
             VOTE => Self::Vote(gate::decode_ballot(&mut reader)?),
             GATE_NOTICE => Self::GateNotice(gate::decode_notice(&mut reader)?),
             GATE_STATUS => Self::GateStatus(gate::decode_status(&mut reader)?),
+            LOSSES => Self::Losses(reader.list(MAX_LINKS, decode_loss_count)?),
             _ => return Err(DecodeError::Type),
         };
         reader.end()?;
@@ -418,6 +422,35 @@ fn decode_link(reader: &mut Reader<'_>) -> Result<Link, DecodeError> {
             _ => return Err(DecodeError::Value),
         },
     })
+}
+
+fn encode_losses(counts: &[(MemberId, LossCount)], out: &mut Vec<u8>) {
+    out.push(LOSSES);
+    let counts = counts.get(..MAX_LINKS).unwrap_or(counts);
+    out.push(u8::try_from(counts.len()).unwrap_or(u8::MAX));
+    for (subject, count) in counts {
+        put(out, subject.0);
+        out.extend(
+            [count.probes, count.lost, count.lost_lately]
+                .map(|number| u8::try_from(number).unwrap_or(u8::MAX)),
+        );
+    }
+}
+
+fn decode_loss_count(reader: &mut Reader<'_>) -> Result<(MemberId, LossCount), DecodeError> {
+    let subject = reader.member()?;
+    let [probes, lost, lost_lately] = reader.take::<3>()?.map(u16::from);
+    if lost > probes || lost_lately > lost {
+        return Err(DecodeError::Value);
+    }
+    Ok((
+        subject,
+        LossCount {
+            probes,
+            lost,
+            lost_lately,
+        },
+    ))
 }
 
 fn ability(byte: u8) -> Result<Ability, DecodeError> {

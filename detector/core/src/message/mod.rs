@@ -28,7 +28,7 @@ pub const MAX_LOSSES: usize = 64;
 /// If it has more than fit, it sends several messages.
 pub const MAX_HEARD_SUBJECTS: usize = 16;
 
-/// Maximum number of links in one [`AgentInfo`]. An observer has eight subjects on average.
+/// Maximum number of links in one [`AgentInfo`] or [`Message::Losses`]. An observer has eight subjects on average.
 pub const MAX_LINKS: usize = 32;
 
 /// Longest time for which a host is silent in a [`Drill`].
@@ -92,6 +92,9 @@ pub enum Message {
     GateNotice(GateNotice),
     /// That agent → stewards, every 10 s and after each change: the state of its gate, for operators.
     GateStatus(GateStatus),
+    /// Observer → stewards, each second while one of its links [is lossy](LossCount::is_lossy): the counts of all its subjects.
+    /// No verdict depends on them.
+    Losses(Vec<(MemberId, LossCount)>),
 }
 
 /// A sign that the sender runs, with its state.
@@ -260,6 +263,35 @@ pub struct Link {
     pub round_trip: Option<Duration>,
     /// Estimated loss rate, in thousandths.
     pub loss_permille: u16,
+}
+
+/// The newest regular probes of one or more links.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LossCount {
+    /// Their number.
+    pub probes: u16,
+    /// Number of those that got no echo, not even a late one.
+    pub lost: u16,
+    /// Number of these losses in the newest quarter of the probes.
+    pub lost_lately: u16,
+}
+
+impl LossCount {
+    /// Whether at least one probe in twenty was lost.
+    #[must_use]
+    pub const fn is_lossy(self) -> bool {
+        self.lost > 0 && self.lost >= self.probes.div_ceil(20)
+    }
+}
+
+impl std::iter::Sum for LossCount {
+    fn sum<I: Iterator<Item = Self>>(counts: I) -> Self {
+        counts.fold(Self::default(), |sum, count| Self {
+            probes: sum.probes.saturating_add(count.probes),
+            lost: sum.lost.saturating_add(count.lost),
+            lost_lately: sum.lost_lately.saturating_add(count.lost_lately),
+        })
+    }
 }
 
 /// The request to be silent for some seconds.

@@ -13,6 +13,7 @@ mod boot;
 mod guard;
 mod link;
 mod probes;
+mod recent;
 mod schedule;
 mod self_check;
 mod slot;
@@ -29,7 +30,7 @@ use detector_common::packet::Packet;
 use crate::canary::ReceivePathState;
 use crate::gate::Guard;
 use crate::identity::{BootId, MemberId};
-use crate::message::{Ability, ConfirmRequest, HeardSubject, Hint, Message, Report};
+use crate::message::{Ability, ConfirmRequest, HeardSubject, Hint, LossCount, Message, Report};
 use crate::peer_states::PeerStates;
 use crate::profile::Profile;
 use crate::time::Instant;
@@ -469,6 +470,12 @@ impl Observer {
     /// Subject, round trip and loss rate of each link that is measured, or that has never had an echo.
     pub fn links(&self) -> impl Iterator<Item = (MemberId, Option<Duration>, f64)> {
         self.subjects.iter().filter_map(|subject| subject.link())
+    }
+
+    /// The newest regular probes to each subject.
+    pub fn loss_counts(&self) -> impl Iterator<Item = (MemberId, LossCount)> {
+        let subjects = self.subjects.iter();
+        subjects.map(|subject| (subject.id, subject.recent.count(subject.observers.len())))
     }
 
     /// Counters since the start of the process.

@@ -16,6 +16,7 @@ use crate::time::Instant;
 use super::boot::HeardBoot;
 use super::link::{Addresses, LossEstimate, Rtt};
 use super::probes::{LostProbes, ProbeRing, sequence};
+use super::recent::RecentProbes;
 use super::schedule::{Pace, PendingConfirmation, ProbeSchedule, SubjectTimer};
 use super::slot::ProbeSlot;
 use super::status::SubjectStatus;
@@ -62,6 +63,7 @@ pub(super) struct Subject {
     addresses: Addresses,
     rtt: Rtt,
     loss_rate: LossEstimate,
+    pub(super) recent: RecentProbes,
 
     pub(super) probes: ProbeRing,
     /// The highest own sequence that the subject has answered.
@@ -101,6 +103,7 @@ impl Subject {
             addresses: Addresses::new(&config.addresses)?,
             rtt: Rtt::default(),
             loss_rate: LossEstimate::new(slot.period(), profile.loss_memory()),
+            recent: RecentProbes::default(),
             probes: ProbeRing::default(),
             acknowledged: 0,
             losses: LostProbes::new(),

@@ -150,7 +150,7 @@ impl NodeView {
                 .filter(|wanted| wanted.status == "True")
                 .map(|wanted| FenceRequest::parse(&wanted.message)),
             gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
-            drill_ms: self.drill().and_then(|text| text.split(' ').next()?.parse().ok()),
+            drill_ms: self.silence_requested_ms(),
             sick_condition: self.sick_condition(scope).cloned().map(Box::new),
         }
     }
@@ -194,6 +194,12 @@ impl NodeView {
             // A Node with our opt-out is observed like any other. Only a Node that others remove is leaving.
             leaving: is_removed && !self.metadata.opted_out(),
         }
+    }
+
+    /// When an operator asked the host to be silent. A request with a third word fakes a sickness instead.
+    fn silence_requested_ms(&self) -> Option<u64> {
+        let mut words = self.drill()?.split(' ');
+        words.next()?.parse().ok().filter(|_| words.count() < 2)
     }
 
     /// The request of an operator for a drill.

@@ -16,6 +16,7 @@ pub(super) const PARTS: &[Part] = &[
     ("production", production),
     ("groups", groups),
     ("simulated-zones", simulated_zones),
+    ("sick-nodes", sick_nodes),
     ("late-requests", late_requests),
     ("connections", connections),
     ("returns", returns),
@@ -316,7 +317,7 @@ fn production() -> Result<String> {
 }
 
 fn groups() -> Result<String> {
-    let run = Run::load(Source("failover-groups", "failover --groups 5"))?;
+    let run = Run::load(Source("failover-groups", "failover --groups 10"))?;
     let groups = [
         ("One of six", "one_of_six"),
         ("Two of six, one of three zones", "two_of_six"),
@@ -343,6 +344,37 @@ fn groups() -> Result<String> {
         "All replacements Ready, p50",
         "max",
         "n",
+    ];
+    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn sick_nodes() -> Result<String> {
+    let run = Run::load(Source("failover-sick", "failover --sick 1"))?;
+    let faults = [
+        ("The link loses 30 % of the node's packets", "link"),
+        ("The same, Kubernetes alone", "stock/link"),
+        ("All processes stop", "frozen"),
+        ("The same, Kubernetes alone", "stock/frozen"),
+        ("The kubelet stops", "kubelet"),
+        ("A file system turns read-only", "read_only"),
+        ("A disk stops answering", "hung_disk"),
+        ("A named condition, without a wait", "condition"),
+    ];
+    let rows = faults.into_iter().map(|(label, fault)| {
+        let p50 = |step| run.p50(&format!("sick/{fault}/{step}"));
+        let out = p50("out").unwrap_or_else(|_| "never".to_owned());
+        Ok(vec![
+            label.to_owned(),
+            out,
+            p50("client_window")?,
+            p50("failed_requests")?,
+        ])
+    });
+    let header = [
+        "Fault",
+        "No pod of the node is Ready",
+        "Last failed request begins",
+        "Failed requests",
     ];
     Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use detector_common::packet::health;
-use detector_controller::{Config, Remediator, Settings};
+use detector_controller::{Config, Remediator, Settings, Sickness};
 use detector_core::agent::Agent;
 use detector_core::mode::Mode;
 use detector_core::steward::{Steward, StewardRoster};
@@ -75,6 +75,10 @@ impl Cluster {
                 mode: Mode::Enforce,
                 end_connections_after: Some(Duration::from_secs(10)),
                 holds_storms: self.setup.holds_storms,
+                evacuate: Sickness::BUILT_IN
+                    .into_iter()
+                    .filter(|_| self.setup.evacuates)
+                    .collect(),
                 force: self.setup.force.clone(),
                 ..Settings::default()
             },

@@ -36,6 +36,8 @@ pub struct Setup {
     pub force: Option<Force>,
     /// The stewards' option `hold-storms`.
     pub holds_storms: bool,
+    /// Whether their option `evacuate` is `all`.
+    pub evacuates: bool,
     /// The hosts that have a gate and guard others. The other agents send and ignore what released ones do.
     pub gated: Range<u32>,
     /// The longest pause that the labels of these hosts declare.
@@ -70,6 +72,7 @@ impl Setup {
             other_workloads: Vec::new(),
             force: None,
             holds_storms: false,
+            evacuates: false,
             gated: 0..0,
             declared_pause: Duration::ZERO,
             can_stall: false,

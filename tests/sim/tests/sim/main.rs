@@ -25,6 +25,7 @@ mod protected;
 mod refusals;
 mod replays;
 mod rules;
+mod sick;
 mod silences;
 mod slow_api;
 mod softirq;

@@ -1,11 +1,11 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-use super::{check, describe, is_back, is_of_drill};
+use super::{check, describe, describe_evacuation, is_back, is_of_drill};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::incident_list::tests::observed;
 use crate::cluster::installation::Installation;
 use crate::cluster::manual::assert_shown;
-use detector_controller::node_incident::NodeIncident;
+use detector_controller::node_incident::{NodeIncident, SickReport};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};
@@ -18,6 +18,20 @@ fn refusal(change: impl FnOnce(&mut MeshStatus)) -> Option<String> {
     let mut mesh = mesh(3);
     change(&mut mesh);
     check("n1", true, &installation, Some(mesh), WRITTEN_MS + 9_000).err()
+}
+
+#[test]
+fn faked_sickness_fails_if_the_stewards_have_not_begun_or_have_stopped() {
+    let error = |report| describe_evacuation("n", "link", report).unwrap_err().to_string();
+    assert!(error(None).ends_with("must list the cause link"));
+    let stopped = NodeIncident {
+        sick: Some(SickReport {
+            stopped: Some("it spreads".to_owned()),
+            ..SickReport::default()
+        }),
+        ..NodeIncident::default()
+    };
+    assert!(error(Some(&stopped)).ends_with("of n: it spreads"));
 }
 
 #[test]

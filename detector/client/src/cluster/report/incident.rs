@@ -104,6 +104,7 @@ fn advice_text(advice: Option<&Advice>) -> String {
 fn label(report: &NodeIncident) -> (&'static str, String) {
     match report.verdict {
         _ if report.drill => ("calm", "drill".to_owned()),
+        _ if report.sick.is_some() => ("warn", "sick".to_owned()),
         _ if report.mistaken => ("warn", "mistaken".to_owned()),
         Some(verdict @ (Verdict::Dead | Verdict::Deaf)) => ("bad", format!("{verdict:?}")),
         Some(verdict) => ("calm", format!("{verdict:?}")),

@@ -84,6 +84,14 @@ const POWER_OFF: &str = "Make sure that the machine is off. Then delete its Node
     node.kubernetes.io/out-of-service=nodeshutdown:NoExecute on it. With the option force, run `kubectl detector fence` \
     instead: see deploy/databases.md.";
 
+/// Explains why a pod stayed on a sick node. The advice about a dead one would be wrong there.
+pub(super) fn explain_sick_stay(text: &str) -> Advice {
+    Advice::new(
+        format!("The steward's reason: {text}."),
+        "If such a pod suffers, delete it yourself.",
+    )
+}
+
 /// Explains why a pod stayed. `text` is the reason in the incident.
 #[must_use]
 pub fn explain_spared(text: &str) -> Advice {

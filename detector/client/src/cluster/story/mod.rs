@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detector_controller::decide::action::StayReason;
 use detector_controller::incident::{ObserverVote, Step};
-use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport};
+use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport, SickReport};
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
 use k8s_openapi::jiff::Timestamp;
 
 use super::api::NamedIncident;
 pub(super) use advice::Advice;
-use advice::{explain_hold, explain_spared, explain_vote};
+use advice::{explain_hold, explain_sick_stay, explain_spared, explain_vote};
 pub(super) use results::name_obstacle_of;
 pub(super) use steps::Moment;
 
@@ -84,6 +84,7 @@ impl Story {
 
 fn start(report: &NodeIncident) -> &'static str {
     match report.timeline.first() {
+        _ if report.sick.is_some() => "the diagnosis",
         Some(step) if step.at_ms > 0 => "the first lost probe",
         Some(step) if step.step == Step::Suspected => "the first suspicion",
         _ => "the first step",
@@ -126,7 +127,22 @@ pub(super) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+fn summary_of_sickness(report: &NodeIncident, sick: &SickReport) -> Vec<String> {
+    let (node, SickReport { cause, evidence, .. }) = (&report.node, sick);
+    let mut summary = vec![
+        format!("{node} lived, but was sick with the cause {cause}: {evidence}."),
+        results::summary(report),
+    ];
+    summary.extend(left_behind(report));
+    let ended = report.ended_ms.map(duration);
+    summary.extend(ended.map(|after| format!("The incident ended after {after}.")));
+    summary
+}
+
 fn summary(report: &NodeIncident) -> Vec<String> {
+    if let Some(sick) = &report.sick {
+        return summary_of_sickness(report, sick);
+    }
     let node = &report.node;
     let mut summary = Vec::new();
     if report.drill {
@@ -210,6 +226,7 @@ type PodFate<'a> = (PodOutcome, bool, bool, Option<&'a str>);
 /// Groups the pods by what happened to them, and why.
 fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
     let is_dry_run = report.mode != Some(Mode::Enforce);
+    let is_sick = report.sick.is_some();
     let mut groups: BTreeMap<PodFate<'_>, Vec<(String, String)>> = BTreeMap::new();
     for (name, pod) in &report.pods {
         let (outcome, written_ms, why) = match &pod.force {
@@ -227,6 +244,11 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
         .into_iter()
         .map(|((outcome, is_forced, has_failed, why), pods)| {
             let (title, advice) = match (outcome, has_failed) {
+                (PodOutcome::Stayed, _) if is_sick => ("Stayed on the sick node", why.map(explain_sick_stay)),
+                (PodOutcome::Deleted, false) if is_sick && is_dry_run => ("Would have been evicted", None),
+                (PodOutcome::Deleted, false) if is_sick => {
+                    ("Evicted, so that their owner creates successors", None)
+                }
                 (PodOutcome::Stayed, _) => ("Left to Kubernetes", why.map(explain_spared)),
                 (_, true) if is_forced => (
                     "The API server has not confirmed their forced delete",
@@ -290,6 +312,13 @@ fn limits(report: &NodeIncident) -> Vec<Advice> {
             "When you trust their decisions, let them act: see deploy/enforce.md.",
         ));
     }
+    let stopped = report.sick.as_ref().and_then(|sick| sick.stopped.as_ref());
+    limits.extend(stopped.map(|why| {
+        Advice::new(
+            format!("The stewards stopped the evacuation: {why}."),
+            "See deploy/sick-nodes.md#when-stewards-stop.",
+        )
+    }));
     let mut holds = BTreeSet::new();
     for step in &report.timeline {
         if let Step::Held { hold } = step.step

@@ -8,7 +8,7 @@ use detector_core::mode::Mode;
 use super::{Moment, count, duration};
 
 /// Says in one sentence whether the workloads have recovered. A write that was accepted is no result.
-pub(super) fn summary(report: &NodeIncident) -> String {
+pub(in crate::cluster) fn summary(report: &NodeIncident) -> String {
     let moving = report.followed_pods().count();
     let pods = count(report.pods_moved, "pod");
     let workloads = report.workloads.values();

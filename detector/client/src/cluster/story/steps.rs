@@ -208,6 +208,7 @@ fn moved_pods(report: &NodeIncident) -> Vec<Moment> {
         let what = match outcome {
             PodOutcome::Moved => format!("replace {pods} at once"),
             PodOutcome::Deleted if is_forced => format!("replace {pods} by a forced delete"),
+            PodOutcome::Deleted if report.sick.is_some() => format!("replace {pods} by an eviction"),
             PodOutcome::Deleted => format!("replace {pods} by a delete"),
             PodOutcome::Stayed => return None,
         };

@@ -8,6 +8,7 @@
 mod force;
 mod records;
 mod replacements;
+mod sick;
 mod stewards;
 
 use std::time::Duration;

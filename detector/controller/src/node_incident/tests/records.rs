@@ -187,7 +187,7 @@ fn end_stays_after_the_last_write() {
 #[test]
 fn silence_in_a_drill_is_named() {
     let mut world = World::new();
-    world.steward.reporter.handle_drill("node-1", at(10_000));
+    world.steward.reporter.handle_drill("node-1", None, at(10_000));
     world.steward.death(false, &[]);
     (world.steward.node, world.steward.incident) = ("node-2".to_owned(), 2);
     world.steward.see_death(0, DEAD_MS);

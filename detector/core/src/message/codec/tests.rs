@@ -17,7 +17,8 @@ use crate::message::roster_copy::{MAX_PART, RosterPart, RosterRequest};
 use crate::message::steward_news::{MAX_TEXT, SignedNews};
 use crate::message::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
-    MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, Report, TcpPingAnswer,
+    LossCount, MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, Report,
+    TcpPingAnswer,
 };
 use crate::mode::Mode;
 
@@ -158,6 +159,17 @@ fn agent_info() -> impl Strategy<Value = Message> {
     })
 }
 
+fn losses() -> impl Strategy<Value = Message> {
+    let count = (0..=255_u16).prop_flat_map(|probes| {
+        (0..=probes).prop_map(move |lost| LossCount {
+            probes,
+            lost,
+            lost_lately: lost / 2,
+        })
+    });
+    vec((member(), count), 0..=MAX_LINKS).prop_map(Message::Losses)
+}
+
 fn member_news() -> impl Strategy<Value = MemberNews> {
     let time = || any::<u32>().prop_map(|ms| Duration::from_millis(ms.into()));
     let lost = (member(), time()).prop_map(|(subject, silence)| LostSubject { subject, silence });
@@ -248,6 +260,7 @@ fn message() -> impl Strategy<Value = Message> {
         report(),
         refusal_list(),
         agent_info(),
+        losses(),
         news(),
         news_digest(),
         steward_news(),
@@ -365,6 +378,18 @@ fn decode_refuses_values_out_of_range() {
     };
     assert_eq!(
         Message::decode(&bytes(&Message::Report(without_subject))),
+        Err(DecodeError::Value)
+    );
+    let more_lost_than_sent = vec![(
+        MemberId(1),
+        LossCount {
+            probes: 1,
+            lost: 2,
+            lost_lately: 0,
+        },
+    )];
+    assert_eq!(
+        Message::decode(&bytes(&Message::Losses(more_lost_than_sent))),
         Err(DecodeError::Value)
     );
     for unknown in [0, 6, 200] {

@@ -8,6 +8,7 @@ use crate::time::Instant;
 use super::{SETTLED, Subject, last_heard_at};
 use crate::observer::link::LossEstimate;
 use crate::observer::probes::{EchoArrival, LostProbe, ProbeOutcome, SentProbe, sequence};
+use crate::observer::recent::RecentProbes;
 use crate::observer::slot::clock_offset;
 
 /// The echo that arrived last. The other words of the kernel's record belong to it.
@@ -63,6 +64,9 @@ impl Subject {
                 EchoArrival::At(at) if !self.boot.is_void_echo(boot, probe.sent_at) => {
                     if probe.outcome == ProbeOutcome::Waiting && probe.is_in_slot {
                         self.loss_rate.record(false);
+                        self.recent.record(false);
+                    } else if probe.outcome == ProbeOutcome::Lost && probe.is_in_slot {
+                        self.recent.forgive();
                     }
                     let was_delayed_here = probe.outcome == ProbeOutcome::Excused;
                     if !was_delayed_here {
@@ -106,6 +110,7 @@ impl Subject {
             // All earlier losses belong to the old boot.
             self.boot.begin(boot, echo.sent_at, now);
             self.loss_rate = LossEstimate::new(self.schedule.period(), self.profile.loss_memory());
+            self.recent = RecentProbes::default();
             self.ignore_probes();
             self.suspicion = None;
             self.open_suspicion(IncidentId::mint(self.own, boot, sequence), now);
@@ -161,8 +166,11 @@ impl Subject {
             .boot
             .echoed_sent_at
             .is_some_and(|echoed| probe.sent_at.since(echoed) >= self.profile.outage());
-        if probe.is_in_slot && !is_outage {
+        if is_outage {
+            self.recent = RecentProbes::default();
+        } else if probe.is_in_slot {
             self.loss_rate.record(true);
+            self.recent.record(true);
         }
     }
 }
