@@ -13,7 +13,7 @@ use serde_json::json;
 use xtask_options::FailoverOptions;
 
 use super::cuts::{self, Cuts};
-use super::{gaps, groups, hang, returns};
+use super::{gaps, groups, hang, returns, sick};
 use crate::client::Request;
 use crate::failover::round::{Goal, Round, RoundResults, await_alive, heal};
 use crate::failover::timeline::Timeline;
@@ -56,6 +56,9 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
     }
     if let Some(count) = wanted.groups {
         return groups::run(wanted, count, detector);
+    }
+    if let Some(count) = wanted.sick {
+        return sick::run(wanted, count, detector);
     }
     let mut report = Report::new(
         "failover",

@@ -15,6 +15,7 @@ mod overhead;
 mod production;
 mod returns;
 mod row;
+mod sick;
 pub mod signals;
 mod soak;
 mod stateful;

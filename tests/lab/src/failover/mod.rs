@@ -8,6 +8,7 @@ pub mod gate;
 pub mod group;
 pub mod production;
 pub mod round;
+pub mod sickness;
 pub mod standstill;
 pub mod stateful;
 pub mod timeline;

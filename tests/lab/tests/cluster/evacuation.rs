@@ -1,14 +1,14 @@
-//! The option `evacuate` with real kubelets, controllers and admission policies, while a client sends requests.
+//! The option `evacuate` with real kubelets, controllers and admission policies.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use detector_core::names::DEGRADED_TAINT;
-use detector_lab::client::{Client, ErrorWindow};
 use detector_lab::failover::await_alive;
+use detector_lab::failover::sickness::{EVACUATE, Sickness, serving};
 use detector_lab::lab::Lab;
-use detector_lab::moment::Moment;
 use detector_lab::options::{EnvVar, Options};
 use detector_lab::wait::until;
-use detector_lab::workload::{NGINX_PODS, await_returned_pods, deploy_nginx, nginx_on, nginx_targets};
+use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx, nginx_on};
+use serde_json::Value;
 
 use crate::failover::{await_events, taints};
 use crate::{LIMIT, agents_and_stewards, up};
@@ -36,13 +36,6 @@ spec:
       containers: [{name: c, image: lab.local/nginx:1, imagePullPolicy: Never}]
 ";
 
-/// The nodes of the pods with this prefix that are Ready and not terminating.
-fn serving(lab: &Lab, prefix: &str) -> Result<Vec<String>> {
-    let pods = lab.with_cluster(|cluster| cluster.pods("default"))?.into_iter();
-    let serving = pods.filter(|pod| pod.name.starts_with(prefix) && pod.ready && !pod.leaving);
-    Ok(serving.filter_map(|pod| pod.node).collect())
-}
-
 /// Waits until this number of these pods serves, and none of them on the victim.
 fn await_elsewhere(lab: &Lab, prefix: &str, pods: usize, victim: &str) -> Result<()> {
     until("its pods run elsewhere", LIMIT, || {
@@ -57,39 +50,17 @@ fn await_no_taint(lab: &Lab, victim: &str) -> Result<()> {
     })
 }
 
-/// A client of the other nodes.
-fn client(lab: &Lab, victim: &str) -> Result<Client> {
-    let mut state = lab.state()?;
-    state.hosts.retain(|host| host.name != victim);
-    Client::start(lab.client()?, &nginx_targets(&state))
-}
-
-fn set_condition(lab: &Lab, node: &str, status: &str) -> Result<()> {
-    let patch =
-        format!(r#"{{"status": {{"conditions": [{{"type": "GPUHealthy", "status": "{status}"}}]}}}}"#);
-    lab.kubectl(&["patch", "node", node, "--subresource=status", "-p", &patch])
-        .map(drop)
-}
-
 /// All processes of a host stop. Its pods are marked, and are the same ones after it has recovered.
 fn frozen_host(lab: &Lab, victim: &str) -> Result<()> {
     let before = nginx_on(lab, victim)?;
     ensure!(!before.is_empty(), "no pod on {victim}");
-    let (client, frozen) = (client(lab, victim)?, Moment::now());
-    lab.pause(victim)?;
-    await_elsewhere(lab, "nginx-", NGINX_PODS, victim)?;
-    let moved_ms = Moment::now().ms_since(frozen);
-    let path = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-    let ready = lab.kubectl(&["get", "node", victim, "-o", path])?;
-    ensure!(
-        ready == "True",
-        "Kubernetes has noticed it first, after {moved_ms:.0} ms"
-    );
-    await_events(lab, victim, &["NodeEvacuating", "NodeEvacuated"])?;
-    let errors = ErrorWindow::since(frozen, &client.stop()?);
-    eprintln!("frozen host: out of its Service after {moved_ms:.0} ms; {errors:?}");
-
-    lab.resume(victim)?;
+    Sickness::Frozen.during(lab, victim, || {
+        await_elsewhere(lab, "nginx-", NGINX_PODS, victim)?;
+        let path = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
+        let ready = lab.kubectl(&["get", "node", victim, "-o", path])?;
+        ensure!(ready == "True", "Kubernetes has noticed it first");
+        await_events(lab, victim, &["NodeEvacuating", "NodeEvacuated"]).map(drop)
+    })?;
     await_no_taint(lab, victim)?;
     await_returned_pods(lab, LIMIT)?;
     let after = nginx_on(lab, victim)?;
@@ -97,27 +68,44 @@ fn frozen_host(lab: &Lab, victim: &str) -> Result<()> {
     Ok(())
 }
 
-/// A condition shows a fault. Its pods are evicted, also that of the StatefulSet.
+/// A condition shows a fault. Its pods are evicted, also that of the StatefulSet, and `explain` tells that.
 fn named_condition(lab: &Lab, victim: &str) -> Result<()> {
-    let (client, began) = (client(lab, victim)?, Moment::now());
-    set_condition(lab, victim, "False")?;
-    await_elsewhere(lab, "nginx-", NGINX_PODS, victim)?;
-    let moved_ms = Moment::now().ms_since(began);
-    await_elsewhere(lab, "db-", 2, victim)?;
-    let errors = ErrorWindow::since(began, &client.stop()?);
-    eprintln!("named condition: out of its Service after {moved_ms:.0} ms; {errors:?}");
-    ensure!(nginx_on(lab, victim)?.is_empty(), "its pods are not evicted");
-
-    set_condition(lab, victim, "True")?;
+    Sickness::Condition.during(lab, victim, || {
+        await_elsewhere(lab, "db-", 2, victim)?;
+        ensure!(nginx_on(lab, victim)?.is_empty(), "its pods are not evicted");
+        let mut text = String::new();
+        let parts = [
+            "cause condition: GPUHealthy is False",
+            "were Ready after",
+            "Evicted",
+        ];
+        until("explain has the result", LIMIT, || {
+            text = lab.detector_cluster(&["explain", victim])?.replace('\n', " ");
+            Ok(parts.iter().all(|part| text.contains(part)))
+        })
+        .context(text)
+    })?;
     await_no_taint(lab, victim)?;
     await_returned_pods(lab, LIMIT)
+}
+
+/// A drill moves the pods too, and `score` does not count it.
+fn drill(lab: &Lab, victim: &str) -> Result<()> {
+    crowd_nginx(lab, victim, 2, LIMIT)?;
+    let text = lab.detector_cluster(&["drill", victim, "--cause", "link", "--yes"])?;
+    ensure!(text.contains("2 pods were replaced"), "{text}");
+    let score: Value = serde_json::from_str(&lab.detector_cluster(&["score", "-o", "json"])?)?;
+    let times = ["kubelet", "condition", "link"]
+        .map(|cause| score.pointer(&format!("/sick/{cause}/times"))?.as_u64());
+    ensure!(times == [Some(1), Some(1), None], "{score}");
+    Ok(())
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
     let mut detector = agents_and_stewards("enforce");
-    let option = EnvVar::new("DETECTOR_EVACUATE", "all,GPUHealthy=False:0");
+    let option = EnvVar::new("DETECTOR_EVACUATE", EVACUATE);
     detector.steward_env.push(option);
     let lab = up(&Options {
         real: 4,
@@ -132,10 +120,11 @@ fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
         Ok(nodes.len() == 2)
     })?;
     await_alive(&lab, LIMIT)?;
-    // It is the same node twice, as the others get its pods and are then not evacuated.
+    // It is the same node each time, as the others get its pods and are then not evacuated.
     let victim = nodes.swap_remove(0);
     frozen_host(&lab, &victim)?;
     await_alive(&lab, LIMIT)?;
     named_condition(&lab, &victim)?;
+    drill(&lab, &victim)?;
     lab.down()
 }

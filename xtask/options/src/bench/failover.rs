@@ -34,6 +34,10 @@ pub struct FailoverOptions {
     /// this often each [default: 10]
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", conflicts_with_all = ["production", "gaps"])]
     pub groups: Option<usize>,
+    /// Measures the series sick/* instead of the others: a node has each fault that the option evacuate covers, this often
+    /// [default: 3]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "3", conflicts_with_all = ["production", "gaps", "groups"])]
+    pub sick: Option<usize>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,

@@ -1,0 +1,120 @@
+//! `lab bench failover --sick`: the series `sick/*`. One of four nodes turns sick, with the option `evacuate` and with
+//! Kubernetes alone. The series hold times from the fault, in ms.
+#![expect(clippy::print_stdout, reason = "a table for a terminal")]
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::Result;
+use serde_json::json;
+use xtask_options::FailoverOptions;
+
+use super::failover::phase;
+use crate::client::ErrorWindow;
+use crate::failover::round::{await_alive, await_recovery};
+use crate::failover::sickness::{EVACUATE, Sickness, client_beside, serving};
+use crate::lab::{Lab, Launcher};
+use crate::moment::Moment;
+use crate::options::{DetectorOptions, EnvVar, Options};
+use crate::progress::Progress;
+use crate::report::Report;
+use crate::wait::until;
+use crate::workload::{await_returned_pods, crowd_nginx, deploy_nginx};
+
+/// It is always the same node, because those that have got evacuated pods are not evacuated.
+const VICTIM: &str = "node-4";
+/// Time limit of the waits that are not measured.
+const LIMIT: Duration = Duration::from_secs(120);
+/// A fault lasts until its pods are out of their Service, but at most for this time.
+const LONGEST: Duration = Duration::from_secs(70);
+/// The client goes on for this time afterwards, in which the pods are evicted.
+const AFTER: Duration = Duration::from_secs(5);
+
+/// What came of one fault.
+struct Sample {
+    /// When no pod of the node was Ready any more.
+    out_ms: Option<f64>,
+    errors: ErrorWindow,
+}
+
+/// Measures each fault this often, and with Kubernetes alone once if it makes requests fail. After a failure, it reports the
+/// results until then.
+pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> Result<ExitCode> {
+    let mut report = Report::new(
+        "failover",
+        json!({"nodes": 4, "stewards": 3, "pods": 6, "pods_on_the_node": 2, "sick": rounds, "profile": wanted.profile,
+               "request_limit_ms": 250, "requests_per_second": 100, "longest_fault_s": LONGEST.as_secs(),
+               "failed_requests": "a number of requests, and no time"}),
+    );
+    let mut ours = DetectorOptions::new(detector, &wanted.profile, "enforce");
+    ours.steward_env.push(EnvVar::new("DETECTOR_EVACUATE", EVACUATE));
+    let options = Options {
+        real: 4,
+        detector: Some(ours),
+        ..Options::new(&format!("sick-{}", std::process::id()))
+    };
+    let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
+    deploy_nginx(&lab, LIMIT)?;
+    let mut measure = || -> Result<()> {
+        for sickness in Sickness::ALL {
+            series(&lab, "sick", sickness, rounds, &mut report)?;
+        }
+        if !wanted.skip_stock {
+            lab.reconfigure(&DetectorOptions::new(detector, &wanted.profile, "observe"))?;
+            for sickness in [Sickness::Link, Sickness::Frozen] {
+                series(&lab, "sick/stock", sickness, 1, &mut report)?;
+            }
+        }
+        Ok(())
+    };
+    let measured = measure();
+    println!("{}", report.table());
+    if let Some(path) = &wanted.json {
+        report.write(path)?;
+    }
+    measured?;
+    lab.down()?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn series(lab: &Lab, prefix: &str, sickness: Sickness, rounds: usize, report: &mut Report) -> Result<()> {
+    let name = format!("{prefix}/{}", sickness.name());
+    let mut samples = Vec::new();
+    for number in 0..rounds {
+        let sample = round(lab, sickness, number)?;
+        eprintln!("{name}: out after {:.0?} ms; {:?}", sample.out_ms, sample.errors);
+        samples.push(sample);
+    }
+    let mut add = |field: &str, of: fn(&Sample) -> Option<f64>| {
+        report.add(format!("{name}/{field}"), samples.iter().filter_map(of).collect());
+    };
+    add("out", |sample| sample.out_ms);
+    add("client_window", |sample| sample.errors.last_ms.or(Some(0.0)));
+    add("failed_requests", |sample| Some(sample.errors.failed as f64));
+    Ok(())
+}
+
+fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {
+    sickness.prepare(lab, VICTIM)?;
+    crowd_nginx(lab, VICTIM, 2, LIMIT)?;
+    await_alive(lab, LIMIT)?;
+    let client = client_beside(lab, VICTIM)?;
+    std::thread::sleep(phase(number));
+    let began = Moment::now();
+    let (out_ms, requests) = sickness.during(lab, VICTIM, || {
+        let mut out_ms = None;
+        until("the fault is over", LIMIT, || {
+            let is_out = serving(lab, "nginx-")?.iter().all(|node| node != VICTIM);
+            let since_ms = Moment::now().ms_since(began);
+            out_ms = is_out.then_some(since_ms);
+            Ok(is_out || since_ms >= LONGEST.as_secs_f64() * 1e3)
+        })?;
+        std::thread::sleep(AFTER);
+        Ok((out_ms, client.stop()?))
+    })?;
+    await_recovery(lab, VICTIM, LIMIT)?;
+    await_returned_pods(lab, LIMIT)?;
+    let errors = ErrorWindow::since(began, &requests);
+    Ok(Sample { out_ms, errors })
+}
