@@ -32,6 +32,7 @@ fn samples(name: &str, schema: &Value) -> Vec<Value> {
             json!(schema["maximum"].as_f64()),
         ],
         "array" if name == "release-leases" => vec![json!([]), json!(["a/b", "c/d"])],
+        "array" if name == "evacuate" => vec![json!([]), json!(["all", "link", "a.b/C=False:5"])],
         "array" => vec![json!([]), json!(["a"]), json!(["a", "b"])],
         other => panic!("{name} has the new type {other}"),
     };

@@ -124,7 +124,10 @@ impl IncidentReporter {
         }
         if is_sick {
             let others = self.open.values().filter(|open| open.is_open_sickness());
-            return (others.count() < MAX_OPEN_SICKNESSES).then(|| self.open(record, &[], false, now))?;
+            if others.count() >= MAX_OPEN_SICKNESSES {
+                return None;
+            }
+            return self.open(record, &[], false, now);
         }
         let mut of_node = of_node.filter(|(_, open)| !open.is_sickness());
         let newest = of_node.clone().next();

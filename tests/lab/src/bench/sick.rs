@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
+use detector_controller::incident::Step;
 use serde_json::json;
 use xtask_options::FailoverOptions;
 
@@ -17,6 +18,7 @@ use crate::failover::sickness::{EVACUATE, Sickness, client_beside, serving};
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
 use crate::options::{DetectorOptions, EnvVar, Options};
+use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::report::Report;
 use crate::wait::until;
@@ -36,6 +38,8 @@ struct Sample {
     /// When no pod of the node was Ready any more.
     out_ms: Option<f64>,
     errors: ErrorWindow,
+    /// Verdicts that call for a remediation. Each one is false, as all hosts answer.
+    false_verdicts: usize,
 }
 
 /// Measures each fault this often, and with Kubernetes alone once if it makes requests fail. After a failure, it reports the
@@ -84,6 +88,7 @@ fn series(lab: &Lab, prefix: &str, sickness: Sickness, rounds: usize, report: &m
     for number in 0..rounds {
         let sample = round(lab, sickness, number)?;
         eprintln!("{name}: out after {:.0?} ms; {:?}", sample.out_ms, sample.errors);
+        report.false_verdicts += sample.false_verdicts;
         samples.push(sample);
     }
     let mut add = |field: &str, of: fn(&Sample) -> Option<f64>| {
@@ -115,6 +120,16 @@ fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {
     })?;
     await_recovery(lab, VICTIM, LIMIT)?;
     await_returned_pods(lab, LIMIT)?;
-    let errors = ErrorWindow::since(began, &requests);
-    Ok(Sample { out_ms, errors })
+    let records = incidents(lab, &lab.state()?, began)?;
+    let is_failure =
+        |step: &&Step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation());
+    Ok(Sample {
+        out_ms,
+        errors: ErrorWindow::since(began, &requests),
+        false_verdicts: records
+            .iter()
+            .map(|record| &record.step)
+            .filter(is_failure)
+            .count(),
+    })
 }
