@@ -361,7 +361,10 @@ fn sick_nodes() -> Result<String> {
         ("A named condition, without a wait", "condition"),
     ];
     let rows = faults.into_iter().map(|(label, fault)| {
-        let p50 = |step| run.p50(&format!("sick/{fault}/{step}"));
+        let p50 = |step| {
+            run.figure(&format!("sick/{fault}/{step}"), "p50_ms")
+                .map(whole_number)
+        };
         let out = p50("out").unwrap_or_else(|_| "never".to_owned());
         Ok(vec![
             label.to_owned(),
