@@ -25,7 +25,7 @@ const NODES: u32 = 5;
 const STEWARDS: [u32; 3] = [5, 6, 7];
 const VICTIM: u32 = 4;
 
-/// Records a run with all kinds of messages: handshakes, a goodbye, and a death with its confirmation and its
+/// Records a run with all kinds of messages: handshakes, a goodbye, a lossy link, and a death with its confirmation and its
 /// recovery.
 fn recorded(seed: u64) -> (Cluster, Vec<RecordedDatagram>) {
     let mut cluster = Cluster::new(Setup {
@@ -41,6 +41,8 @@ fn recorded(seed: u64) -> (Cluster, Vec<RecordedDatagram>) {
     cluster.at(3 * SECOND + 600 * MS, Fault::StartAgent(3));
     cluster.at(SETTLED, Fault::Crash(VICTIM));
     cluster.at(SETTLED + 3 * SECOND, Fault::Boot(VICTIM));
+    cluster.at(SETTLED + 4 * SECOND, Fault::HostLoss(2, 0.3, 0.0));
+    cluster.at(SETTLED + 6 * SECOND, Fault::HostLoss(2, 0.0, 0.0));
     cluster.run(SETTLED + 6 * SECOND);
     let recording = cluster.world_mut().take_recording();
     // The recovery is then complete, and nothing is left to write.
@@ -146,7 +148,7 @@ fn replayed_packets_change_nothing() {
             .map(|message| format!("{:?}", discriminant(&message)))
             .collect();
         // All kinds of messages, except those about stuck pods and drills.
-        assert_eq!(kinds.len(), 13, "all these messages were recorded: {kinds:?}");
+        assert_eq!(kinds.len(), 14, "all these messages were recorded: {kinds:?}");
         assert!(cluster.results().first_dead(VICTIM, SETTLED).is_some());
 
         let writes = cluster.api().writes();
