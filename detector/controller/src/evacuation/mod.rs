@@ -1,7 +1,7 @@
 //! The evacuation of a node that is sick but alive.
 //!
 //! 1. The [`diagnosis`] finds a [cause](sickness) that the option `evacuate` lists.
-//! 2. Unless something [stops](stops) it, the node gets our taint `degraded`, with a value that says "evacuation".
+//! 2. Unless something [stops] it, the node gets our taint `degraded`, with a value that says "evacuation".
 //! 3. The [`drain`] hands its pods over, and takes each one out when its replacement is Ready.
 //! 4. When the cause has been gone for [`DEGRADED_UNTAINT_AFTER`], the taint is removed. The pods that are still there then
 //!    [return](crate::pods::handovers) to their ReplicaSets.
