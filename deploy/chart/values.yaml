@@ -47,9 +47,9 @@ options: {}
   #   port: 273
   # Kubeconfig file. The default is the service account of the pod.
   #   kubeconfig: ""
-  # The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, all
-  # (these six), and conditions of the Node as TYPE=STATUS or TYPE=STATUS:SECONDS, which must last for 10 s by default.
-  # The default is none. Example: all,GPUHealthy=False
+  # The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, pods,
+  # all (these seven), and conditions of the Node as TYPE=STATUS or TYPE=STATUS:SECONDS, which must last for 10 s by
+  # default. The default is none. Example: all,GPUHealthy=False
   #   evacuate: ""
   # Whether connections to dead pods are rejected instead of getting no answer: auto or on (yes, as far as the network
   # plugin lets nftables see them), or off

@@ -3,6 +3,7 @@
 use crate::api::{ApiEvent, Command, RequestId};
 use crate::cache::LONGEST_AGE;
 use crate::context::Context;
+use crate::evacuation::ping_targets::PingTargets;
 use crate::evacuation::sickness::Sickness;
 use crate::force;
 use crate::force::gate_notices::GateNotices;
@@ -46,6 +47,7 @@ pub struct Remediator {
     rebalancer: Rebalancer,
     stuck_pods: StuckPods,
     gate_notices: GateNotices,
+    ping_targets: PingTargets,
     kubelets: Kubelets,
     replacements: ReplacementCount,
     reported_members: ReportedMembers,
@@ -65,6 +67,7 @@ impl Remediator {
             rebalancer: Rebalancer::default(),
             stuck_pods: StuckPods::default(),
             gate_notices: GateNotices::default(),
+            ping_targets: PingTargets::default(),
             kubelets: Kubelets::default(),
             replacements: ReplacementCount::default(),
             reported_members: ReportedMembers::default(),
@@ -180,6 +183,14 @@ impl Remediator {
             }
             JudgeEvent::Lossy { subject, count } => {
                 self.note_sign(*subject, Sickness::Link, Sign::Loss(*count), now + AGENT_STALE);
+            }
+            JudgeEvent::PodsUnreachable { subject, silence } => {
+                self.note_sign(
+                    *subject,
+                    Sickness::Pods,
+                    Sign::Silence(*silence),
+                    now + AGENT_STALE,
+                );
             }
             JudgeEvent::ConfirmationResult {
                 subject,
@@ -311,6 +322,7 @@ impl Remediator {
                 self.rebalancer.step(context);
                 self.stuck_pods.step(context);
                 self.gate_notices.step(context);
+                self.ping_targets.step(context);
                 if self.kubelets.step(context) | self.replacements.step(context) {
                     self.remediations.touch_all();
                 }

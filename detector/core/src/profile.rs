@@ -256,6 +256,10 @@ pub const DEGRADED_TAINT_AFTER: Duration = ms(10_000);
 /// that disagree also write no more often than this.
 pub const DEGRADED_UNTAINT_AFTER: Duration = ms(10_000);
 
+/// A host whose pods were unreachable counts as sick for this time, unless one of them answers. After an evacuation, it often has
+/// no pod that could.
+pub const POD_NETWORK_DOUBT: Duration = ms(600_000);
+
 // Parts and limits of the numbers in a `Profile`.
 
 /// Shortest window. The hint and three losses of each other observer need 17 ms, so a shorter one would be no faster.

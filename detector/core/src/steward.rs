@@ -26,7 +26,7 @@ use crate::identity::{BootId, MemberId};
 use crate::judge::{Command, Judge, JudgeCounters, JudgeEvent, JudgeRequest, LostPath, SubjectStatus};
 use crate::keys::{HostKey, PairSecret};
 use crate::message::{AgentInfo, DRILL_PAUSE, Heartbeat, Message, RefusalList};
-use crate::profile::{HEARTBEAT_INTERVAL, Profile};
+use crate::profile::{AGENT_STALE, HEARTBEAT_INTERVAL, Profile};
 use crate::rings::Rings;
 use crate::roster::shard::RosterCopy;
 use crate::roster::{Roster, RosterRevision, RosterVersion};
@@ -336,6 +336,9 @@ impl Steward {
             for steward in &self.other_stewards {
                 self.control.send(*steward, &heartbeat, Delivery::Once, now);
             }
+            let is_heard = |steward: &MemberId| self.control.is_heard(*steward, now.before(AGENT_STALE));
+            self.judge
+                .set_other_stewards(self.other_stewards.iter().copied().filter(is_heard));
         }
         self.send_refusal_lists(now);
         self.send_news(now);

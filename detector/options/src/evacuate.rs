@@ -106,7 +106,7 @@ mod tests {
         for (text, error) in [
             (
                 "all,disk",
-                r#""disk" is unknown; allowed: kubelet, runtime, kernel, storage, network, link, all, or a condition"#,
+                r#""disk" is unknown; allowed: kubelet, runtime, kernel, storage, network, link, pods, all, or a condition"#,
             ),
             ("condition", r#""condition" is unknown"#),
             (

@@ -125,7 +125,7 @@ pub const TABLE: &[OptionSpec] = &[
         Role::Both,
         Kind::Causes,
         "",
-        "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, all (these six), and \
+        "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, pods, all (these seven), and \
          conditions of the Node as TYPE=STATUS or TYPE=STATUS:SECONDS, which must last for 10 s by default. The default is none. \
          Example: all,GPUHealthy=False",
     ),

@@ -193,8 +193,12 @@ pub struct AgentLoop {
     pub receive_path: Arc<SharedReceivePath>,
     /// The mesh socket.
     pub socket: MeshSocket,
+    /// The port of all kubelets. None: they get no TCP pings.
+    pub kubelet_port: Option<u16>,
     /// TCP pings to the kubelets of silent hosts.
-    pub tcp_pinger: TcpPinger,
+    pub kubelet_pinger: TcpPinger,
+    /// TCP pings to pods. They have a limit of their own, so they cannot crowd out the others.
+    pub pod_pinger: TcpPinger,
     /// Messages from tokio.
     pub inbox: Inbox<ToAgent>,
     /// Messages to tokio.
@@ -235,8 +239,14 @@ impl AgentLoop {
             let now = clock::now();
             let stamped = self.datapath.stamp(now.0);
             self.report_failure(stamped);
-            for (subject, sent) in self.tcp_pinger.answered(now) {
-                self.agent.handle_tcp_ping_answer(subject, sent, now);
+            for ping in self.kubelet_pinger.take_ended(now) {
+                if ping.is_answered_in_time(now) {
+                    self.agent.handle_tcp_ping_answer(ping.subject, ping.sent, now);
+                }
+            }
+            for ping in self.pod_pinger.take_ended(now) {
+                self.agent
+                    .handle_pod_ping(ping.subject, ping.to, ping.is_answered, now);
             }
             self.agent.handle_receive_path(self.receive_path.read(), now);
             self.agent.handle_timeout(now, &self.datapath);
@@ -335,7 +345,13 @@ impl AgentLoop {
                     let set = self.datapath.set_local_node(id.0, boot.0, incarnation);
                     self.report_failure(set);
                 }
-                AgentCommand::TcpPing { subject, to } => self.tcp_pinger.begin(subject, to, clock::now()),
+                AgentCommand::TcpPing { subject, to } => {
+                    if let Some(port) = self.kubelet_port {
+                        self.kubelet_pinger
+                            .begin(subject, (to, port).into(), clock::now());
+                    }
+                }
+                AgentCommand::PingPod { subject, to } => self.pod_pinger.begin(subject, to, clock::now()),
                 AgentCommand::AnnounceAlive { boot } => {
                     self.outbox.post(FromAgent::AnnounceAlive(boot));
                     self.hooks.report_no_probes();

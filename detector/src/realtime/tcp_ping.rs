@@ -1,8 +1,10 @@
-//! IO: TCP pings. A ping only starts a connection, to find out whether the address of a silent host answers.
+//! IO: TCP pings. A ping only starts a connection, to find out whether a silent host or a pod answers.
 //!
-//! An accepted or refused connection is an answer. An ICMP message or a timeout is not.
+//! An accepted or refused connection is an answer. An ICMP message or a timeout is not. No handshake is completed, so the
+//! server's program sees nothing.
 
-use std::net::{IpAddr, SocketAddr};
+use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -15,86 +17,83 @@ use detector_core::time::Instant;
 /// Most pings at a time. More subjects fall silent at once only in a storm, and a storm holds all verdicts.
 const MAX_OPEN: usize = 16;
 
-/// Time limit of an answer. A later one says nothing about the present.
+/// Time limit of an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 
-#[derive(Debug)]
-struct TcpPing {
-    subject: MemberId,
-    sent: Instant,
-    socket: Socket,
-}
-
-/// TCP pings that are still open.
-#[derive(Debug)]
-pub struct TcpPinger {
-    port: Option<u16>,
-    open: Vec<TcpPing>,
-}
-
-impl TcpPinger {
-    /// Pings this port of all hosts. If None, it sends no pings.
-    #[must_use]
-    pub fn new(port: Option<u16>) -> Self {
-        Self {
-            port,
-            open: Vec::with_capacity(MAX_OPEN),
-        }
-    }
-
-    /// Starts a ping, if the connection can be started.
-    pub fn begin(&mut self, subject: MemberId, to: IpAddr, now: Instant) {
-        let Some(port) = self.port.filter(|_| self.open.len() < MAX_OPEN) else {
-            return;
-        };
-        if let Ok(socket) = connect(SocketAddr::new(to, port)) {
-            self.open.push(TcpPing {
-                subject,
-                sent: now,
-                socket,
-            });
-        }
-    }
-
-    /// Returns the pings that were answered since the last call: the subject, and the time of the SYN. Pings
-    /// that are over are closed.
-    pub fn answered(&mut self, now: Instant) -> Vec<(MemberId, Instant)> {
-        self.open.retain(|ping| now.since(ping.sent) < ANSWER_TIMEOUT);
-        if self.open.is_empty() {
-            return Vec::new();
-        }
-        let sockets = self.open.iter();
-        let mut sockets: Vec<PollFd<'_>> = sockets
-            .map(|ping| PollFd::new(&ping.socket, PollFlags::OUT))
-            .collect();
-        // After an interrupted call, the next one checks them again.
-        let _woken = poll(&mut sockets, Some(&Timespec::default()));
-        let ended: Vec<bool> = sockets
-            .iter()
-            .map(|socket| !socket.revents().is_empty())
-            .collect();
-        let mut ended = ended.into_iter();
-        let ended = self.open.extract_if(.., |_| ended.next() == Some(true));
-        let answered = ended.filter(TcpPing::is_answered);
-        answered.map(|ping| (ping.subject, ping.sent)).collect()
-    }
+/// One ping.
+#[derive(Clone, Copy, Debug)]
+pub struct TcpPing {
+    /// The host that it checks.
+    pub subject: MemberId,
+    /// Its destination.
+    pub to: SocketAddr,
+    /// The time of its SYN.
+    pub sent: Instant,
+    /// Whether it was answered.
+    pub is_answered: bool,
 }
 
 impl TcpPing {
-    /// Whether a ping that is over was answered.
-    fn is_answered(&self) -> bool {
-        match self.socket.take_error() {
-            Ok(None) => true,
-            Ok(Some(error)) => Errno::from_io_error(&error) == Some(Errno::CONNREFUSED),
-            Err(_) => false,
-        }
+    /// Whether it was answered, and the answer still says something about the present.
+    #[must_use]
+    pub fn is_answered_in_time(&self, now: Instant) -> bool {
+        self.is_answered && now.since(self.sent) < ANSWER_TIMEOUT
     }
 }
 
-fn connect(to: SocketAddr) -> std::io::Result<Socket> {
+/// TCP pings that are still open. One without a socket has found no route.
+#[derive(Debug, Default)]
+pub struct TcpPinger(Vec<(TcpPing, Option<Socket>)>);
+
+impl TcpPinger {
+    /// Starts a ping. If this host lacks the resources, the ping never ends, because it would say nothing about the other side.
+    pub fn begin(&mut self, subject: MemberId, to: SocketAddr, now: Instant) {
+        if self.0.len() >= MAX_OPEN {
+            return;
+        }
+        let socket = match connect(to).map_err(|error| Errno::from_io_error(&error)) {
+            Ok(socket) => Some(socket),
+            Err(Some(Errno::NETUNREACH | Errno::HOSTUNREACH)) => None,
+            Err(_) => return,
+        };
+        let ping = TcpPing {
+            subject,
+            to,
+            sent: now,
+            is_answered: false,
+        };
+        self.0.push((ping, socket));
+    }
+
+    /// Closes and returns the pings that have ended since the last call.
+    pub fn take_ended(&mut self, now: Instant) -> Vec<TcpPing> {
+        let ended = self.0.extract_if(.., |(ping, socket)| {
+            let result = socket.as_ref().map_or(Some(false), result_of);
+            ping.is_answered = result == Some(true);
+            result.is_some() || now.since(ping.sent) >= ANSWER_TIMEOUT
+        });
+        ended.map(|(ping, _)| ping).collect()
+    }
+}
+
+/// Whether this connection was answered. None: it is still waiting.
+fn result_of(socket: &Socket) -> Option<bool> {
+    let mut sockets = [PollFd::new(socket, PollFlags::OUT)];
+    // After an interrupted call, the next one checks it again.
+    let is_over = poll(&mut sockets, Some(&Timespec::default())) == Ok(1);
+    is_over.then(|| match socket.take_error() {
+        Ok(None) => true,
+        Ok(Some(error)) => Errno::from_io_error(&error) == Some(Errno::CONNREFUSED),
+        Err(_) => false,
+    })
+}
+
+fn connect(to: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
-    // The connection is closed by a reset. So neither side keeps any state.
+    // The kernel holds the last ACK of the handshake back for 200 ms, and a reset closes the connection before that. So neither side
+    // keeps any state.
+    socket.set_tcp_quickack(false)?;
     socket.set_linger(Some(Duration::ZERO))?;
     match socket.connect(&to.into()) {
         Err(error) if Errno::from_io_error(&error) != Some(Errno::INPROGRESS) => Err(error),
@@ -105,36 +104,51 @@ fn connect(to: SocketAddr) -> std::io::Result<Socket> {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
-    use std::net::{Ipv4Addr, TcpListener};
-    use std::time::Duration;
+    use std::io::ErrorKind;
+    use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
-    use super::TcpPinger;
+    use super::{ANSWER_TIMEOUT, MAX_OPEN, TcpPinger};
     use crate::clock;
     use detector_core::identity::MemberId;
 
-    /// Returns the number of answers from this port of the loopback interface.
-    fn answered(port: u16) -> usize {
-        let mut pinger = TcpPinger::new(Some(port));
+    /// Returns the numbers of pings to this address that have ended, and of those that were answered.
+    fn ping(to: SocketAddr) -> (usize, usize) {
+        let mut pinger = TcpPinger::default();
         let began = clock::now();
         for subject in 1..40 {
-            pinger.begin(MemberId(subject), Ipv4Addr::LOCALHOST.into(), began);
+            pinger.begin(MemberId(subject), to, began);
         }
-        let mut count = 0;
-        while !pinger.open.is_empty() {
-            let answers = pinger.answered(clock::now());
-            assert!(answers.iter().all(|(_, sent)| *sent == began));
-            count += answers.len();
+        let mut ended = Vec::new();
+        while !pinger.0.is_empty() {
+            ended.extend(pinger.take_ended(clock::now()));
         }
-        count
+        assert!(ended.iter().all(|ping| (ping.to, ping.sent) == (to, began)));
+        (ended.len(), ended.iter().filter(|ping| ping.is_answered).count())
     }
 
     #[test]
     fn accepted_and_refused_connections_are_answers() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        assert_eq!(answered(port), super::MAX_OPEN, "the limit of pings at a time");
+        let address = listener.local_addr().unwrap();
+        assert_eq!(
+            ping(address),
+            (MAX_OPEN, MAX_OPEN),
+            "the limit of pings at a time"
+        );
         drop(listener);
-        assert_eq!(answered(port), super::MAX_OPEN);
+        assert_eq!(ping(address), (MAX_OPEN, MAX_OPEN));
+    }
+
+    #[test]
+    fn server_sees_no_connection_and_a_pause_loses_no_answer() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let (mut pinger, began) = (TcpPinger::default(), clock::now());
+        pinger.begin(MemberId(1), listener.local_addr().unwrap(), began);
+        let later = began + ANSWER_TIMEOUT;
+        let ping = pinger.take_ended(later).pop().unwrap();
+        assert!(ping.is_answered_in_time(began) && !ping.is_answered_in_time(later));
+        assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
     }
 
     #[test]
@@ -142,19 +156,11 @@ mod tests {
         // A full queue drops new connections.
         let listener = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         listener
-            .bind(&std::net::SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())
+            .bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())
             .unwrap();
         listener.listen(0).unwrap();
         let address = listener.local_addr().unwrap().as_socket().unwrap();
         let _first = std::net::TcpStream::connect(address).unwrap();
-        assert_eq!(answered(address.port()), 0);
-    }
-
-    #[test]
-    fn no_ping_is_started_without_a_port() {
-        let mut pinger = TcpPinger::new(None);
-        pinger.begin(MemberId(1), Ipv4Addr::LOCALHOST.into(), clock::now());
-        assert!(pinger.open.is_empty());
-        assert_eq!(pinger.answered(clock::now() + Duration::from_secs(1)), []);
+        assert_eq!(ping(address), (MAX_OPEN, 0));
     }
 }

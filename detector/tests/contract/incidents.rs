@@ -332,7 +332,7 @@ fn causes_and_stops_of_an_evacuation_keep_their_names() {
             stop
         })
     };
-    let names = "kubelet runtime kernel storage network link condition";
+    let names = "kubelet runtime kernel storage network link pods condition";
     for (cause, name) in Sickness::all().zip(names.split(' ')) {
         assert_eq!(
             line(cause, None),

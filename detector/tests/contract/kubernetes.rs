@@ -363,6 +363,7 @@ impl Cluster {
         let slice = EndpointSlice {
             namespace: "shop".to_owned(),
             name: "web".to_owned(),
+            port: None,
             endpoints: vec![Some(endpoint)],
             service: String::new(),
         };

@@ -19,7 +19,8 @@ use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAdd
 use detector_core::message::steward_news::{NewsVerdict, StewardNews};
 use detector_core::message::{
     Ability, ConfirmRequest, DecodeError, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, LossCount,
-    MemberNews, Message, NewsDigest, Report, RosterPart, RosterRequest, SignedNews, TcpPingAnswer,
+    MemberNews, Message, NewsDigest, PodAnswer, PodPing, PodPingResult, Report, RosterPart, RosterRequest,
+    SignedNews, TcpPingAnswer,
 };
 use detector_core::roster::{RosterRevision, RosterVersion};
 use detector_core::seal::{Header, open, seal};
@@ -469,6 +470,31 @@ fn short_messages_keep_their_bytes() {
         },
     )];
     check_message(&Message::Losses(losses), "18 01 0000000000000007 20 09 02");
+}
+
+#[test]
+fn pod_pings_keep_their_bytes() {
+    let (subject, pod) = (MemberId(7), ([10, 1, 2, 3], 80).into());
+    let ping = |control| {
+        Message::PodPing(PodPing {
+            subject,
+            pod,
+            control,
+        })
+    };
+    check_message(&ping(None), "19 0000000000000007 04 0a010203 0050 00");
+    check_message(
+        &ping(Some(([0xfd00_u16, 0, 0, 0, 0, 0, 0, 1], 443).into())),
+        "19 0000000000000007 04 0a010203 0050 06 fd000000000000000000000000000001 01bb",
+    );
+    for (answer, byte) in [
+        (PodAnswer::Nobody, "00"),
+        (PodAnswer::Pod, "01"),
+        (PodAnswer::OnlyControl, "02"),
+    ] {
+        let result = Message::PodPingResult(PodPingResult { subject, pod, answer });
+        check_message(&result, &format!("1a 0000000000000007 04 0a010203 0050 {byte}"));
+    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ mod checks;
 mod fault;
 mod gate;
 mod kubernetes;
+mod pod_ping;
 mod processes;
 mod program;
 mod refusals;
@@ -45,12 +46,14 @@ use crate::world::{ProcessEvent, World};
 
 pub use fault::{Fault, StewardFault};
 pub use gate::GateEvent;
+pub use pod_ping::PodReach;
 pub use program::{Program, ProgramEvent};
 pub use results::{Results, VerdictRecord};
 pub use setup::Setup;
 pub use steward::StewardHost;
 
 use gate::{GateAction, GatedHost};
+use pod_ping::PodPingEnd;
 use refusals::HostRefusals;
 use tcp_ping::TcpPingAnswer;
 use writer::{Attempt, CallStep, OpenCalls};
@@ -77,6 +80,7 @@ enum ScheduledAction {
         event: JudgeEvent,
     },
     TcpPingAnswer(TcpPingAnswer),
+    PodPingEnd(PodPingEnd),
     Call(Box<Attempt>, Box<CallStep>),
     Cancelled {
         steward: usize,
@@ -107,6 +111,8 @@ pub struct Cluster {
     keys: Vec<PublicKey>,
     /// The packet filter of each host.
     refusals: Vec<HostRefusals>,
+    /// The hosts that had a [`Fault::PodReach`].
+    pod_reach: BTreeMap<u32, PodReach>,
     /// The hosts of [`Setup::gated`].
     gated: BTreeMap<u32, GatedHost>,
     /// Whether the last step may have changed an object or the refusals of a host.
@@ -205,6 +211,7 @@ impl Cluster {
                 .clone()
                 .map(|host| (host, GatedHost::new(host)))
                 .collect(),
+            pod_reach: BTreeMap::new(),
             has_changed: false,
             results: Results::default(),
             setup,
@@ -358,6 +365,7 @@ impl Cluster {
                 event,
             } => self.deliver_judge_event(steward, restarts, event),
             ScheduledAction::TcpPingAnswer(answer) => self.deliver_tcp_ping_answer(answer),
+            ScheduledAction::PodPingEnd(end) => self.end_pod_ping(end),
             ScheduledAction::Call(attempt, step) => self.continue_call(attempt, *step, now),
             ScheduledAction::Cancelled {
                 steward,
@@ -399,6 +407,7 @@ impl Cluster {
                 list,
             } => self.refuse_connections(from.host, steward, sent_at, list),
             ProgramEvent::TcpPing(subject) => self.send_tcp_ping(from.host, subject),
+            ProgramEvent::PingPod(subject, to) => self.ping_pod(from.host, subject, to),
             ProgramEvent::AnnounceAlive(boot) => {
                 let host = from.host;
                 self.results.announcements.push((at, host));

@@ -13,6 +13,7 @@ mod diagnosis;
 mod drain;
 mod fate;
 mod lease;
+pub(crate) mod ping_targets;
 mod round;
 pub(crate) mod sickness;
 pub(crate) mod stops;
@@ -30,7 +31,7 @@ use crate::stores::sick::SickNode;
 use crate::taints::{self, TaintChange};
 use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::profile::DEGRADED_UNTAINT_AFTER;
+use detector_core::profile::{DEGRADED_UNTAINT_AFTER, POD_NETWORK_DOUBT};
 use detector_core::time::Instant;
 use detector_k8s::objects::{OwnTaint, Taint};
 
@@ -50,6 +51,8 @@ pub(crate) struct Evacuation {
     diagnosis: Diagnosis,
     /// The health of the node, and since when it has been so.
     health: (Health, Instant),
+    /// Whether this steward has seen the node sick.
+    was_sick: bool,
     /// The evacuated node from which this one had got pods when it turned sick.
     source: Option<MemberId>,
     /// The stop as it was recorded last, and when. None: nothing is recorded about this sickness.
@@ -126,6 +129,7 @@ impl Evacuation {
             .queue
             .cancel(task, |kind, _| taints::kinds(OWN).contains(&kind));
         if let Health::Sick(_) = health {
+            self.was_sick = true;
             let boot = self.incident(member, context).boot;
             self.id
                 .get_or_insert_with(|| IncidentId::mint(context.config.own, boot, context.now.0));
@@ -193,7 +197,14 @@ impl Evacuation {
 
     /// Removes the taint from a node that has recovered.
     fn end(&self, incident: &Incident, context: &mut Context) {
-        let due = self.health.1 + DEGRADED_UNTAINT_AFTER + SLOW_TURN * context.rank_beside(&incident.node);
+        // A steward that has started later cannot see that the pods were unreachable, as none is left to ping.
+        let is_blind = !self.was_sick && context.config.settings.evacuate.contains(&Sickness::Pods);
+        let wait = if is_blind {
+            POD_NETWORK_DOUBT
+        } else {
+            DEGRADED_UNTAINT_AFTER
+        };
+        let due = self.health.1 + wait + SLOW_TURN * context.rank_beside(&incident.node);
         let starts_pods = context.verdicts.starts_no_pod(incident.subject) == Some(false);
         // The steward on that node may be the last one that has not got the option yet.
         let is_own = incident.node == context.config.own_node && context.has_other_stewards();

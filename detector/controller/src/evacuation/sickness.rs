@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::stores::sick::Sign;
 use detector_core::identity::MemberId;
+use detector_core::judge::PodSilence;
 use detector_core::verdict::Cause;
 
 /// A cause of an evacuation. If a node has several, the first in this order counts.
@@ -23,6 +24,8 @@ pub enum Sickness {
     Network,
     /// The link loses packets.
     Link,
+    /// Other nodes cannot reach its pods.
+    Pods,
     /// The Node has a condition that the option names.
     Condition,
 }
@@ -41,13 +44,14 @@ pub(super) struct Rules {
 
 impl Sickness {
     /// The causes that the word `all` lists. A condition must be named.
-    pub const BUILT_IN: [Self; 6] = [
+    pub const BUILT_IN: [Self; 7] = [
         Self::Kubelet,
         Self::Runtime,
         Self::Kernel,
         Self::Storage,
         Self::Network,
         Self::Link,
+        Self::Pods,
     ];
 
     /// All causes.
@@ -69,6 +73,7 @@ impl Sickness {
             Self::Storage => ("storage", &[Cause::Storage], false, false),
             Self::Network => ("network", &[Cause::Network], false, true),
             Self::Link => ("link", &[], false, true),
+            Self::Pods => ("pods", &[], false, true),
             Self::Condition => ("condition", &[], false, true),
         };
         Rules {
@@ -94,6 +99,11 @@ impl Sickness {
                 return format!(
                     "its observers have lost {} of {} probes",
                     count.lost, count.probes
+                );
+            }
+            Some((Sign::Silence(PodSilence { pod, observers }), _)) => {
+                return format!(
+                    "{observers} observers cannot reach its pods, such as {pod}, although the node itself can"
                 );
             }
             None => {}

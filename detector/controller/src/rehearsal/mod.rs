@@ -149,6 +149,7 @@ impl Rehearser {
             | JudgeEvent::Held { .. }
             | JudgeEvent::Outage { .. }
             | JudgeEvent::Lossy { .. }
+            | JudgeEvent::PodsUnreachable { .. }
             | JudgeEvent::ConfirmationResult { .. }
             | JudgeEvent::GateProven { .. }
             | JudgeEvent::HealthyRounds { .. } => return,

@@ -100,6 +100,7 @@ impl Cluster {
         let slice = |pod: &Pod| EndpointSlice {
             namespace: pod.id.namespace.clone(),
             name: pod.id.name.clone(),
+            port: None,
             service: String::new(),
             endpoints: vec![
                 None,

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
+use detector_core::judge::PodSilence;
 use detector_core::message::LossCount;
 use detector_core::time::Instant;
 
@@ -20,6 +21,8 @@ const BLAME: Duration = Duration::from_hours(1);
 pub(crate) enum Sign {
     /// The observers lose probes.
     Loss(LossCount),
+    /// The observers do not reach the pods.
+    Silence(PodSilence),
     /// An operator fakes the cause.
     Drill,
 }

@@ -247,6 +247,7 @@ mod tests {
         EndpointSlice {
             namespace: "d".into(),
             name: name.into(),
+            port: None,
             service: String::new(),
             endpoints: endpoints
                 .iter()

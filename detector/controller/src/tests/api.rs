@@ -62,6 +62,7 @@ impl RemediationHarness {
         self.api.put_slice(EndpointSlice {
             namespace: "shop".into(),
             name: name.into(),
+            port: None,
             service: service.into(),
             endpoints: pods.iter().map(endpoint).collect(),
         });

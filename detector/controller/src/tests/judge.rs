@@ -125,6 +125,7 @@ impl RemediationHarness {
             | JudgeRequest::InRemediation(_)
             | JudgeRequest::Gone(_)
             | JudgeRequest::Lost(_)
+            | JudgeRequest::PodTargets(_)
             | JudgeRequest::SharedIdentity(_)
             | JudgeRequest::SendStuckPods { .. }
             | JudgeRequest::SendRefusalList { .. }

@@ -167,6 +167,7 @@ fn address_that_belongs_to_others_is_left_out() {
     harness.show(&ApiEvent::Slice(EndpointSlice {
         namespace: "shop".into(),
         name: "other".into(),
+        port: None,
         endpoints: vec![None, Some(endpoint)],
         service: String::new(),
     }));

@@ -51,6 +51,7 @@ fn add_backend(harness: &mut RemediationHarness, node: &str) {
     harness.api.put_slice(EndpointSlice {
         namespace: "tools".into(),
         name: format!("injector-{node}"),
+        port: None,
         service: "injector".into(),
         endpoints: vec![Some(Endpoint {
             node: node.into(),

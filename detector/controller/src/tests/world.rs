@@ -285,6 +285,7 @@ impl RemediationHarness {
         let slice = EndpointSlice {
             namespace: "shop".into(),
             name: format!("web-{name}"),
+            port: None,
             endpoints: endpoints.to_vec(),
             service: String::new(),
         };

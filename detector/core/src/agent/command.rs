@@ -43,6 +43,13 @@ pub enum AgentCommand {
         /// Address of its Node.
         to: IpAddr,
     },
+    /// Send a TCP ping to this pod, and call [`super::Agent::handle_pod_ping`] when it has ended.
+    PingPod {
+        /// The host whose pods are checked.
+        subject: MemberId,
+        /// Address and port of the pod.
+        to: SocketAddr,
+    },
     /// No probes arrive any more. Write to the API that this boot is alive.
     AnnounceAlive {
         /// The own boot.

@@ -64,6 +64,7 @@ impl DrillState {
             AgentCommand::Probe { .. }
             | AgentCommand::Datagram(_)
             | AgentCommand::TcpPing { .. }
+            | AgentCommand::PingPod { .. }
             | AgentCommand::AnnounceAlive { .. } => None,
             AgentCommand::Peers(_) => Some(AgentCommand::Peers(BTreeMap::new())),
             AgentCommand::Health(_)

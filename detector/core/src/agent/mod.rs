@@ -22,6 +22,7 @@ mod heartbeats;
 mod info;
 mod isolation;
 mod outage;
+mod pod_pings;
 mod roster;
 mod status;
 
@@ -50,6 +51,7 @@ use gossip::LostSubjects;
 use heartbeats::Heartbeats;
 use info::InfoSender;
 use outage::Outage;
+use pod_pings::PodPings;
 use roster::StewardHost;
 
 pub use command::{AgentCommand, AgentEvent};
@@ -71,6 +73,7 @@ pub struct Agent {
     drill: DrillState,
     gate: GateHost,
     info: InfoSender,
+    pod_pings: PodPings,
     gossip: Gossip,
     lost_subjects: LostSubjects,
     stewards: Vec<StewardHost>,
@@ -110,6 +113,7 @@ impl Agent {
             drill: DrillState::default(),
             gate: GateHost::new(own, boot, &profile),
             info: InfoSender::new(now),
+            pod_pings: PodPings::default(),
             gossip: Gossip::new(own, boot, incarnation, now),
             lost_subjects: LostSubjects::new(&profile, now),
             stewards: Vec::new(),
@@ -200,6 +204,7 @@ impl Agent {
             Message::Heartbeat(_) if steward.is_some() => {}
             Message::Stuck(pods) if steward.is_some() => self.log(AgentEvent::PodsStuck(*pods)),
             Message::Drill(drill) if steward.is_some() => self.handle_drill(*drill, now),
+            Message::PodPing(ping) if steward.is_some() => self.begin_pod_ping(*ping, now),
             Message::GateNotice(notice) if steward.is_some() => self.gate.handle_notice(*notice, now),
             // This host lives, so its own pods do too. It gets such a list in a drill and after a pause.
             Message::RefusalList(list) if steward.is_some() && list.subject == self.own => {}
@@ -411,9 +416,13 @@ impl Agent {
         }
         if self.observer.loss_counts().any(|(_, count)| count.is_lossy()) {
             let losses = Message::Losses(self.observer.loss_counts().collect());
-            for steward in self.stewards.iter().filter(|steward| steward.is_current) {
-                self.control.send(steward.id, &losses, Delivery::Once, now);
-            }
+            self.send_to_current_stewards(&losses, now);
+        }
+    }
+
+    fn send_to_current_stewards(&mut self, message: &Message, now: Instant) {
+        for steward in self.stewards.iter().filter(|steward| steward.is_current) {
+            self.control.send(steward.id, message, Delivery::Once, now);
         }
     }
 

@@ -22,7 +22,7 @@ pub(super) struct StewardHost {
     /// steward's own id. None if it may be this host. Then the messages do not prove that the own receive
     /// path works.
     pub(super) host: Option<MemberId>,
-    /// See [`StewardEntry::is_current`]. An older steward would count a [`crate::message::Message::Losses`] as malformed.
+    /// See [`StewardEntry::is_current`]. An older steward would count the messages about sick nodes as malformed.
     pub(super) is_current: bool,
 }
 

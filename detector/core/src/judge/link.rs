@@ -1,5 +1,6 @@
 //! The messages between the judge and the controller. They cross the channel between the real-time thread and tokio.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::gate::{GateNotice, NodeState};
@@ -32,6 +33,33 @@ pub enum Extent {
     UpToHalf,
     /// More than half, or this steward hears less than half. Nothing is decided.
     Most,
+}
+
+/// A pod that observers may [ping](crate::message::pod_ping).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PingTarget {
+    /// Its address and port.
+    pub pod: SocketAddr,
+    /// Ready pods of the same Service, each with its host. All these hosts differ, also from that of the pod.
+    pub controls: Vec<(MemberId, SocketAddr)>,
+}
+
+/// What the judge needs to ping the pods of one host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodTargets {
+    /// Some of its pods.
+    pub pods: Vec<PingTarget>,
+    /// Whether its Node has the taint of an evacuation.
+    pub is_evacuated: bool,
+}
+
+/// The evidence that only a host itself reaches its pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PodSilence {
+    /// The pod that was pinged last.
+    pub pod: SocketAddr,
+    /// The number of observers that get no answer.
+    pub observers: usize,
 }
 
 /// An event from the judge to the remediation.
@@ -100,6 +128,13 @@ pub enum JudgeEvent {
         /// The newest probes of its observers.
         count: LossCount,
     },
+    /// Other hosts do not reach the pods of a member. This event is repeated like [`Self::Lossy`].
+    PodsUnreachable {
+        /// The member.
+        subject: MemberId,
+        /// The evidence.
+        silence: PodSilence,
+    },
     /// The answer to [`JudgeRequest::Confirm`].
     ConfirmationResult {
         /// The member.
@@ -158,6 +193,8 @@ pub enum JudgeRequest {
     /// The members whose hosts cannot be told from others. Their silence proves nothing, so no new `Dead` or `Deaf` is
     /// possible. They are `Degraded` instead.
     SharedIdentity(Vec<MemberId>),
+    /// The pods to ping on each of these members. Without this request, no pod is pinged.
+    PodTargets(Vec<(MemberId, PodTargets)>),
     /// Tell an agent how many of its pods should be gone but are not. The judge only forwards this message.
     SendStuckPods {
         /// The member whose agent gets the message.

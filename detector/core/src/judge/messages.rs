@@ -40,6 +40,9 @@ impl Judge {
         let is_new_agent = peer.incarnation != incarnation;
         peer.note_message(incarnation, sealed, now);
         subject.health.note_message(is_new_agent, now);
+        if is_new_agent && let Some(network) = self.pod_pings.hosts.get_mut(&from) {
+            network.handle_new_agent();
+        }
         subject.key_heard_at.get_or_insert(now);
         if let Message::Pong(number) = message
             && peer.handle_pong(*number, sealed, now)
@@ -62,12 +65,14 @@ impl Judge {
             Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, now),
             Message::Goodbye(goodbye) => self.handle_goodbye(from, stamp, *goodbye),
             Message::Losses(counts) => self.handle_losses(from, counts, now),
+            Message::PodPingResult(result) => self.handle_pod_ping_result(from, *result, now),
             // The steward itself keeps votes, and what operators want to know.
             Message::Pong(_) | Message::AgentInfo(_) | Message::Vote(_) | Message::GateStatus(_) => {}
             // These messages are for agents only.
             Message::Confirm(_)
             | Message::Ping(_)
             | Message::Stuck(_)
+            | Message::PodPing(_)
             | Message::RefusalList(_)
             | Message::Drill(_)
             | Message::Ballot(_)
@@ -346,6 +351,7 @@ impl Judge {
                     }
                 }
             }
+            JudgeRequest::PodTargets(targets) => self.set_pod_targets(targets, now),
             JudgeRequest::SendStuckPods { subject, pods } => self.commands.push_back(Command::Send {
                 to: *subject,
                 message: Message::Stuck(*pods),

@@ -41,6 +41,8 @@ mod link;
 mod lossy;
 mod messages;
 mod peer;
+mod pod_network;
+mod pod_pings;
 mod records;
 mod recovery;
 mod silences;
@@ -62,8 +64,9 @@ use crate::verdict::Hold;
 
 use dead::Requester;
 pub(crate) use health::reported_causes;
-pub use link::{Extent, JudgeEvent, JudgeRequest, ObserverReport};
+pub use link::{Extent, JudgeEvent, JudgeRequest, ObserverReport, PingTarget, PodSilence, PodTargets};
 use peer::Peer;
+use pod_pings::PodPings;
 use records::ObserverRecord;
 pub(crate) use silences::LongestSilences;
 pub use silences::Silence;
@@ -130,6 +133,7 @@ pub struct Judge {
     rounds: u64,
     /// The silences that have ended since [`Judge::take_silences`].
     silences: LongestSilences<Silence>,
+    pod_pings: PodPings,
     commands: VecDeque<Command>,
     counters: JudgeCounters,
 }
@@ -159,6 +163,7 @@ impl Judge {
             pings: 0,
             rounds: 0,
             silences: LongestSilences::new(),
+            pod_pings: PodPings::new(),
             commands: VecDeque::new(),
             counters: JudgeCounters::default(),
         }
@@ -207,7 +212,7 @@ impl Judge {
         }
     }
 
-    /// Does the work that is due: a tick, a sweep, or both.
+    /// Does the work that is due: a tick, a sweep, and pings to pods.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.check_tick(now);
         if self.tick_at <= now {
@@ -228,12 +233,13 @@ impl Judge {
             self.sweep_at = now + SWEEP;
             self.sweep(now);
         }
+        self.ping_pods(now);
     }
 
     /// When the next call of [`Judge::handle_timeout`] is due.
     #[must_use]
     pub fn poll_timeout(&self) -> Instant {
-        self.tick_at.min(self.sweep_at)
+        self.tick_at.min(self.sweep_at).min(self.pod_pings.due_at)
     }
 
     /// Returns the next command, in order.

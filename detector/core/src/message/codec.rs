@@ -17,6 +17,7 @@ use crate::time::nanos;
 
 mod gate;
 mod news;
+mod pod_ping;
 mod reader;
 pub(super) mod steward_news;
 
@@ -46,6 +47,8 @@ const VOTE: u8 = 21;
 const GATE_NOTICE: u8 = 22;
 const GATE_STATUS: u8 = 23;
 const LOSSES: u8 = 24;
+const POD_PING: u8 = 25;
+const POD_PING_RESULT: u8 = 26;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -123,6 +126,8 @@ impl Message {
             Self::GateNotice(_) => (GATE_NOTICE, MemberId(0), 0),
             Self::GateStatus(_) => (GATE_STATUS, MemberId(0), 0),
             Self::Losses(_) => (LOSSES, MemberId(0), 0),
+            Self::PodPing(ping) => (POD_PING, ping.subject, 0),
+            Self::PodPingResult(result) => (POD_PING_RESULT, result.subject, 0),
         };
         MessageTopic { kind, subject, nonce }
     }
@@ -211,6 +216,8 @@ impl Message {
             Self::GateNotice(notice) => gate::encode_notice(notice, out),
             Self::GateStatus(status) => gate::encode_status(status, out),
             Self::Losses(counts) => encode_losses(counts, out),
+            Self::PodPing(ping) => pod_ping::encode_ping(ping, out),
+            Self::PodPingResult(result) => pod_ping::encode_result(result, out),
         }
     }
 
@@ -284,6 +291,8 @@ impl Message {
             GATE_NOTICE => Self::GateNotice(gate::decode_notice(&mut reader)?),
             GATE_STATUS => Self::GateStatus(gate::decode_status(&mut reader)?),
             LOSSES => Self::Losses(reader.list(MAX_LINKS, decode_loss_count)?),
+            POD_PING => Self::PodPing(pod_ping::decode_ping(&mut reader)?),
+            POD_PING_RESULT => Self::PodPingResult(pod_ping::decode_result(&mut reader)?),
             _ => return Err(DecodeError::Type),
         };
         reader.end()?;

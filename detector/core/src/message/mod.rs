@@ -10,12 +10,14 @@ use crate::identity::{BootId, IncidentId, MemberId};
 
 mod codec;
 pub mod news;
+pub mod pod_ping;
 pub mod refusal_list;
 pub mod roster_copy;
 pub mod steward_news;
 
 pub use codec::{DecodeError, MessageTopic};
 pub use news::{MemberNews, NewsDigest};
+pub use pod_ping::{PodAnswer, PodPing, PodPingResult};
 pub use refusal_list::RefusalList;
 pub use roster_copy::{RosterPart, RosterRequest};
 pub use steward_news::SignedNews;
@@ -95,6 +97,10 @@ pub enum Message {
     /// Observer → stewards, each second while one of its links [is lossy](LossCount::is_lossy): the counts of all its subjects.
     /// No verdict depends on them.
     Losses(Vec<(MemberId, LossCount)>),
+    /// Steward → observer, or the subject itself: a request to ping a pod.
+    PodPing(PodPing),
+    /// That agent → stewards: what came of it.
+    PodPingResult(PodPingResult),
 }
 
 /// A sign that the sender runs, with its state.

@@ -718,6 +718,8 @@ pub struct EndpointSlice {
     pub name: String,
     /// Name of its Service.
     pub service: String,
+    /// The first port of its endpoints.
+    pub port: Option<u16>,
     /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
     pub endpoints: Vec<Option<Endpoint>>,
 }

@@ -110,14 +110,19 @@ impl SliceView {
                 .get(SERVICE_NAME)
                 .cloned()
                 .unwrap_or_default(),
+            port: self.port(),
             endpoints: self.endpoints.iter().flatten().map(endpoint).collect(),
         }
+    }
+
+    fn port(&self) -> Option<u16> {
+        self.ports.iter().flatten().find_map(|port| port.port)
     }
 
     /// All addresses, each with the first port. This is for the EndpointSlice of the API servers.
     #[must_use]
     pub fn sockets(&self) -> Vec<(IpAddr, u16)> {
-        let port = self.ports.iter().flatten().find_map(|port| port.port);
+        let port = self.port();
         let addresses = self
             .endpoints
             .iter()
@@ -168,6 +173,7 @@ mod tests {
                 endpoint("fd00::3", None, true)
             ]
         );
+        assert_eq!(slice.slice().port, Some(6443));
         assert_eq!(slice.sockets().len(), 3);
         assert_eq!(slice.sockets()[0], (IpAddr::from([10, 0, 0, 1]), 6443));
     }

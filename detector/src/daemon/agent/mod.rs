@@ -165,7 +165,9 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
             identity: (own, boot),
             receive_path,
             socket,
-            tcp_pinger: TcpPinger::new(config.kubelet_port),
+            kubelet_port: config.kubelet_port,
+            kubelet_pinger: TcpPinger::default(),
+            pod_pinger: TcpPinger::default(),
             inbox,
             outbox,
         };

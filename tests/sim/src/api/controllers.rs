@@ -183,6 +183,7 @@ impl Api {
             name: set.to_owned(),
             endpoints,
             service: set.to_owned(),
+            port: Some(80),
         });
     }
 }

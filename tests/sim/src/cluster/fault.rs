@@ -7,7 +7,7 @@ use detector_common::packet::health;
 use detector_controller::double::ApiFault;
 use detector_core::message::GoodbyeReason;
 
-use super::{Cluster, MS, Program, ScheduledAction};
+use super::{Cluster, MS, PodReach, Program, ScheduledAction};
 use crate::members;
 use crate::network::{Bursts, ProcessId, Rule};
 use crate::wake_delays::WakeDelays;
@@ -43,6 +43,8 @@ pub enum Fault {
     /// The network loses packets from this host with the first probability, and packets to it with the
     /// second.
     HostLoss(u32, f64, f64),
+    /// From now on, these hosts reach the pods of the host.
+    PodReach(u32, PodReach),
     /// The uplink of the host fails in bursts. None ends them.
     Bursts(u32, Option<Bursts>),
     /// The uplink of the host is cut (true) or repaired. This concerns the mesh and the API.
@@ -152,6 +154,7 @@ impl Cluster {
                 self.world.network.set_host_loss(host, outgoing, incoming);
                 self.update_kubelets();
             }
+            Fault::PodReach(host, reach) => _ = self.pod_reach.insert(host, reach),
             Fault::Bursts(host, bursts) => self.world.network.set_bursts(host, bursts, now),
             Fault::CutUplink(host, is_cut) => {
                 self.world.network.set_uplink_cut(host, is_cut);

@@ -18,6 +18,8 @@ pub enum ProgramEvent {
     JudgeEvent(JudgeEvent),
     /// An agent sends a TCP ping to the kubelet of a silent subject.
     TcpPing(MemberId),
+    /// An agent pings a pod, to check the pods of this subject.
+    PingPod(MemberId, SocketAddr),
     /// An agent that gets no probes tells the API server that its host is alive.
     AnnounceAlive(BootId),
     /// An agent gets the addresses of dead pods.
@@ -81,6 +83,9 @@ impl Process for Program {
                     AgentCommand::Health(bits) => kernel.local_node.health.set(u64::from(bits)),
                     AgentCommand::TcpPing { subject, .. } => {
                         return Some(Output::Event(ProgramEvent::TcpPing(subject)));
+                    }
+                    AgentCommand::PingPod { subject, to } => {
+                        return Some(Output::Event(ProgramEvent::PingPod(subject, to)));
                     }
                     AgentCommand::AnnounceAlive { boot } => {
                         return Some(Output::Event(ProgramEvent::AnnounceAlive(boot)));

@@ -44,6 +44,8 @@ pub struct Results {
     pub incident_records: Vec<(u64, usize, IncidentRecord)>,
     /// The resource of each try that had to wait for the request limit of its steward.
     pub held_tries: Vec<Resource>,
+    /// The host of the pod, for each ping to a pod.
+    pub pod_pings: Vec<u32>,
     /// The alarms of the remediation.
     pub alarms: Vec<String>,
     /// What happened to the gates: time, host and event.

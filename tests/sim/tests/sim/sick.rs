@@ -1,7 +1,8 @@
-//! The option `evacuate` with links that lose packets. Only a host whose own link is bad loses its pods.
+//! The option `evacuate` with links that lose packets, and with pods that cannot be reached. Only the host that is at fault loses
+//! its pods.
 
 use detector_k8s::objects::OwnTaint;
-use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
+use detector_sim::cluster::{Cluster, Fault, MS, PodReach, SECOND, Setup};
 use detector_sim::scenario::{SETTLED, settled};
 use detector_sim::seeds;
 
@@ -81,4 +82,81 @@ fn pause_and_burst_of_loss_evacuate_nobody() {
         cluster.at(SETTLED + 2 * SECOND, Fault::HostLoss(VICTIM + 1, 0.0, 0.0));
         assert_none_evacuated(&mut cluster, 15);
     });
+}
+
+/// A cluster in which each observer has reached the pods of each host.
+fn pinged_cluster(seed: u64, nodes: u32, loss: f64) -> Cluster {
+    let mut cluster = cluster(seed, nodes, loss);
+    cluster.run(SETTLED + 12 * SECOND);
+    cluster
+}
+
+fn set_reach(cluster: &mut Cluster, after: u64, host: u32, reach: PodReach) {
+    cluster.at(cluster.world().now() + after, Fault::PodReach(host, reach));
+}
+
+#[test]
+fn host_that_alone_reaches_its_pods_is_evacuated_until_its_agent_restarts() {
+    for nodes in [4, 9] {
+        seeds::each(2, |seed| {
+            let mut cluster = pinged_cluster(seed, nodes, 0.0);
+            set_reach(&mut cluster, 0, VICTIM, PodReach::OwnHost);
+            let tainted = time_until(&mut cluster, 6, |cluster| evacuated(cluster) == ["n3"]);
+            assert!(tainted > Some(4_000), "{nodes} nodes: {tainted:?}");
+            let is_empty = |cluster: &Cluster| cluster.api().pods_of_node("n3").is_empty();
+            assert!(time_until(&mut cluster, 40, is_empty).is_some());
+            // No pod is left to ping, and a new steward has not seen the fault.
+            let now = cluster.world().now();
+            cluster.at(now, Fault::KillSteward(0));
+            cluster.at(now + SECOND, Fault::StartSteward(0));
+            assert_eq!(
+                time_until(&mut cluster, 25, |cluster| evacuated(cluster) != ["n3"]),
+                None
+            );
+            let now = cluster.world().now();
+            cluster.at(now, Fault::KillAgent(VICTIM));
+            cluster.at(now + SECOND, Fault::StartAgent(VICTIM));
+            assert!(time_until(&mut cluster, 25, |cluster| evacuated(cluster).is_empty()).is_some());
+        });
+    }
+}
+
+#[test]
+fn new_policy_and_overloaded_pods_evacuate_nobody() {
+    seeds::each(2, |seed| {
+        let mut cluster = pinged_cluster(seed, 5, 0.02);
+        set_reach(&mut cluster, 0, VICTIM, PodReach::Nobody);
+        assert_none_evacuated(&mut cluster, 15);
+        // The policy reaches the other hosts 3 s after the first.
+        let mut cluster = pinged_cluster(seed, 5, 0.02);
+        for host in 0..5 {
+            let after = if host == VICTIM { 0 } else { 3 * SECOND };
+            set_reach(&mut cluster, after, host, PodReach::OwnHost);
+        }
+        assert_none_evacuated(&mut cluster, 15);
+    });
+}
+
+#[test]
+fn each_host_gets_one_ping_a_second_and_only_with_the_option() {
+    let pings_in_ten_seconds = |cluster: &mut Cluster| {
+        let before = cluster.results().pod_pings.len();
+        cluster.run(cluster.world().now() + 10 * SECOND);
+        let pings = cluster.results().pod_pings.iter().skip(before);
+        Vec::from_iter((0..9).map(|host| pings.clone().filter(|to| **to == host).count()))
+    };
+    let mut cluster = pinged_cluster(1, 9, 0.0);
+    assert_eq!(pings_in_ten_seconds(&mut cluster), [10; 9]);
+    cluster.at(cluster.world().now(), Fault::KillSteward(0));
+    cluster.run(cluster.world().now() + 5 * SECOND);
+    assert_eq!(
+        pings_in_ten_seconds(&mut cluster),
+        [10; 9],
+        "two stewards share them"
+    );
+    let setup = Setup {
+        replicas: Some(18),
+        ..Setup::new(1, 9)
+    };
+    assert_eq!(pings_in_ten_seconds(&mut settled(setup, 0.0)), [0; 9]);
 }

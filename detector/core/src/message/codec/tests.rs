@@ -17,8 +17,8 @@ use crate::message::roster_copy::{MAX_PART, RosterPart, RosterRequest};
 use crate::message::steward_news::{MAX_TEXT, SignedNews};
 use crate::message::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
-    LossCount, MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, Report,
-    TcpPingAnswer,
+    LossCount, MAX_HEARD_SUBJECTS, MAX_LINKS, MAX_LOSSES, MemberNews, Message, NewsDigest, PodAnswer,
+    PodPing, PodPingResult, Report, TcpPingAnswer,
 };
 use crate::mode::Mode;
 
@@ -170,6 +170,23 @@ fn losses() -> impl Strategy<Value = Message> {
     vec((member(), count), 0..=MAX_LINKS).prop_map(Message::Losses)
 }
 
+fn pod_ping() -> impl Strategy<Value = Message> {
+    let address = || any::<(std::net::IpAddr, u16)>().prop_map(std::net::SocketAddr::from);
+    let answer = select(vec![PodAnswer::Nobody, PodAnswer::Pod, PodAnswer::OnlyControl]);
+    prop_oneof![
+        (member(), address(), proptest::option::of(address())).prop_map(|(subject, pod, control)| {
+            Message::PodPing(PodPing {
+                subject,
+                pod,
+                control,
+            })
+        }),
+        (member(), address(), answer).prop_map(|(subject, pod, answer)| Message::PodPingResult(
+            PodPingResult { subject, pod, answer }
+        )),
+    ]
+}
+
 fn member_news() -> impl Strategy<Value = MemberNews> {
     let time = || any::<u32>().prop_map(|ms| Duration::from_millis(ms.into()));
     let lost = (member(), time()).prop_map(|(subject, silence)| LostSubject { subject, silence });
@@ -261,6 +278,7 @@ fn message() -> impl Strategy<Value = Message> {
         refusal_list(),
         agent_info(),
         losses(),
+        pod_ping(),
         news(),
         news_digest(),
         steward_news(),
