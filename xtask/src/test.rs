@@ -50,12 +50,18 @@ const ALL_GUESTS: [&[&str]; 5] = [
         "--scene=mesh",
         "--scene=softirq",
     ],
-    &["--kernel=6.1", "--scene=cluster"],
+    &["--kernel=6.1", "--scene=cluster", "--scene=sick"],
     &["--kernel=6.12", "--scene=gate"],
 ];
 
 /// These scenes run several agents and stewards. On emulated processors, the unoptimised detector is too slow for them.
-const OPTIMISED_SCENES: [&str; 4] = ["--scene=key", "--scene=mesh", "--scene=cluster", "--scene=gate"];
+const OPTIMISED_SCENES: [&str; 5] = [
+    "--scene=key",
+    "--scene=mesh",
+    "--scene=cluster",
+    "--scene=sick",
+    "--scene=gate",
+];
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -152,7 +158,8 @@ impl<'a> Tests<'a> {
         let has_labs = !self.options.no_labs && !self.options.vm;
         let guests = &self.options.guests;
         // Guests run the compiled control plane, as it is one static program.
-        let needs_compiled = self.options.all || guests.has_cluster() || guests.has_gate();
+        let needs_compiled =
+            self.options.all || guests.has_cluster() || guests.has_sick_node() || guests.has_gate();
         let has_clusters = has_labs || (needs_compiled && !self.options.no_labs);
         let (built, control_plane) = std::thread::scope(|scope| {
             let build_programs = || {

@@ -18,8 +18,9 @@ pub struct Options {
     pub name: String,
     /// Real nodes: kubelet, containerd, kube-proxy, agent; 0 to 30.
     pub real: u8,
-    /// Whether the caller boots the real nodes, as guests with kernels of their own. The lab writes only their files.
-    pub guests: bool,
+    /// The number of real nodes that the caller boots, as guests with kernels of their own. They are the last ones, and the lab
+    /// writes only their files.
+    pub guests: u8,
     /// Hollow nodes: kubelets without containers, which only fill the API; 0 to 500.
     pub hollow: u16,
     /// Number of API servers: 1 or 2. The second one runs on the last real node and dies with it. Both have
@@ -137,7 +138,7 @@ impl Options {
         Self {
             name: name.to_owned(),
             real: 3,
-            guests: false,
+            guests: 0,
             hollow: 0,
             api_servers: 1,
             stacked: false,
@@ -199,7 +200,7 @@ impl Options {
         if !(1..=2).contains(&self.api_servers) {
             bail!("--api-servers {}: 1 or 2 are allowed", self.api_servers);
         }
-        if self.api_servers == 2 && self.guests {
+        if self.api_servers == 2 && self.guests > 0 {
             bail!("--api-servers 2: a lab with guests can have only one");
         }
         if self.api_servers == 2 && self.real == 0 {
@@ -211,11 +212,11 @@ impl Options {
                 self.real
             );
         }
-        if self.stacked && (self.guests || self.api_servers == 2) {
+        if self.stacked && (self.guests > 0 || self.api_servers == 2) {
             bail!("--stacked: it has three API servers, and allows neither --api-servers 2 nor guests");
         }
         if let Some(version) = &self.kubernetes {
-            if self.hollow > 0 || self.guests {
+            if self.hollow > 0 || self.guests > 0 {
                 bail!("--kubernetes {version}: hollow nodes and guests need the compiled control plane");
             }
             if self.proxy.mode == ProxyMode::Nftables && !self.has_nftables() {
@@ -257,6 +258,11 @@ impl Options {
     /// Whether this node runs a stacked control plane.
     pub(crate) fn is_stacked(&self, host: Host) -> bool {
         self.stacked_nodes().any(|node| node == host)
+    }
+
+    /// The number of real nodes that are no guests.
+    pub(crate) const fn booted_by_lab(&self) -> u8 {
+        self.real.saturating_sub(self.guests)
     }
 }
 

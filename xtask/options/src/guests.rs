@@ -25,6 +25,12 @@ impl GuestOptions {
         self.names("cluster", CLUSTER_KERNEL)
     }
 
+    /// The same for the guest that turns sick.
+    #[must_use]
+    pub fn has_sick_node(&self) -> bool {
+        self.names("sick", CLUSTER_KERNEL)
+    }
+
     /// The same for the guest with a gate, which joins a lab.
     #[must_use]
     pub fn has_gate(&self) -> bool {

@@ -30,7 +30,9 @@ pub const CLUSTER_KERNEL: &str = "6.1";
 pub const GATE_KERNEL: &str = "6.12";
 
 /// Names of the groups of checks in guests.
-pub const SCENES: [&str; 7] = ["echo", "lockdown", "key", "mesh", "softirq", "cluster", "gate"];
+pub const SCENES: [&str; 8] = [
+    "echo", "lockdown", "key", "mesh", "softirq", "cluster", "sick", "gate",
+];
 
 /// Parser for the values of the detector's `--profile`: a name, or a window.
 pub const PROFILES: fn(&str) -> Result<String, String> = profile;

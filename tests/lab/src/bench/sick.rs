@@ -42,7 +42,7 @@ struct Sample {
     false_verdicts: usize,
 }
 
-/// Measures each fault this often, and with Kubernetes alone once if it makes requests fail. After a failure, it reports the
+/// Measures each fault this often, and once with Kubernetes alone. After a failure, it reports the
 /// results until then.
 pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> Result<ExitCode> {
     let mut report = Report::new(
@@ -66,7 +66,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
         }
         if !wanted.skip_stock {
             lab.reconfigure(&DetectorOptions::new(detector, &wanted.profile, "observe"))?;
-            for sickness in [Sickness::Link, Sickness::Frozen] {
+            for sickness in Sickness::ALL {
                 series(&lab, "sick/stock", sickness, 1, &mut report)?;
             }
         }
@@ -104,6 +104,7 @@ fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {
     sickness.prepare(lab, VICTIM)?;
     crowd_nginx(lab, VICTIM, 2, LIMIT)?;
     await_alive(lab, LIMIT)?;
+    sickness.settle();
     let client = client_beside(lab, VICTIM)?;
     std::thread::sleep(phase(number));
     let began = Moment::now();

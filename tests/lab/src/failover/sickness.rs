@@ -1,14 +1,19 @@
 //! Real faults that make a node of the lab sick, and leave it alive.
 
-use std::io::Read as _;
-use std::process::{Command, Stdio};
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_controller::incident::Step;
 use rustix::process::{Signal, kill_process};
 
 use crate::client::Client;
 use crate::lab::Lab;
+use crate::moment::Moment;
+use crate::pods::incidents;
+use crate::topology::HUB;
 use crate::workload::nginx_targets;
 use crate::{process, processes};
 
@@ -35,15 +40,37 @@ const HANG_DISK: &str = "fsfreeze --freeze /var/lib/below
 dd if=/dev/zero of=/var/lib/docker/file bs=4k count=1 conv=fsync status=none &
 echo; cat; fsfreeze --unfreeze /var/lib/below; wait";
 
+/// No process of the node can start until standard input ends. Before Linux 6.14, this limit belongs to the whole machine. So the
+/// script first makes a harmless change, and waits until the caller has seen that it stays in the node.
+const EXHAUST_PIDS: &str = "limit=/proc/sys/kernel/pid_max; old=$(cat $limit); trap 'echo $old >$limit' EXIT
+echo $((old - 1)) >$limit; echo; read -r go; echo 301 >$limit; echo; read -r end || :";
+
+const PID_MAX: &str = "/proc/sys/kernel/pid_max";
+
+/// Gives the node a second interface with its default route. The routes to the other nodes stay.
+const ADD_UPLINK: &str = "ip link add uplink up type veth peer name switch; ip link set switch up
+ip route replace default dev uplink";
+
+/// Stewards and agents notice a new pod or interface within this time.
+const NOTICED: Duration = Duration::from_secs(3);
+
 /// A fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sickness {
     /// The network loses 30 % of the packets that the node sends.
     Link,
+    /// It forwards no packets to its pods.
+    Pods,
     /// All its processes stop.
     Frozen,
     /// Its kubelet stops.
     Kubelet,
+    /// Its container runtime ends, and cannot start again.
+    Runtime,
+    /// It has no room for new processes.
+    NoPids,
+    /// The interface of its default route is down.
+    Interface,
     /// An error makes one of its file systems read-only.
     ReadOnly,
     /// One of its disks stops answering.
@@ -54,7 +81,11 @@ pub enum Sickness {
 
 impl Sickness {
     /// All faults.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 10] = [
+        Self::Pods,
+        Self::Runtime,
+        Self::NoPids,
+        Self::Interface,
         Self::Link,
         Self::Frozen,
         Self::Kubelet,
@@ -68,6 +99,10 @@ impl Sickness {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Link => "link",
+            Self::Pods => "pods",
+            Self::Runtime => "runtime",
+            Self::NoPids => "no_pids",
+            Self::Interface => "interface",
             Self::Frozen => "frozen",
             Self::Kubelet => "kubelet",
             Self::ReadOnly => "read_only",
@@ -76,18 +111,25 @@ impl Sickness {
         }
     }
 
-    /// Gives the node the disk that this fault needs, and restarts its agent, which then finds it.
+    /// Gives the node the disk or the interface that this fault needs, and lets its agent find it.
     ///
     /// # Errors
     /// Fails if the machine has no loop devices.
     pub fn prepare(self, lab: &Lab, node: &str) -> Result<()> {
-        if matches!(self, Self::ReadOnly | Self::HungDisk) {
-            run(lab, node, ADD_DISK)?;
-            let on_node = format!("--field-selector=spec.nodeName={node}");
-            let agents = "--selector=app.kubernetes.io/component=agent";
-            lab.kubectl(&["delete", "pods", "--all-namespaces", agents, &on_node])?;
+        match self {
+            Self::ReadOnly | Self::HungDisk => {
+                run(lab, node, ADD_DISK).and_then(|()| restart_agent(lab, node))
+            }
+            Self::Interface => run(lab, node, ADD_UPLINK),
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    /// Waits until the node has been seen healthy, as far as this fault needs that.
+    pub fn settle(self) {
+        if matches!(self, Self::Pods | Self::Interface) {
+            std::thread::sleep(NOTICED);
+        }
     }
 
     /// Runs an action while the node has this fault.
@@ -95,21 +137,38 @@ impl Sickness {
     /// # Errors
     /// Fails if the action fails, or if the fault cannot be caused or ended.
     pub fn during<T>(self, lab: &Lab, node: &str, action: impl FnOnce() -> Result<T>) -> Result<T> {
-        if self != Self::HungDisk {
-            self.set(lab, node, true)?;
-            let result = action();
-            return self.set(lab, node, false).and(result);
-        }
-        let mut command = script(lab, node, &[], HANG_DISK)?;
+        let mut command = match self {
+            Self::Runtime => return without_program(lab, node, "containerd", action),
+            Self::HungDisk => script(lab, node, &[], HANG_DISK)?,
+            Self::NoPids => script(lab, node, &["--pid"], EXHAUST_PIDS)?,
+            _ => {
+                self.set(lab, node, true)?;
+                let result = action();
+                return self.set(lab, node, false).and(result);
+            }
+        };
+        let machine_limit = fs::read(PID_MAX)?;
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let mut output = shell.stdout.take().context("no output")?;
-        let result = output
-            .read_exact(&mut [0])
-            .context("freezing")
-            .and_then(|()| action());
+        let begin = |shell: &mut Child| {
+            let (input, output) = shell
+                .stdin
+                .as_mut()
+                .zip(shell.stdout.as_mut())
+                .context("no pipes")?;
+            output.read_exact(&mut [0])?;
+            if self == Self::NoPids {
+                ensure!(fs::read(PID_MAX)? == machine_limit, "this fault needs Linux 6.14");
+                input.write_all(b"\n")?;
+                output.read_exact(&mut [0])?;
+            }
+            Ok(())
+        };
+        let result = begin(&mut shell).and_then(|()| action());
         // This closes its standard input first.
-        ensure!(shell.wait()?.success(), "the disk of {node} still hangs");
-        self.set(lab, node, false).and(result)
+        let ended = shell.wait()?;
+        let result = result?;
+        ensure!(ended.success(), "{node} still has the fault {}", self.name());
+        self.set(lab, node, false).map(|()| result)
     }
 
     fn set(self, lab: &Lab, node: &str, is_on: bool) -> Result<()> {
@@ -121,6 +180,17 @@ impl Sickness {
                 lab.hub()?.exec(&["nft", &table]).map(drop)
             }
             (Self::Link, false) => lab.hub()?.exec(&["nft", "delete table bridge sick"]).map(drop),
+            (Self::Pods, true) => run(lab, node, "echo 0 >/proc/sys/net/ipv4/ip_forward"),
+            // The node has no pod left that could show the repair.
+            (Self::Pods, false) => run(lab, node, "echo 1 >/proc/sys/net/ipv4/ip_forward")
+                .and_then(|()| restart_agent(lab, node)),
+            (Self::Runtime | Self::NoPids, _) => Ok(()),
+            (Self::Interface, true) => run(lab, node, "ip link set uplink down"),
+            (Self::Interface, false) => run(
+                lab,
+                node,
+                &format!("ip link del uplink; ip route add default via {HUB}"),
+            ),
             (Self::Frozen, true) => lab.pause(node).map(drop),
             (Self::Frozen, false) => lab.resume(node).map(drop),
             (Self::Kubelet, _) => {
@@ -149,6 +219,32 @@ impl Sickness {
     }
 }
 
+fn restart_agent(lab: &Lab, node: &str) -> Result<()> {
+    let on_node = format!("--field-selector=spec.nodeName={node}");
+    let agents = "--selector=app.kubernetes.io/component=agent";
+    lab.kubectl(&["delete", "pods", "--all-namespaces", agents, &on_node])
+        .map(drop)
+}
+
+/// Ends a service of the node, and runs an action. Its file is covered meanwhile, so that init cannot start it again.
+///
+/// # Errors
+/// Fails if the program does not run, or if the action fails.
+pub fn without_program<T>(
+    lab: &Lab,
+    node: &str,
+    program: &str,
+    action: impl FnOnce() -> Result<T>,
+) -> Result<T> {
+    let process = processes::find_child(init(lab, node)?, program)?;
+    let process = process.with_context(|| format!("{node} runs no {program}"))?;
+    let file = fs::read_link(format!("/proc/{}/exe", process.as_raw_pid()))?;
+    run(lab, node, &format!("mount --bind /dev/null {}", file.display()))?;
+    kill_process(process, Signal::TERM)?;
+    let result = action();
+    run(lab, node, &format!("umount {}", file.display())).and(result)
+}
+
 fn init(lab: &Lab, node: &str) -> Result<u32> {
     let host = lab.state()?.hosts.into_iter().find(|host| host.name == node);
     Ok(host.with_context(|| format!("no host {node}"))?.init)
@@ -162,8 +258,12 @@ fn script(lab: &Lab, node: &str, more: &[&str], text: &str) -> Result<Command> {
     Ok(command)
 }
 
-fn run(lab: &Lab, node: &str, text: &str) -> Result<()> {
-    process::output(&mut script(lab, node, &["--pid"], text)?, SCRIPT_LIMIT).map(drop)
+/// Runs a script on the node.
+///
+/// # Errors
+/// Fails if the script fails.
+pub fn run(lab: &Lab, node: &str, text: &str) -> Result<()> {
+    process::output(&mut script(lab, node, &["--pid", "--net"], text)?, SCRIPT_LIMIT).map(drop)
 }
 
 /// The nodes of the pods with this prefix that are Ready and not terminating.
@@ -174,6 +274,19 @@ pub fn serving(lab: &Lab, prefix: &str) -> Result<Vec<String>> {
     let pods = lab.with_cluster(|cluster| cluster.pods("default"))?.into_iter();
     let serving = pods.filter(|pod| pod.name.starts_with(prefix) && pod.ready && !pod.leaving);
     Ok(serving.filter_map(|pod| pod.node).collect())
+}
+
+/// The cause and the evidence of each sickness that a steward has recorded since this moment.
+///
+/// # Errors
+/// Fails if a record is invalid.
+pub fn diagnoses(lab: &Lab, since: Moment) -> Result<Vec<(&'static str, String)>> {
+    let records = incidents(lab, &lab.state()?, since)?.into_iter();
+    let sick = records.filter_map(|record| match record.step {
+        Step::Sick { cause, evidence, .. } => Some((cause.name(), format!("{}: {evidence}", record.node))),
+        _ => None,
+    });
+    Ok(sick.collect())
 }
 
 /// A client that sends its requests to all other nodes.

@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::Mesh;
 use super::host::join_cgroup;
 use crate::cpu_group::{CpuGroup, DEFAULT_SHARES, LARGE_SHARES, MIN_SHARES};
+use crate::lab::Lab;
 use crate::netns::Namespace;
 use crate::process::{self, Running};
 
@@ -100,6 +101,18 @@ impl Load {
         Ok(Self {
             flood: Some(Flood::start(hub, FOREIGN)?),
             ..Self::loops()?
+        })
+    }
+
+    /// Prepares the load [`Kind::Busy`] for a node of a lab. While it is on, the pods of that node have the smallest share of the
+    /// CPUs, as the agents of [`Kind::Starved`] do.
+    ///
+    /// # Errors
+    /// Fails if the processes cannot be started.
+    pub fn starving(lab: &Lab, node: &str) -> Result<Self> {
+        Ok(Self {
+            starved: Some(CpuGroup::named(lab.layout(), node)).filter(CpuGroup::exists),
+            ..Self::busy(&lab.hub()?)?
         })
     }
 

@@ -36,8 +36,8 @@ impl Supervisor {
         progress.stage("certificates", |_| self.credentials())?;
         progress.stage("API server ready", |_| self.api_server())?;
         progress.stage("controllers started", |_| self.controllers())?;
-        let count = self.options().real;
-        if !self.options().guests {
+        let count = self.options().booted_by_lab();
+        if count > 0 {
             progress.stage(&format!("{count} real nodes Ready"), |_| self.await_nodes(false))?;
         }
         self.label_control_plane()?;
@@ -47,7 +47,7 @@ impl Supervisor {
             progress.stage(&format!("{count} hollow nodes Ready"), |_| self.hollow_nodes())?;
         }
         if self.options().detector.is_some() {
-            let stage = if self.options().guests {
+            let stage = if count == 0 {
                 "agents and stewards installed"
             } else {
                 "agents and stewards run as pods"
@@ -192,7 +192,7 @@ impl Supervisor {
                 &host.address().to_string(),
             ])?;
             self.write_services(host)?;
-            if self.options().guests {
+            if host.0 > self.options().booted_by_lab() {
                 machine::write_spec(&self.layout, &self.setup.images, host, None)?;
             } else {
                 let machine = self.boot(host)?;
@@ -203,9 +203,9 @@ impl Supervisor {
     }
 
     fn await_nodes(&mut self, hollow: bool) -> Result<()> {
-        let real: Vec<_> = self.options().nodes().map(Host::name).collect();
+        let real = (1..=self.options().booted_by_lab()).map(|number| Host(number).name());
         let hollow = (1..=self.options().hollow).filter(|_| hollow).map(hollow_name);
-        let wanted: Vec<_> = real.into_iter().chain(hollow).collect();
+        let wanted: Vec<_> = real.chain(hollow).collect();
         let mut missing = wanted.clone();
         let mut check = |supervisor: &mut Self| {
             let nodes = supervisor.cluster()?.nodes()?;
@@ -266,11 +266,8 @@ impl Supervisor {
             Some(values) => helm::install(&self.setup.programs, &self.layout, values)?,
             None => detector::apply(&self.setup.programs, &self.layout, detector)?,
         }
-        if options.guests {
-            // They boot later.
-            return Ok(());
-        }
-        let agents = usize::from(options.real);
+        // Guests boot later.
+        let agents = usize::from(options.booted_by_lab());
         let wanted = (agents, agents.min(STEWARDS));
         let mut found = String::new();
         let mut run = |supervisor: &mut Self| {

@@ -1,11 +1,17 @@
 //! The option `evacuate` with real kubelets, controllers and admission policies.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use detector_core::names::DEGRADED_TAINT;
+use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
-use detector_lab::failover::sickness::{EVACUATE, Sickness, serving};
+use detector_lab::failover::sickness::{EVACUATE, Sickness, diagnoses, run, serving, without_program};
 use detector_lab::lab::Lab;
+use detector_lab::mesh::load::Load;
+use detector_lab::moment::Moment;
 use detector_lab::options::{EnvVar, Options};
+use detector_lab::topology::Host;
 use detector_lab::wait::until;
 use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx, nginx_on};
 use serde_json::Value;
@@ -101,18 +107,23 @@ fn drill(lab: &Lab, victim: &str) -> Result<()> {
     Ok(())
 }
 
-#[test]
-#[ignore = "slow: cargo xtask test --all"]
-fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
+fn lab_with_nginx(name: &str) -> Result<Lab> {
     let mut detector = agents_and_stewards("enforce");
     let option = EnvVar::new("DETECTOR_EVACUATE", EVACUATE);
     detector.steward_env.push(option);
     let lab = up(&Options {
         real: 4,
         detector: Some(detector),
-        ..Options::new(&format!("evacuation-{}", std::process::id()))
+        ..Options::new(&format!("{name}-{}", std::process::id()))
     })?;
     deploy_nginx(&lab, LIMIT)?;
+    Ok(lab)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
+    let lab = lab_with_nginx("evacuation")?;
     lab.apply(WORKLOADS)?;
     let mut nodes = Vec::new();
     until("the StatefulSet is ready", LIMIT, || {
@@ -126,5 +137,73 @@ fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
     await_alive(&lab, LIMIT)?;
     named_condition(&lab, &victim)?;
     drill(&lab, &victim)?;
+    lab.down()
+}
+
+/// Each packet between two nodes is lost with a chance of 2 %.
+const LOSS: &str = "table bridge lossy { chain all { type filter hook forward priority 0; numgen random mod 100 < 2 drop; }; }";
+
+/// What a network plugin makes of a default-deny NetworkPolicy. The lab has none that knows policies.
+const DENY: &str =
+    "nft 'table ip deny { chain pods { type filter hook forward priority 0; tcp dport 80 drop; }; }'";
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn busy_node_is_not_sick() -> Result<()> {
+    let (lab, victim) = (lab_with_nginx("busy")?, Host(4));
+    let name = victim.name();
+    crowd_nginx(&lab, &name, 2, LIMIT)?;
+    await_alive(&lab, LIMIT)?;
+    let wait = |seconds| {
+        std::thread::sleep(Duration::from_secs(seconds));
+        Ok(())
+    };
+    let check = |what: &str, disturb: &dyn Fn() -> Result<()>| {
+        let began = Moment::now();
+        disturb()?;
+        await_alive(&lab, LIMIT)?;
+        let found = diagnoses(&lab, began)?;
+        ensure!(found.is_empty(), "{what}: {found:?}");
+        anyhow::Ok(())
+    };
+    lab.hub()?.exec(&["nft", LOSS])?;
+    check("a load", &|| {
+        let load = Load::starving(&lab, &name)?;
+        load.on(victim.address().into())?;
+        wait(40).and_then(|()| load.off())
+    })?;
+    for program in ["kubelet", "containerd"] {
+        check(program, &|| {
+            without_program(&lab, &name, program, || wait(10)).and_then(|()| wait(15))
+        })?;
+    }
+    check("a rollout of the agents", &|| {
+        let rollout = |words: &[&str]| lab.kubectl(&[&["-n", NAMESPACE, "rollout"], words].concat());
+        rollout(&["restart", "daemonset/agent"])?;
+        rollout(&["status", "daemonset/agent", "--timeout=100s"]).map(drop)
+    })?;
+    let nodes = [4, 1, 2, 3].map(|number| Host(number).name());
+    check("a new policy", &|| {
+        nodes.iter().try_for_each(|node| run(&lab, node, DENY))?;
+        wait(12)
+    })?;
+    lab.down()
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn node_that_forwards_nothing_loses_its_pods() -> Result<()> {
+    let (lab, victim) = (lab_with_nginx("forwarding")?, "node-4");
+    crowd_nginx(&lab, victim, 2, LIMIT)?;
+    await_alive(&lab, LIMIT)?;
+    Sickness::Pods.settle();
+    let began = Moment::now();
+    Sickness::Pods.during(&lab, victim, || {
+        await_elsewhere(&lab, "nginx-", NGINX_PODS, victim)
+    })?;
+    let found = diagnoses(&lab, began)?;
+    let is_right = |(cause, evidence): &(&str, String)| *cause == "pods" && evidence.starts_with(victim);
+    ensure!(!found.is_empty() && found.iter().all(is_right), "{found:?}");
+    await_no_taint(&lab, victim)?;
     lab.down()
 }

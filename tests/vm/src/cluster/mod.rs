@@ -3,6 +3,7 @@
 
 mod disk;
 mod node;
+pub mod sick;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -66,37 +67,11 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
         .push(EnvVar::new("DETECTOR_KUBELET_HEALTHZ", "off"));
     let options = Options {
         real: GUESTS,
-        guests: true,
+        guests: GUESTS,
         detector: Some(detector),
         ..Options::new(&format!("guests-{}", std::process::id()))
     };
-    let launcher = Launcher::program(programs.lab.to_str().context("a path in UTF-8")?);
-    let lab = Lab::up(&options, &launcher, progress)?;
-    let rootfs = Rootfs::gather(&Parts {
-        init: programs.init.clone(),
-        programs: Vec::new(),
-        tools: &["busybox", "ip"],
-        folders: Vec::new(),
-    })?;
-    let mut nodes = progress.stage("disks of the nodes", |_| {
-        let first = folder.join("disk");
-        std::fs::create_dir_all(folder)?;
-        let mut files = detector_lab::guest_node::files(&lab)?;
-        files.push(programs.lab.clone());
-        disk::write(&files, &first)?;
-        let node = |host| GuestNode::new(&lab, host, kernel, &rootfs, &programs.lab, &first, folder);
-        let nodes = options.nodes().map(node).collect::<Result<Vec<_>>>()?;
-        std::fs::remove_file(&first)?;
-        Ok(nodes)
-    })?;
-    // The guests boot one after the other. Each needs a whole CPU. With less, its kubelet exceeds its time limits.
-    for node in &mut nodes {
-        let name = node.host.name();
-        progress.stage(&format!("{name} is a guest with {kernel}: Ready"), |_| {
-            node.power_on(&lab)?;
-            node.await_ready(&lab, LIMIT)
-        })?;
-    }
+    let (lab, mut nodes) = boot(&options, kernel, programs, folder, progress)?;
     progress.stage("agents and stewards run, and find every node alive", |_| {
         await_detector(&lab, &mut nodes)
     })?;
@@ -144,6 +119,47 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
     watcher.stop()?;
     drop(nodes);
     lab.down()
+}
+
+/// Starts a lab, and boots its guests.
+fn boot<'a>(
+    options: &Options,
+    kernel: &'a Kernel,
+    programs: &Programs,
+    folder: &Path,
+    progress: &mut Progress,
+) -> Result<(Lab, Vec<GuestNode<'a>>)> {
+    let launcher = Launcher::program(programs.lab.to_str().context("a path in UTF-8")?);
+    let lab = Lab::up(options, &launcher, progress)?;
+    let rootfs = Rootfs::gather(&Parts {
+        init: programs.init.clone(),
+        programs: Vec::new(),
+        tools: &["busybox", "ip"],
+        folders: Vec::new(),
+    })?;
+    let mut nodes = progress.stage("disks of the nodes", |_| {
+        let first = folder.join("disk");
+        std::fs::create_dir_all(folder)?;
+        let mut files = detector_lab::guest_node::files(&lab)?;
+        files.push(programs.lab.clone());
+        disk::write(&files, &first)?;
+        let node = |host| GuestNode::new(&lab, host, kernel, &rootfs, &programs.lab, &first, folder);
+        let guests = options
+            .nodes()
+            .filter(|host| host.0 + options.guests > options.real);
+        let nodes = guests.map(node).collect::<Result<Vec<_>>>()?;
+        std::fs::remove_file(&first)?;
+        Ok(nodes)
+    })?;
+    // The guests boot one after the other. Each needs a whole CPU. With less, its kubelet exceeds its time limits.
+    for node in &mut nodes {
+        let name = node.host.name();
+        progress.stage(&format!("{name} is a guest with {kernel}: Ready"), |_| {
+            node.power_on(&lab)?;
+            node.await_ready(&lab, LIMIT)
+        })?;
+    }
+    Ok((lab, nodes))
 }
 
 fn find<'a, 'b>(nodes: &'a mut [GuestNode<'b>], host: Host) -> Result<&'a mut GuestNode<'b>> {

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use detector_lab::lab::Lab;
 use detector_lab::topology::Host;
 use detector_lab::{guest_node, process};
+use serde_json::json;
 
 use crate::guest::{CardModel, Device, Guest};
 use crate::kernel::Kernel;
@@ -19,6 +22,8 @@ use crate::rootfs::{Content, Rootfs};
 
 /// Memory of a guest in MiB.
 const MEMORY: u32 = 2_048;
+/// The port at which a guest runs scripts. Only the lab's own network reaches it.
+const SHELL_PORT: u16 = 7_000;
 const COPY_LIMIT: Duration = Duration::from_secs(120);
 
 /// Modules for the network card, the disk, pods and kube-proxy. A guest cannot load more later.
@@ -115,7 +120,11 @@ impl<'a> GuestNode<'a> {
         };
         let script = Content {
             path: "/start-node".into(),
-            bytes: guest_node::start_script(lab, host, lab_program)?.into(),
+            bytes: format!(
+                "nc -ll -p {SHELL_PORT} -e /bin/sh &\n{}",
+                guest_node::start_script(lab, host, lab_program)?
+            )
+            .into(),
             mode: 0o755,
         };
         rootfs.write(kernel, &MODULES, &plan, &[script], &node.initramfs)?;
@@ -155,6 +164,22 @@ impl<'a> GuestNode<'a> {
 
     pub(super) fn is_on(&self) -> bool {
         self.machine.is_some()
+    }
+
+    /// Starts a script in the guest, and does not wait for its end.
+    pub(super) fn start_script(&self, lab: &Lab, script: &str) -> Result<()> {
+        let address = (self.host.address(), SHELL_PORT);
+        let mut shell = lab.hub()?.enter(|| TcpStream::connect(address))??;
+        shell.set_read_timeout(Some(COPY_LIMIT))?;
+        writeln!(shell, "({script}) </dev/null >/dev/console 2>&1 & echo")?;
+        Ok(shell.read_exact(&mut [0])?)
+    }
+
+    /// Lets its disk move this number of bytes a second. None: any number.
+    pub(super) fn limit_disk(&self, bytes: Option<u64>) -> Result<()> {
+        let limits = json!({"device": "virtio0", "bps": bytes.unwrap_or(0), "bps_rd": 0, "bps_wr": 0, "iops": 0, "iops_rd": 0, "iops_wr": 0});
+        let machine = self.machine.as_ref().context("the guest is off")?;
+        machine.monitor("block_set_io_throttle", &limits).map(drop)
     }
 
     /// Kills QEMU.

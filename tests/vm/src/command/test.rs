@@ -96,7 +96,16 @@ pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
         count.add_error("softirq", outcome);
     }
     if options.guests.has_cluster() {
-        count.add_check("cluster", check_cluster(&programs, folder));
+        count.add_check(
+            "cluster",
+            check_cluster(cluster::run, &programs, &folder.join("cluster")),
+        );
+    }
+    if options.guests.has_sick_node() {
+        count.add_check(
+            "sick node",
+            check_cluster(cluster::sick::run, &programs, &folder.join("sick")),
+        );
     }
     if options.guests.has_gate() {
         for fault in gate::Fault::ALL {
@@ -175,15 +184,14 @@ fn check_mesh(
     Ok(())
 }
 
-fn check_cluster(programs: &BuiltPrograms, folder: &Path) -> Result<()> {
+fn check_cluster(
+    run: fn(&Kernel, &cluster::Programs, &Path, &mut Progress) -> Result<()>,
+    programs: &BuiltPrograms,
+    folder: &Path,
+) -> Result<()> {
     let mut progress = Progress::terminal();
     let kernel = super::kernel(CLUSTER_KERNEL, &mut progress)?;
-    cluster::run(
-        &kernel,
-        &lab_programs(programs)?,
-        &folder.join("cluster"),
-        &mut progress,
-    )
+    run(&kernel, &lab_programs(programs)?, folder, &mut progress)
 }
 
 fn check_gate(fault: gate::Fault, programs: &BuiltPrograms, folder: &Path) -> Result<()> {
