@@ -78,6 +78,19 @@ tests:
           - labels: '{alertname="NodeFailureDetectorPortIsClosed"}'
             value: 1
 
+  # A fenced host runs on and asks for its reset. No pod waits for it.
+  - interval: 1m
+    input_series:
+      - series: node_failure_detector_fence_wanted_nodes
+        values: 1x10
+      - series: node_failure_detector_fenced_nodes
+        values: 1x10
+      - series: node_failure_detector_stranded_pods
+        values: 0x10
+    alert_rule_test:
+      - alertname: NodeFailureDetectorPodsWaitForFence
+        eval_time: 10m
+
   # A fence agent needs a minute, and the host five more for its reboot. Later, no fence agent answers for two nodes. An operator
   # fences one of them after ten minutes, and nobody reboots it. All stewards count the same nodes.
   - interval: 1m
@@ -178,3 +191,61 @@ tests:
               summary: Prometheus finds no steward, so perhaps no dead host is replaced.
               description: Check the pods of the stewards, and whether Prometheus reaches their option `metrics`.
               runbook: deploy/troubleshooting.md#an-agent-or-steward-does-not-start
+
+  # Each alert fires during 20 bad minutes, and ends after them. Only a mistaken verdict counts for longer than ten minutes.
+  - interval: 1m
+    input_series:
+      - series: node_failure_detector_build_info{role="steward"}
+        values: _x20 1x80
+      - series: node_failure_detector_alarms_total
+        values: 0x15 1x85
+      - series: node_failure_detector_mistaken_verdicts_total
+        values: 0x15 1x85
+      - series: node_failure_detector_writes_total{write="taint", result="failed"}
+        values: 0x15 1x85
+      - series: node_failure_detector_budget_limit
+        values: 1x100
+      - series: node_failure_detector_key_alarm
+        values: 2x19 0x80
+      - series: node_failure_detector_stalled_nodes{write="taint"}
+        values: 2x19 0x80
+      - series: node_failure_detector_budget_used
+        values: 2x19 0x80
+      - series: node_failure_detector_stranded_pods
+        values: 2x19 0x80
+      - series: node_failure_detector_fence_wanted_nodes
+        values: 2x19 0x80
+      - series: node_failure_detector_fenced_nodes
+        values: 2x19 0x80
+      - series: node_failure_detector_probe_loss_ratio
+        values: 2x19 0x80
+      - series: node_failure_detector_unreachable_agents
+        values: 2x19 0x80
+      - series: node_failure_detector_outage_nodes
+        values: 2x19 stale
+      - series: node_failure_detector_suspect_workload
+        values: 2x19 stale
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples:
+          - {labels: '{alertname="NodeFailureDetectorAlarm"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorBudgetIsUsedUp"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorFencedHostNeedsReboot"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorHasNoSteward"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorKeyAlarm"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorLosesProbes"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorMakesNoProgress"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorMistakenVerdict"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorOutage"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorPodsStayOnDeadNode"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorPodsWaitForFence"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorPortIsClosed"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorWorkloadIsSuspect"}', value: 1}
+          - {labels: '{alertname="NodeFailureDetectorWritesFail"}', value: 1}
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="NodeFailureDetectorMistakenVerdict"}', value: 1}
+      - expr: ALERTS
+        eval_time: 80m

@@ -79,8 +79,19 @@ groups:
           description: A place is usually free after some seconds. The log of the stewards says what delays them.
           runbook: deploy/remediation.md#several-nodes-at-once
 
+      - alert: NodeFailureDetectorPodsStayOnDeadNode
+        expr: max(node_failure_detector_stranded_pods) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} pods of dead nodes run nowhere else."
+          description: "`kubectl detector status` names the nodes, and `kubectl detector explain NODE` says why each pod stays, and what frees it."
+          runbook: deploy/troubleshooting.md#pods-stay-on-the-dead-host
+
       - alert: NodeFailureDetectorPodsWaitForFence
-        expr: max(node_failure_detector_fence_wanted_nodes) > 0
+        # The metric also counts a fenced host that runs on and waits for its reset. Its pods are gone.
+        expr: max(node_failure_detector_fence_wanted_nodes) > 0 unless (max(node_failure_detector_fence_wanted_nodes) <= max(node_failure_detector_fenced_nodes) and max(node_failure_detector_stranded_pods) == 0)
         for: 2m
         labels:
           severity: critical

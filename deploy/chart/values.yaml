@@ -160,8 +160,12 @@ steward:
     # Whether pods that must run only once, such as databases, move when there is a proof that their host writes no
     # more: off or on. Such a host then needs a reset.
     #   force: off
-    # With force: seconds of silence before pods are forced or a fence is asked for, 2-3600. It should outlast the
-    # longest gap of your network.
+    # Whether pods with the annotation node-failure-detector.io/release are set to Failed and deleted without a proof,
+    # so that Jobs and training runs continue: off or on. If the node was only paused, such a pod has a twin for a
+    # while. Only the Helm chart grants the permission.
+    #   release-pods: off
+    # With force or release-pods: seconds of silence before pods are forced or released, or a fence is asked for,
+    # 2-3600. It should outlast the longest gap of your network.
     #   force-after: 3.5
     # With force: CSI drivers whose attach fails while another host has access, for the proof Storage. Any other driver
     # can give a volume two writers. Example: ebs.csi.aws.com

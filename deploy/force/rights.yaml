@@ -15,7 +15,7 @@ metadata: {name: node-failure-detector-steward-force}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: node-failure-detector-steward-force}
 subjects: [{kind: ServiceAccount, name: steward, namespace: node-failure-detector}]
 ---
-# A kubelet that renews its Lease lives, so a steward reads this Lease before it fences a Node.
+# A kubelet that renews its Lease lives, so a steward reads this Lease before it fences a Node or releases a pod.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: node-failure-detector-steward-leases, namespace: kube-node-lease}

@@ -80,7 +80,8 @@ pub(crate) fn download(workspace: &Workspace, steps: &Steps, version: &str) -> R
     link(&format!("kubernetes-{version}"))
 }
 
-fn installer() -> Option<&'static str> {
+/// The first of these programs that this machine has.
+pub(crate) fn installer() -> Option<&'static str> {
     INSTALLERS
         .into_iter()
         .find(|name| succeeds(tool(name).arg("--version")))
@@ -90,8 +91,18 @@ fn entry(workspace: &Workspace, version: &str) -> Entry {
     Entry::new(&workspace.cache, "kubernetes", &[version.as_bytes()])
 }
 
-/// The command that creates an environment with a release. It ignores the channels of the user's configuration.
+/// The command that creates an environment with a release.
 fn create(installer: &str, prefix: &Path, version: &str) -> Command {
+    let mut command = create_environment(installer, prefix);
+    command
+        .args(["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}")))
+        // The tests of the chart use options that helm 3 lacks.
+        .arg("kubernetes-helm>=4");
+    command
+}
+
+/// The command that creates an environment, without its packages. It ignores the channels of the user's configuration.
+pub(crate) fn create_environment(installer: &str, prefix: &Path) -> Command {
     let mut command = tool(installer);
     command
         .args([
@@ -102,9 +113,6 @@ fn create(installer: &str, prefix: &Path, version: &str) -> Command {
             "conda-forge",
             "--prefix",
         ])
-        .arg(prefix)
-        .args(["server", "node", "client"].map(|part| format!("kubernetes-{part}={version}")))
-        // The tests of the chart use options that helm 3 lacks.
-        .arg("kubernetes-helm>=4");
+        .arg(prefix);
     command
 }

@@ -139,7 +139,12 @@ pub(crate) fn lab(workspace: &Workspace, options: &LabOptions) -> Result<()> {
         Some(version) => &[Need::KernelPrograms, Need::Release(version)],
         None => &[Need::KernelPrograms, Need::Cluster, Need::Helm],
     };
-    setup::install(workspace, &steps, needs)?;
+    let has_add_ons = matches!(&options.verb, LabVerb::Up(up) if !up.with.is_empty());
+    setup::install(
+        workspace,
+        &steps,
+        &[needs, has_add_ons.then_some(Need::AddOns).as_slice()].concat(),
+    )?;
     let lab = build_demo(workspace, &steps)?;
     drop(steps);
     start(&lab, &[])
@@ -157,7 +162,10 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         return start(&program, &[]);
     }
     let mut needs = vec![Need::KernelPrograms, Need::Mesh];
-    match options.bench {
+    match &options.bench {
+        Bench::Failover(failover) if failover.addons.is_some() => {
+            needs.extend([Need::Cluster, Need::Helm, Need::AddOns]);
+        }
         Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),
         _ => needs.extend(options.bench.needs_cluster().then_some(Need::Cluster)),

@@ -6,6 +6,7 @@
     reason = "a build tool does IO, and reports to the terminal"
 )]
 
+mod add_ons;
 mod arch;
 mod artifacts;
 mod build;

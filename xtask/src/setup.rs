@@ -6,7 +6,7 @@ use xtask_ebpf::compiler::Compiler;
 use crate::command::{cargo, succeeds, tool};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint};
+use crate::{add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint};
 
 /// A purpose that needs tools.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -27,6 +27,8 @@ pub(crate) enum Need<'a> {
     Databases,
     /// Proxies between the client and a cluster.
     Proxies,
+    /// Real add-ons in clusters. Only slow tests need them, so `setup` leaves them out.
+    AddOns,
     /// Guests with other kernels.
     Guests,
     /// `cargo xtask lint`.
@@ -89,7 +91,7 @@ impl Need<'_> {
                 "qemu-utils",
             ],
             Self::Peers => &["corosync", "frr", "keepalived", "serf"],
-            Self::Helm | Self::Lint => &[],
+            Self::Helm | Self::AddOns | Self::Lint => &[],
         }
     }
 }
@@ -118,6 +120,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::Lint => {
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))
             }
+            Need::AddOns => add_ons::install(workspace, steps),
             Need::Peers => comparison::build_members(workspace, steps),
             Need::Mesh | Need::Proxies | Need::Guests => Ok(()),
         });

@@ -168,6 +168,9 @@ impl<'a> Tests<'a> {
                 } else {
                     kubernetes::install_default(workspace, &steps)?
                 };
+                if self.options.all {
+                    crate::add_ons::install(workspace, &steps)?;
+                }
                 csi_driver::program().build(workspace, &steps).map(|()| note)
             };
             let builder = has_clusters.then(|| scope.spawn(build_programs));

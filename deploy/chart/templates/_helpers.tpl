@@ -141,3 +141,12 @@ yes
   {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end }}
+
+{{/* The variables by which an admission policy knows whether the old pod may be released. It cannot see the access modes of a claim. */}}
+{{- define "detector.isReleased" -}}
+- {name: release, expression: "'node-failure-detector.io/release'"}
+- {name: requests, expression: "[dyn(oldObject.metadata), dyn(namespaceObject.metadata)].map(m, has(m.annotations) && variables.release in m.annotations ? (m.annotations[variables.release].trim().lowerAscii() == 'true' ? 'yes' : 'no') : '')"}
+- {name: lasting, expression: "has(oldObject.spec.volumes) ? dyn(oldObject.spec.volumes).filter(v, !(has(v.emptyDir) || has(v.ephemeral) || has(v.gitRepo) || has(v.configMap) || has(v.secret) || has(v.downwardAPI) || has(v.projected) || has(v.image) || (has(v.persistentVolumeClaim) && has(v.persistentVolumeClaim.readOnly) && v.persistentVolumeClaim.readOnly) || (has(v.csi) && has(v.csi.readOnly) && v.csi.readOnly))).map(v, v.name) : []"}
+- {name: writes, expression: "(dyn(oldObject.spec.containers) + (has(oldObject.spec.initContainers) ? dyn(oldObject.spec.initContainers) : [])).exists(c, (has(c.volumeDevices) && c.volumeDevices.exists(d, d.name in variables.lasting)) || (has(c.volumeMounts) && c.volumeMounts.exists(m, m.name in variables.lasting && !(has(m.readOnly) && m.readOnly))))"}
+- {name: isReleased, expression: "variables.requests[0] == 'yes' || (variables.requests == ['', 'yes'] && !variables.writes)"}
+{{- end }}

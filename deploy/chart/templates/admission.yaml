@@ -1,5 +1,7 @@
 {{- $labels := include "detector.labelsField" . -}}
 {{- $force := include "detector.isOn" (list . "force") -}}
+{{- $onlyRelease := and (include "detector.isOn" (list . "release-pods")) (not $force) -}}
+{{- $endsPods := or $force $onlyRelease -}}
 # Limits for agents and stewards that roles cannot express.
 #
 # - A policy can read a second object only as a parameter. To check the node of a pod, it would read all Nodes, which takes the API server
@@ -143,6 +145,8 @@ spec:
 # time, by UID, with a grace period.
 {{- if $force }}
 # With the option `force`, it also deletes marked pods of other owners, but only with the grace period 0 and by resourceVersion.
+{{- else if $onlyRelease }}
+# With the option `release-pods`, it also deletes marked pods with the grace period 0, if an annotation asks for their release.
 {{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -154,16 +158,22 @@ spec:
   variables:
   - {name: owner, expression: "has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences.filter(o, has(o.controller) && o.controller) : []"}
   - {name: marks, expression: "has(oldObject.status.conditions) ? oldObject.status.conditions.filter(c, c.type == 'DisruptionTarget' && c.status == 'True' && has(c.reason) && c.reason == 'NodeFailureDetected') : []"}
-  {{- if $force }}
+  {{- if $endsPods }}
   - {name: forceDelete, expression: "has(request.options.gracePeriodSeconds) && request.options.gracePeriodSeconds == 0"}
+  {{- end }}
+  {{- if $onlyRelease }}
+  {{- include "detector.isReleased" . | nindent 2 }}
   {{- end }}
   validations:
   - {expression: "has(request.name)", message: "no collection"}
   - {expression: "has(request.options.preconditions) && has(request.options.preconditions.uid) && request.options.preconditions.uid == oldObject.metadata.uid", message: "by UID"}
-  - {expression: "{{ if $force }}variables.forceDelete || {{ end }}size(variables.owner) == 1 && (variables.owner[0].kind in ['ReplicaSet','ReplicationController'] || (variables.owner[0].kind == 'Deployment' && has(oldObject.metadata.annotations) && 'node-failure-detector.io/handed-over' in oldObject.metadata.annotations))", message: "owner"}
+  - {expression: "{{ if $endsPods }}variables.forceDelete || {{ end }}size(variables.owner) == 1 && (variables.owner[0].kind in ['ReplicaSet','ReplicationController'] || (variables.owner[0].kind == 'Deployment' && has(oldObject.metadata.annotations) && 'node-failure-detector.io/handed-over' in oldObject.metadata.annotations))", message: "owner"}
   - {expression: "!has(oldObject.metadata.annotations) || !('kubernetes.io/config.mirror' in oldObject.metadata.annotations)", message: "mirror pod"}
   - {expression: "size(variables.marks) == 1", message: "not marked DisruptionTarget/NodeFailureDetected"}
-  {{- if $force }}
+  {{- if $onlyRelease }}
+  - {expression: "!variables.forceDelete || variables.isReleased", message: "a forced delete only of a pod that may be released"}
+  {{- end }}
+  {{- if $endsPods }}
   - {expression: "!variables.forceDelete || (has(request.options.preconditions) && has(request.options.preconditions.resourceVersion))", message: "a forced delete only by resourceVersion"}
   - {expression: "!variables.forceDelete || (has(oldObject.metadata.ownerReferences) && !variables.owner.exists(o, o.kind == 'DaemonSet'))", message: "a forced delete only of a pod that its owner replaces on another node"}
   {{- else }}
@@ -173,8 +183,8 @@ spec:
 # 5. Of a pod's status, a steward writes its mark: Ready=False, ContainersReady=False and DisruptionTarget, all with our reason. It
 # restores a marked pod only if it was ready before, and still is by the kubelet's last report. It never writes the phase, as
 # phase=Failed is as strong as a forced delete. Evictions pass this policy, but need the role of the option `rebalance`.
-{{- if $force }}
-# The option `force` makes one exception: a marked pod may become Failed if policy 4 allows its forced delete.
+{{- if $endsPods }}
+# The option `{{ if $force }}force{{ else }}release-pods{{ end }}` makes one exception: a marked pod may become Failed if policy 4 allows its forced delete.
 {{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -207,7 +217,10 @@ spec:
   - {name: phrase, expression: "'the pod was ready'"}
   - {name: wasReady, expression: "variables.marks.exists(m, m.type == 'Ready' && has(m.message) && m.message.contains(variables.phrase))"}
   - {name: saysReady, expression: "variables.nc.exists(c, c.type == 'Ready' && has(c.message) && c.message.contains(variables.phrase))"}
-  {{- if $force }}
+  {{- if $onlyRelease }}
+  {{- include "detector.isReleased" . | nindent 2 }}
+  {{- end }}
+  {{- if $endsPods }}
   - {name: forcePhase, expression: "variables.isStatus && has(object.status.phase) && object.status.phase == 'Failed' && !(has(oldObject.status.phase) && oldObject.status.phase in ['Failed', 'Succeeded']) && variables.marks.exists(m, m.type == 'DisruptionTarget' && m.status == 'True')"}
   {{- end }}
   validations:
@@ -216,8 +229,11 @@ spec:
   - {expression: "!variables.isStatus || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "labels"}
   - {expression: "!variables.isStatus || (has(object.metadata.annotations) ? object.metadata.annotations : {}) == (has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {})", message: "annotations"}
   - {expression: "!variables.isStatus || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "finalizers"}
-  - {expression: "!variables.isStatus || (has(object.status.phase) ? object.status.phase : '') == (has(oldObject.status.phase) ? oldObject.status.phase : ''){{ if $force }} || variables.forcePhase{{ end }}", message: "phase"}
-  {{- if $force }}
+  - {expression: "!variables.isStatus || (has(object.status.phase) ? object.status.phase : '') == (has(oldObject.status.phase) ? oldObject.status.phase : ''){{ if $endsPods }} || variables.forcePhase{{ end }}", message: "phase"}
+  {{- if $onlyRelease }}
+  - {expression: "!variables.forcePhase || variables.isReleased", message: "Failed only for a pod that may be released"}
+  {{- end }}
+  {{- if $endsPods }}
   - {expression: "!variables.forcePhase || (has(oldObject.metadata.ownerReferences) && !oldObject.metadata.ownerReferences.exists(o, has(o.controller) && o.controller && o.kind == 'DaemonSet') && !(has(oldObject.metadata.annotations) && 'kubernetes.io/config.mirror' in oldObject.metadata.annotations))", message: "Failed only for a pod that its owner replaces on another node"}
   {{- end }}
   - {expression: "!variables.isStatus || (has(object.status.podIPs) ? object.status.podIPs : []) == (has(oldObject.status.podIPs) ? oldObject.status.podIPs : [])", message: "addresses"}

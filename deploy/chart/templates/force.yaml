@@ -14,8 +14,10 @@ kind: ClusterRoleBinding
 metadata: {name: node-failure-detector-steward-force{{ $labels }}}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: node-failure-detector-steward-force}
 subjects: [{kind: ServiceAccount, name: steward, namespace: node-failure-detector}]
+{{- end }}
+{{- if or (include "detector.isOn" (list . "force")) (include "detector.isOn" (list . "release-pods")) }}
 ---
-# A kubelet that renews its Lease lives, so a steward reads this Lease before it fences a Node.
+# A kubelet that renews its Lease lives, so a steward reads this Lease before it fences a Node or releases a pod.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {name: node-failure-detector-steward-leases, namespace: kube-node-lease{{ $labels }}}

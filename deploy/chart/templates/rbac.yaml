@@ -25,6 +25,7 @@ rules:
 # To leave Services with `publishNotReadyAddresses` alone.
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 - {apiGroups: [apps], resources: [replicasets, deployments], verbs: [get]}
+- {apiGroups: [batch], resources: [jobs], verbs: [get]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch, patch]}
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 # To find the webhooks whose pods ran on a dead node, and the leaders that ran there.

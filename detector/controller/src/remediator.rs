@@ -17,6 +17,7 @@ use crate::node::remediations::Remediations;
 use crate::node::reported_members::ReportedMembers;
 use crate::pods::handovers::Handovers;
 use crate::pods::rebalance::Rebalancer;
+use crate::pods::stranded::StrandedPods;
 use crate::pods::stuck::StuckPods;
 use crate::queue::stalls::CallEnd;
 use crate::queue::{Pending, Purpose};
@@ -31,6 +32,7 @@ use detector_core::profile::{AGENT_STALE, HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
 use detector_core::roster::Roster;
 use detector_core::time::{Instant, Wall};
 use detector_k8s::call::{Call, WriteKind};
+use detector_k8s::objects::fence::FenceRequest;
 use detector_k8s::objects::{EndpointSlice, Node, OwnTaint, is_older};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
@@ -46,6 +48,7 @@ pub struct Remediator {
     handovers: Handovers,
     rebalancer: Rebalancer,
     stuck_pods: StuckPods,
+    stranded_pods: StrandedPods,
     gate_notices: GateNotices,
     ping_targets: PingTargets,
     kubelets: Kubelets,
@@ -66,6 +69,7 @@ impl Remediator {
             handovers: Handovers::default(),
             rebalancer: Rebalancer::default(),
             stuck_pods: StuckPods::default(),
+            stranded_pods: StrandedPods::default(),
             gate_notices: GateNotices::default(),
             ping_targets: PingTargets::default(),
             kubelets: Kubelets::default(),
@@ -106,7 +110,7 @@ impl Remediator {
         entries.filter(|entry| budget::needs_death_budget(entry)).count()
     }
 
-    /// Number of Nodes that are fenced in their present boot, and of those that ask for a fence or a reboot.
+    /// Number of Nodes that are fenced in their present boot, and of those that wait for a fence or a reboot.
     #[must_use]
     pub fn fences(&self) -> (usize, usize) {
         let nodes = || {
@@ -115,10 +119,19 @@ impl Remediator {
                 .filter_map(|subject| self.context.nodes.get(subject))
         };
         let fenced = nodes().filter(|node| node.is_fenced());
-        (
-            fenced.count(),
-            nodes().filter(|node| node.fence_wanted.is_some()).count(),
-        )
+        // The request stays on the Node after the fence.
+        let waits = |node: &&Node| match node.fence_wanted {
+            Some(FenceRequest::PodsWait(_)) => !node.is_fenced(),
+            Some(FenceRequest::NeedsReboot) => true,
+            None => false,
+        };
+        (fenced.count(), nodes().filter(waits).count())
+    }
+
+    /// Number of pods that dead nodes keep from running elsewhere. Only the first steward counts them.
+    #[must_use]
+    pub fn stranded_pods(&self) -> usize {
+        self.stranded_pods.total()
     }
 
     /// The workloads that are suspect at this time.
@@ -321,6 +334,7 @@ impl Remediator {
             self.context.run(RuleId::Cluster, |context| {
                 self.rebalancer.step(context);
                 self.stuck_pods.step(context);
+                self.stranded_pods.step(context);
                 self.gate_notices.step(context);
                 self.ping_targets.step(context);
                 if self.kubelets.step(context) | self.replacements.step(context) {

@@ -29,6 +29,8 @@ pub struct Settings {
     pub end_connections_after: Option<Duration>,
     /// The Leases whose holder is emptied if it ran on a dead node.
     pub release_leases: Vec<LeaseName>,
+    /// After this silence, pods are released on request. None: none is, and the scope says so too.
+    pub release_after: Option<Duration>,
     /// The options of the forced move. None: no pod is ever forced.
     pub force: Option<Force>,
 }

@@ -73,6 +73,9 @@ pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// Annotation of a pod: `gate`, `true` or `always` says what its owner accepts in a forced move.
 pub const FORCE: &str = "node-failure-detector.io/force";
 
+/// Annotation of a pod or a namespace. `true` says that a twin of the pod does no harm, so it may end without a proof.
+pub const RELEASE: &str = "node-failure-detector.io/release";
+
 /// Kubernetes' own annotation of a pod. If a ReplicaSet has too many pods, it deletes those with the lowest value
 /// first.
 pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use crate::change::{
-    FAILED_MESSAGE, NodeChange, PodChange, change_node, condition_body, delete, mark_body, patch_status,
-    pod_body, restored_conditions, slice_body, taints_body,
+    FAILED_MESSAGE, NodeChange, PodChange, RELEASED_MESSAGE, change_node, condition_body, delete, mark_body,
+    patch_status, pod_body, restored_conditions, slice_body, taints_body,
 };
 use crate::http::{
     Http, JSON, JSON_PATCH, MERGE, STRATEGIC, config_map, event, get, lease_path, namespaced, node_path,
@@ -118,19 +118,21 @@ pub enum Call {
         /// [`detector_core::profile::WRITE_TIMEOUT`].
         may_be_late: bool,
     },
-    /// Delete a pod of a fenced Node without a grace period, if it still has this UID and version.
+    /// Delete a released pod, or one of a fenced Node, without a grace period, if it still has this UID and version.
     Force {
         /// The pod to delete.
         pod: PodRef,
         /// The version that showed our mark.
         resource_version: String,
     },
-    /// Set the phase of a pod of a fenced Node to `Failed`, if it still has this UID and version.
+    /// Set the phase of such a pod to `Failed`, if it still has this UID and version.
     FailPod {
         /// The pod that is about to be deleted, or that a finalizer keeps.
         pod: PodRef,
         /// The version that this change is based on.
         resource_version: String,
+        /// Whether its owner has asked for this, so that there is no fence.
+        is_released: bool,
     },
     /// Empty the holder of a Lease, if it still has this version. A living holder changes it with each renewal.
     ReleaseLease {
@@ -347,13 +349,14 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
         Call::FailPod {
             pod,
             resource_version,
+            is_released,
         } => patch_status(
             pod,
             json!({
                 "metadata": {"uid": pod.uid, "resourceVersion": resource_version},
                 "status": {
                     "phase": "Failed",
-                    "conditions": [{"type": "DisruptionTarget", "message": FAILED_MESSAGE}],
+                    "conditions": [{"type": "DisruptionTarget", "message": if *is_released { RELEASED_MESSAGE } else { FAILED_MESSAGE }}],
                 },
             }),
         ),

@@ -142,6 +142,10 @@ const MARK_MESSAGE: &str = "the stewards found the node of this pod dead or froz
 /// Message of `DisruptionTarget` on a pod whose phase a steward has set. The kubelet would drop a `reason` beside the phase.
 pub const FAILED_MESSAGE: &str = "the node of this pod is fenced, so a steward has set the pod to Failed";
 
+/// The same for a pod that is released on request.
+pub const RELEASED_MESSAGE: &str =
+    "the node of this pod has failed, so a steward has set the pod to Failed, as an annotation allows";
+
 /// In the message of `Ready`, this and a boot follow if the pod was ready before. A condition has no other field for it.
 /// The admission policy looks for these words.
 const READY_IN: &str = "; the pod was ready in boot ";

@@ -5,15 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 
 use crate::http::{config_map, lease_path, namespaced, node_path, segment};
+use crate::objects::job::Job;
 use crate::objects::lease::{Heartbeat, LIST_PATH, Lease, NODE_LEASES};
 use crate::objects::ledger::LedgerObject;
 use crate::objects::{
-    Attachment, Deployment, EndpointSlice, Labels, Node, Pod, ReplicaSet, TEMPLATE_HASH, Volume,
+    Attachment, Deployment, EndpointSlice, Labels, Node, Pod, Releases, ReplicaSet, TEMPLATE_HASH, Volume,
 };
 use crate::scope::Scope;
 use crate::view::{
-    AttachmentView, ClaimView, ConfigMapView, DeploymentView, LeaseView, NamespaceView, NodeView, Page,
-    PodView, ReplicaSetView, VolumeView,
+    AttachmentView, ClaimView, ConfigMapView, DeploymentView, JobView, LeaseView, NamespaceView, NodeView,
+    Page, PodView, ReplicaSetView, VolumeView,
 };
 use detector_core::names;
 
@@ -106,6 +107,13 @@ pub enum Read {
         /// Its name.
         name: String,
     },
+    /// A Job.
+    Job {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
 }
 
 /// Content of the answer to a successful call.
@@ -125,6 +133,8 @@ pub enum Answer {
         opted_out: bool,
         /// Whether an option limits the remediation to other namespaces.
         is_observed: bool,
+        /// The pods that may be released.
+        releases: Releases,
         /// Its labels.
         labels: Labels,
     },
@@ -149,6 +159,8 @@ pub enum Answer {
     ReplicaSet(ReplicaSet),
     /// A Deployment.
     Deployment(Deployment),
+    /// A Job.
+    Job(Job),
     /// An EndpointSlice after a write.
     Slice(EndpointSlice),
     /// A pod after a write.
@@ -234,6 +246,7 @@ impl Read {
             Self::Deployment { namespace, name } => {
                 namespaced("apis/apps/v1", namespace, "deployments", name)
             }
+            Self::Job { namespace, name } => namespaced("apis/batch/v1", namespace, "jobs", name),
         }
     }
 
@@ -255,6 +268,7 @@ impl Read {
             Self::Claim { namespace, name }
             | Self::ReplicationController { namespace, name }
             | Self::ReplicaSet { namespace, name }
+            | Self::Job { namespace, name }
             | Self::Deployment { namespace, name } => format!("{namespace}/{name}"),
         }
     }
@@ -279,6 +293,11 @@ impl Read {
                 Answer::Namespace {
                     opted_out: namespace.opted_out(),
                     is_observed: scope.observes_namespace(namespace.labels()),
+                    releases: match (scope.releases_pods, namespace.releases_pods()) {
+                        (false, _) => Releases::Off,
+                        (true, false) => Releases::AnnotatedPods,
+                        (true, true) => Releases::AllPods,
+                    },
                     labels: namespace.metadata.labels,
                 }
             }
@@ -301,6 +320,7 @@ impl Read {
                 Answer::ReplicaSet(parse::<ReplicaSetView>(body)?.replica_set())
             }
             Self::Deployment { .. } => Answer::Deployment(parse::<DeploymentView>(body)?.deployment()),
+            Self::Job { .. } => Answer::Job(parse::<JobView>(body)?.job()),
         })
     }
 }

@@ -133,6 +133,7 @@ mod tests {
     #[test]
     fn pod_that_a_steward_has_failed_is_told_from_one_that_has_failed_by_itself() {
         let call = Call::FailPod {
+            is_released: false,
             pod: PodRef::default(),
             resource_version: String::new(),
         };

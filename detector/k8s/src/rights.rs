@@ -83,6 +83,7 @@ mod tests {
         cluster("", "services", "watch"),
         cluster("apps", "replicasets", "get"),
         cluster("apps", "deployments", "get"),
+        cluster("batch", "jobs", "get"),
         cluster("discovery.k8s.io", "endpointslices", "list"),
         cluster("discovery.k8s.io", "endpointslices", "watch"),
         cluster("discovery.k8s.io", "endpointslices", "patch"),

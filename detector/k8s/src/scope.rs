@@ -53,6 +53,8 @@ pub struct Scope {
     pub enforced_namespaces: Labels,
     /// The conditions for which a node is evacuated.
     pub sick_conditions: Vec<SickCondition>,
+    /// Whether the annotation [`detector_core::names::RELEASE`] counts.
+    pub releases_pods: bool,
 }
 
 impl Scope {

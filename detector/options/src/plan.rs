@@ -14,6 +14,7 @@ const OPTIONS: &[&str] = &[
     "enforce-nodes",
     "enforce-namespaces",
     "protect-nodes",
+    "release-pods",
     "force",
     "force-drivers",
     "force-off-taints",
@@ -103,7 +104,7 @@ pub fn cluster_command() -> Command {
                     "Saved lists instead of the API server, with commas between them: JSON, YAML, the output of \
                      `kubectl cluster-info dump`, directories, or - for standard input. Up to 2 GiB in all, and 128 MiB \
                      in a YAML file. \
-                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,leases,csidrivers,volumeattachments -A -o json` \
+                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,leases,csidrivers,volumeattachments -A -o json` \
                      prints all that is needed, except for resourceclaims, and endpointslices for several nodes.",
                 ),
         )

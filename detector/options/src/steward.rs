@@ -1,6 +1,7 @@
 //! Validates the options of a steward that also decide a plan. An error is the first invalid value.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::evacuate::Evacuate;
 use super::parse::{self, SWITCH, one_of, optional};
@@ -24,6 +25,14 @@ pub fn force(raw: &RawOptions) -> Result<Option<Force>, ConfigError> {
     Ok(raw.get("force", |text| one_of(text, &SWITCH))?.then_some(force))
 }
 
+/// The time of silence after which pods are released on request. None: none is.
+pub fn release_after(raw: &RawOptions) -> Result<Option<Duration>, ConfigError> {
+    let after = raw.get("force-after", parse::force_delay)?;
+    Ok(raw
+        .get("release-pods", |text| one_of(text, &SWITCH))?
+        .then_some(after))
+}
+
 /// The options that select nodes and namespaces for the remediation.
 pub fn scope(raw: &RawOptions) -> Result<Scope, ConfigError> {
     Ok(Scope {
@@ -31,5 +40,6 @@ pub fn scope(raw: &RawOptions) -> Result<Scope, ConfigError> {
         enforced_nodes: raw.get("enforce-nodes", Labels::parse)?,
         enforced_namespaces: raw.get("enforce-namespaces", Labels::parse)?,
         sick_conditions: Evacuate::validate(raw)?.conditions,
+        releases_pods: release_after(raw)?.is_some(),
     })
 }

@@ -163,11 +163,20 @@ pub const TABLE: &[OptionSpec] = &[
          more: off or on. Such a host then needs a reset.",
     ),
     option(
+        "release-pods",
+        Role::Steward,
+        Kind::OneOf(&["off", "on"]),
+        "off",
+        "Whether pods with the annotation node-failure-detector.io/release are set to Failed and deleted without a proof, so that \
+         Jobs and training runs continue: off or on. If the node was only paused, such a pod has a twin for a while. Only the \
+         Helm chart grants the permission.",
+    ),
+    option(
         "force-after",
         Role::Steward,
         Kind::ForceDelay,
         "3.5",
-        "With force: seconds of silence before pods are forced or a fence is asked for, 2-3600. It should outlast the \
+        "With force or release-pods: seconds of silence before pods are forced or released, or a fence is asked for, 2-3600. It should outlast the \
          longest gap of your network.",
     ),
     option(

@@ -77,6 +77,8 @@ pub struct AgentConfig {
     pub kube_proxy_healthz: Option<SocketAddr>,
     /// TCP port of all kubelets, for TCP pings to silent hosts. `None` means no TCP pings.
     pub kubelet_port: Option<u16>,
+    /// Whether stewards may ask for pings to pods.
+    pub pings_pods: bool,
     /// The agent's change of the kernel's threads if this kernel can stall.
     pub softirq: SoftirqMode,
     /// Health checks of the host's own parts.
@@ -197,8 +199,6 @@ impl AgentConfig {
     /// # Errors
     /// The first invalid value.
     pub fn validate(raw: &RawOptions) -> Result<Self, ConfigError> {
-        // Both roles have this option, but agents look for their causes whether it lists them or not.
-        Evacuate::validate(raw)?;
         Ok(Self {
             common: Common::validate(raw, "agent")?,
             echo: raw.get("echo", |text| one_of(text, &ECHOES))?,
@@ -208,6 +208,9 @@ impl AgentConfig {
             conditions: raw.get("conditions", |text| one_of(text, &CONDITION_NAMES))?,
             refusals: refusals(raw)?,
             kubelet_port: raw.get("kubelet-port", parse::port_or_off)?,
+            pings_pods: Evacuate::validate(raw)?
+                .causes
+                .contains(&detector_controller::Sickness::Pods),
             kubelet_healthz: raw.get("kubelet-healthz", parse::address_or_off)?,
             kube_proxy_healthz: raw.get("kube-proxy-healthz", parse::address_or_off)?,
         })
@@ -253,6 +256,7 @@ impl StewardConfig {
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
             release_leases: raw.get("release-leases", parse::leases)?,
+            release_after: detector_options::steward::release_after(raw)?,
             force: force(raw)?,
         };
         Ok(Self {

@@ -398,6 +398,10 @@ impl StewardOutput for StewardService {
         self.metrics.set_outage(nodes, lost_zones);
     }
 
+    fn stranded_pods(&mut self, pods: usize) {
+        self.metrics.set_stranded_pods(pods);
+    }
+
     fn fences(&mut self, fenced: usize, wanted: usize) {
         self.metrics.set_fences(fenced, wanted);
     }

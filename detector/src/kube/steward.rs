@@ -70,6 +70,8 @@ pub trait StewardOutput: Send {
     fn budget_used(&mut self, nodes: usize);
     /// Sets the numbers of Nodes that are fenced, and of Nodes whose pods wait for a proof.
     fn fences(&mut self, fenced: usize, wanted: usize);
+    /// Sets the number of pods that dead nodes keep from running elsewhere.
+    fn stranded_pods(&mut self, pods: usize);
     /// Sets the number of silent nodes, and the zones that have no other.
     fn outage(&mut self, nodes: usize, lost_zones: &[String]);
     /// The workloads that are suspect now.
@@ -415,6 +417,7 @@ impl RemediationLoop {
         output.budget_used(self.remediator.budget_used());
         let (fenced, wanted) = self.remediator.fences();
         output.fences(fenced, wanted);
+        output.stranded_pods(self.remediator.stranded_pods());
         output.suspects(self.remediator.suspects(now));
         if let Some(publish) = self.publisher.poll(now) {
             self.publish(publish);

@@ -21,7 +21,7 @@ use serde::Serialize;
 use super::silences::SilenceMetric;
 use super::table::{
     ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN, OUTAGE,
-    RECOVERY, SILENCES, STALLED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
+    RECOVERY, SILENCES, STALLED, STRANDED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
 };
 use super::{Labels, register_version};
 
@@ -83,6 +83,7 @@ pub struct StewardMetrics {
     budget_limit: Gauge,
     fenced: Gauge,
     fence_wanted: Gauge,
+    stranded: Gauge,
     outage: Family<Labels, Gauge>,
     suspect: Family<Labels, Gauge>,
     writes: Family<Labels, Counter>,
@@ -115,6 +116,7 @@ impl StewardMetrics {
             budget_limit: Gauge::default(),
             fenced: Gauge::default(),
             fence_wanted: Gauge::default(),
+            stranded: Gauge::default(),
             outage: Family::default(),
             suspect: Family::default(),
             writes: Family::default(),
@@ -157,6 +159,7 @@ impl StewardMetrics {
         BUDGET_LIMIT.register(registry, metrics.budget_limit.clone());
         FENCED.register(registry, metrics.fenced.clone());
         FENCE_WANTED.register(registry, metrics.fence_wanted.clone());
+        STRANDED.register(registry, metrics.stranded.clone());
         OUTAGE.register(registry, metrics.outage.clone());
         SUSPECTS.register(registry, metrics.suspect.clone());
         WRITES.register(registry, metrics.writes.clone());
@@ -210,6 +213,11 @@ impl StewardMetrics {
     pub fn set_fences(&self, fenced: usize, wanted: usize) {
         self.fenced.set(i64::try_from(fenced).unwrap_or(i64::MAX));
         self.fence_wanted.set(i64::try_from(wanted).unwrap_or(i64::MAX));
+    }
+
+    /// Sets the number of pods that dead nodes keep from running elsewhere.
+    pub fn set_stranded_pods(&self, pods: usize) {
+        self.stranded.set(i64::try_from(pods).unwrap_or(i64::MAX));
     }
 
     /// Sets the number of silent nodes, and the zones that are lost. With fewer than two nodes, the series ends.

@@ -191,6 +191,13 @@ pub(super) const FENCE_WANTED: Metric = metric(
     &[],
     "Nodes that wait for a proof, or for a reset after one",
 );
+pub(super) const STRANDED: Metric = metric(
+    "node_failure_detector_stranded_pods",
+    Kind::Gauge,
+    Role::Steward,
+    &[],
+    "Pods on dead nodes whose controllers create no replacement while they exist. Only the first steward counts them, every 30 s",
+);
 pub(super) const OUTAGE: Metric = metric(
     "node_failure_detector_outage_nodes",
     Kind::Gauge,
@@ -236,7 +243,7 @@ pub(super) const STALLED: Metric = metric(
 );
 
 /// All metrics.
-pub const TABLE: [Metric; 25] = [
+pub const TABLE: [Metric; 26] = [
     BUILD,
     MEMBERS,
     ECHO,
@@ -255,6 +262,7 @@ pub const TABLE: [Metric; 25] = [
     BUDGET_LIMIT,
     FENCED,
     FENCE_WANTED,
+    STRANDED,
     OUTAGE,
     SUSPECTS,
     WRITES,

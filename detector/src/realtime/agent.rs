@@ -197,8 +197,9 @@ pub struct AgentLoop {
     pub kubelet_port: Option<u16>,
     /// TCP pings to the kubelets of silent hosts.
     pub kubelet_pinger: TcpPinger,
-    /// TCP pings to pods. They have a limit of their own, so they cannot crowd out the others.
-    pub pod_pinger: TcpPinger,
+    /// TCP pings to pods. They have a limit of their own, so they cannot crowd out the others. None: the option `evacuate` does not list
+    /// their cause.
+    pub pod_pinger: Option<TcpPinger>,
     /// Messages from tokio.
     pub inbox: Inbox<ToAgent>,
     /// Messages to tokio.
@@ -244,7 +245,11 @@ impl AgentLoop {
                     self.agent.handle_tcp_ping_answer(ping.subject, ping.sent, now);
                 }
             }
-            for ping in self.pod_pinger.take_ended(now) {
+            for ping in self
+                .pod_pinger
+                .iter_mut()
+                .flat_map(|pinger| pinger.take_ended(now))
+            {
                 self.agent
                     .handle_pod_ping(ping.subject, ping.to, ping.is_answered, now);
             }
@@ -351,7 +356,11 @@ impl AgentLoop {
                             .begin(subject, (to, port).into(), clock::now());
                     }
                 }
-                AgentCommand::PingPod { subject, to } => self.pod_pinger.begin(subject, to, clock::now()),
+                AgentCommand::PingPod { subject, to } => {
+                    if let Some(pinger) = &mut self.pod_pinger {
+                        pinger.begin(subject, to, clock::now());
+                    }
+                }
                 AgentCommand::AnnounceAlive { boot } => {
                     self.outbox.post(FromAgent::AnnounceAlive(boot));
                     self.hooks.report_no_probes();

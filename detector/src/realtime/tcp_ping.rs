@@ -53,7 +53,8 @@ impl TcpPinger {
         }
         let socket = match connect(to).map_err(|error| Errno::from_io_error(&error)) {
             Ok(socket) => Some(socket),
-            Err(Some(Errno::NETUNREACH | Errno::HOSTUNREACH)) => None,
+            // The last two come from routes of the types `blackhole` and `prohibit`.
+            Err(Some(Errno::NETUNREACH | Errno::HOSTUNREACH | Errno::INVAL | Errno::ACCESS)) => None,
             Err(_) => return,
         };
         let ping = TcpPing {

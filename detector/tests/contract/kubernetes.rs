@@ -447,6 +447,7 @@ impl Cluster {
                     }
                     Call::Read(Read::PodsOn { .. }) => Outcome::Done(Answer::Pods(vec![self.pod.clone()])),
                     Call::Read(Read::Namespace { .. }) => Outcome::Done(Answer::Namespace {
+                        releases: detector_k8s::objects::Releases::Off,
                         opted_out: false,
                         is_observed: false,
                         labels: BTreeMap::new(),

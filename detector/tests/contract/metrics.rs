@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::documents::{Files, Role, free_port, until};
 
 /// Each metric with its type and labels.
-const METRICS: [(&str, &str, &[&str]); 25] = [
+const METRICS: [(&str, &str, &[&str]); 26] = [
     ("build_info", "gauge", &["role", "version"]),
     ("members", "gauge", &[]),
     ("echo_info", "gauge", &["mode"]),
@@ -34,6 +34,7 @@ const METRICS: [(&str, &str, &[&str]); 25] = [
     ("budget_limit", "gauge", &[]),
     ("fenced_nodes", "gauge", &[]),
     ("fence_wanted_nodes", "gauge", &[]),
+    ("stranded_pods", "gauge", &[]),
     ("outage_nodes", "gauge", &["lost_zones"]),
     ("suspect_workload", "gauge", &["workload", "hosts"]),
     ("writes_total", "counter", &["write", "result"]),

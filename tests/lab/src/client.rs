@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, UdpSocket};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
@@ -29,6 +29,21 @@ pub const PERIOD: Duration = Duration::from_millis(10);
 pub const LIMIT: Duration = Duration::from_millis(250);
 /// Maximum number of bytes that are read of an answer, which is one line.
 const MAX_ANSWER: usize = 4096;
+
+/// A query for the address of `nginx.default.svc.cluster.local`.
+const LOOKUP: &[u8] =
+    b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x05nginx\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
+
+/// What a client sends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Query {
+    /// An HTTP request.
+    Get,
+    /// The same. It also fails after [`LIMIT`], but waits for its answer for up to this time.
+    PatientGet(Duration),
+    /// A DNS query over UDP, from a new port.
+    Lookup,
+}
 
 /// Result of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,6 +119,14 @@ impl Client {
     /// # Errors
     /// Fails if there is no target.
     pub fn start(namespace: Namespace, targets: &[SocketAddr]) -> Result<Self> {
+        Self::asking(namespace, targets, Query::Get)
+    }
+
+    /// The same with this kind of request.
+    ///
+    /// # Errors
+    /// Fails if there is no target.
+    pub fn asking(namespace: Namespace, targets: &[SocketAddr], query: Query) -> Result<Self> {
         if targets.is_empty() {
             bail!("a client needs at least one target");
         }
@@ -111,7 +134,7 @@ impl Client {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = {
             let (targets, stop) = (Arc::clone(&targets), Arc::clone(&stop));
-            std::thread::spawn(move || namespace.enter(|| send(&targets, &stop))?)
+            std::thread::spawn(move || namespace.enter(|| send(query, &targets, &stop))?)
         };
         Ok(Self {
             targets,
@@ -146,7 +169,7 @@ impl Client {
 /// # Errors
 /// Fails if the namespace cannot be entered.
 pub fn request(namespace: &Namespace, target: SocketAddr) -> Result<Request> {
-    namespace.enter(|| Ok(runtime()?.block_on(send_request(target))))?
+    namespace.enter(|| Ok(runtime()?.block_on(send_request(target, LIMIT))))?
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
@@ -156,10 +179,11 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
         .context("a runtime for the client")
 }
 
-fn send(targets: &Mutex<Vec<SocketAddr>>, stop: &AtomicBool) -> Result<Vec<Request>> {
+fn send(query: Query, targets: &Mutex<Vec<SocketAddr>>, stop: &AtomicBool) -> Result<Vec<Request>> {
     let requests = Rc::new(RefCell::new(Vec::new()));
     let local = LocalSet::new();
-    local.block_on(&runtime()?, async {
+    let runtime = runtime()?;
+    local.block_on(&runtime, async {
         let mut ticks = interval(PERIOD);
         // The client sends no burst after a stall of this machine. A burst would be a higher load than
         // documented.
@@ -177,22 +201,52 @@ fn send(targets: &Mutex<Vec<SocketAddr>>, stop: &AtomicBool) -> Result<Vec<Reque
             let Some(target) = target else { continue };
             let requests = Rc::clone(&requests);
             tokio::task::spawn_local(async move {
-                let done = send_request(target).await;
+                let done = match query {
+                    Query::Get => send_request(target, LIMIT).await,
+                    Query::PatientGet(limit) => send_request(target, limit).await,
+                    Query::Lookup => look_up(target).await,
+                };
                 requests.borrow_mut().push(done);
             });
         }
-        tokio::time::sleep(LIMIT * 2).await;
     });
+    // This waits for the requests in flight.
+    runtime.block_on(local);
     Ok(requests.take())
 }
 
-async fn send_request(target: SocketAddr) -> Request {
+async fn look_up(target: SocketAddr) -> Request {
+    let (started, clock, mut port) = (Moment::now(), Instant::now(), 0);
+    let ask = async {
+        let (socket, mut answer) = (UdpSocket::bind("0.0.0.0:0").await?, [0; 512]);
+        port = socket.local_addr()?.port();
+        socket.connect(target).await?;
+        socket.send(LOOKUP).await?;
+        socket.recv(&mut answer).await.map(|_| answer)
+    };
+    let outcome = match timeout(LIMIT, ask).await {
+        Err(_) => Outcome::TimedOut,
+        // No error, and one record.
+        Ok(Ok([_, _, _, flags, _, _, 0, 1, ..])) if flags.trailing_zeros() >= 4 => Outcome::Answered,
+        Ok(_) => Outcome::Failed,
+    };
+    Request {
+        started,
+        took_ms: clock.elapsed().as_secs_f64() * 1e3,
+        target,
+        port,
+        outcome,
+    }
+}
+
+async fn send_request(target: SocketAddr, limit: Duration) -> Request {
     let (started, clock) = (Moment::now(), Instant::now());
     let (outcome, port) = match Connection::new() {
         Err(_) => (Outcome::Failed, 0),
         Ok(connection) => {
-            let outcome = match timeout(LIMIT, get(connection.socket, target)).await {
+            let outcome = match timeout(limit, get(connection.socket, target)).await {
                 Err(_) => Outcome::TimedOut,
+                Ok(_) if limit > LIMIT && clock.elapsed() > LIMIT => Outcome::TimedOut,
                 Ok(Ok(answer)) if is_ok(&answer) => Outcome::Answered,
                 Ok(_) => Outcome::Failed,
             };

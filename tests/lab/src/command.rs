@@ -14,7 +14,7 @@ use crate::lab::{Lab, Launcher};
 use crate::layout::Layout;
 use crate::options::{DetectorOptions, Options};
 use crate::progress::Progress;
-use crate::{control, images, init, supervisor, sweeper};
+use crate::{add_on, control, images, init, supervisor, sweeper};
 
 /// Runs a verb.
 ///
@@ -110,6 +110,9 @@ fn up(name: &str, wanted: &UpOptions) -> Result<()> {
     let mut progress = Progress::terminal();
     let options = options.prefer_kubernetes(wanted.kubernetes.as_deref(), &mut progress);
     let lab = Lab::up(&options, &Launcher::this(), &mut progress)?;
+    for one in &wanted.with {
+        progress.stage(&format!("{} runs", one.name()), |_| add_on::install(&lab, *one))?;
+    }
     status(&lab, false)?;
     lab.detach()
 }

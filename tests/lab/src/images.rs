@@ -208,6 +208,16 @@ pub(crate) fn webhook(program: &Path, archive: &Path) -> Result<()> {
     write(WEBHOOK, &["/bin/webhook"], layer, archive)
 }
 
+/// Writes an image with one program, and the libraries that it loads.
+pub(crate) fn of_program(name: &str, program: &Path, archive: &Path) -> Result<()> {
+    let mut layer = Layer::default();
+    copy(&mut layer, program, "bin/program")?;
+    for library in libraries(program)? {
+        copy(&mut layer, Path::new(&library), library.trim_start_matches('/'))?;
+    }
+    write(name, &["/bin/program"], layer, archive)
+}
+
 fn write(name: &str, command: &[&str], layer: Layer, archive: &Path) -> Result<()> {
     let image = xtask_image::Image {
         name,

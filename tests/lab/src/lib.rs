@@ -68,6 +68,7 @@ pub mod report;
 pub mod table;
 
 // Control of a lab.
+pub mod add_on;
 pub mod api;
 pub mod audit;
 pub mod client;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 
 use crate::{absolute_path, kubernetes_release};
 
@@ -145,4 +145,36 @@ pub struct UpOptions {
     /// A value of the chart, for example mode=enforce (may be repeated)
     #[arg(long, value_name = "NAME=VALUE", conflicts_with = "no_detector")]
     pub set: Vec<String>,
+    /// A real add-on that runs as pods (may be repeated)
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub with: Vec<AddOn>,
+}
+
+/// A program that people run beside the detector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum AddOn {
+    /// An ingress, at port 30088 of each node
+    Traefik,
+    /// The DNS of the cluster, with two pods
+    Coredns,
+    /// With the shipped alerts, at port 30090; it needs --set metrics.enabled=true --set metrics.scrapeAnnotations=true
+    Prometheus,
+    /// The controller of JobSets
+    Jobset,
+    /// The controller of LeaderWorkerSets
+    Leaderworkerset,
+}
+
+impl AddOn {
+    /// Its word on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Traefik => "traefik",
+            Self::Coredns => "coredns",
+            Self::Prometheus => "prometheus",
+            Self::Jobset => "jobset",
+            Self::Leaderworkerset => "leaderworkerset",
+        }
+    }
 }

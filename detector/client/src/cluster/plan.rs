@@ -14,7 +14,12 @@ use detector_options::plan::{cluster_command, config};
 use detector_options::raw::variable;
 
 /// The options that say which nodes and pods the stewards may touch.
-const SCOPE: [&str; 3] = ["enforce-nodes", "enforce-namespaces", "protect-nodes"];
+const SCOPE: [&str; 4] = [
+    "enforce-nodes",
+    "enforce-namespaces",
+    "protect-nodes",
+    "release-pods",
+];
 
 pub(super) fn command() -> Command {
     cluster_command()
@@ -95,6 +100,33 @@ mod tests {
                 "status: {nodeInfo: {bootID: boot}, conditions:",
             );
         assert_shown("plan with Gate", &plan(&objects, "node-2 --force=on")?);
+        Ok(())
+    }
+
+    /// The shop, whose Job has this spec, and whose pod may ask for its release.
+    fn job(spec: &str, asks: bool) -> String {
+        let annotation = format!("uid: p2\n    annotations: {{{}: '{asks}'}}", names::RELEASE);
+        SHOP.replace("uid: j}}", &format!("uid: j}}, spec: {{{spec}}}}}"))
+            .replace("uid: p2", &annotation)
+    }
+
+    #[test]
+    fn manual_shows_the_plans_for_a_job() -> anyhow::Result<()> {
+        let hanging = job("podReplacementPolicy: Failed", false);
+        assert_shown("plan of a Job that hangs", &plan(&hanging, "node-2")?);
+        let forced = plan(&hanging, "node-2 --force=on")?;
+        assert!(forced.contains("shop/report-x7k2p  off"), "{forced}");
+        assert!(!forced.contains("asks for no fence"), "{forced}");
+
+        let last_try = job("backoffLimit: 0", true);
+        let off = plan(&last_try, "node-2")?;
+        assert!(off.contains("the option release-pods is off"), "{off}");
+        let on = plan(&last_try, "node-2 --release-pods=on")?;
+        assert_shown("plan of a Job without retries", &on);
+
+        let policy = "backoffLimit: 0, podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}";
+        let safe = plan(&job(policy, true), "node-2 --release-pods=on")?;
+        assert!(safe.contains("released") && !safe.contains("WARNING"), "{safe}");
         Ok(())
     }
 

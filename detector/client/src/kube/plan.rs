@@ -428,6 +428,7 @@ fn resources(kinds: &BTreeSet<DecidingKind>, mut others: BTreeSet<&str>) -> Stri
         DecidingKind::PersistentVolume => "persistentvolumes",
         DecidingKind::ReplicationController => "replicationcontrollers",
         DecidingKind::ReplicaSet | DecidingKind::Deployment => "replicasets,deployments",
+        DecidingKind::Job => "jobs",
         DecidingKind::ResourceClaim => "resourceclaims",
     });
     let mut names: Vec<&str> = names.collect();

@@ -398,6 +398,7 @@ fn read_call(object: &ObjectType, namespace: String, name: String) -> Option<Cal
         ("v1", "ReplicationController") => Call::Read(Read::ReplicationController { namespace, name }),
         ("apps/v1", "ReplicaSet") => Call::Read(Read::ReplicaSet { namespace, name }),
         ("apps/v1", "Deployment") => Call::Read(Read::Deployment { namespace, name }),
+        ("batch/v1", "Job") => Call::Read(Read::Job { namespace, name }),
         ("storage.k8s.io/v1", "CSIDriver") => Call::Read(Read::Driver { name }),
         _ => return None,
     })

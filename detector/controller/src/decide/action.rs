@@ -46,6 +46,8 @@ pub enum DeleteReason {
 pub enum DeleteWait {
     /// Only the first confirmation.
     Confirmation,
+    /// The option `force-after`. Only a [release](super::release) has this wait.
+    ForceAfter,
     /// Ten seconds from the verdict, so that a pause of the host costs no pod.
     TenSeconds,
     /// Until Kubernetes has noticed the death too, because an earlier delete may do harm or cannot help.
@@ -61,7 +63,7 @@ impl DeleteWait {
     #[must_use]
     pub const fn text(self) -> Option<&'static str> {
         match self {
-            Self::Confirmation => None,
+            Self::Confirmation | Self::ForceAfter => None,
             Self::TenSeconds => Some("its delete waits for 10 s"),
             Self::Kubernetes => Some("its delete waits until Kubernetes has noticed the death"),
         }
@@ -110,6 +112,8 @@ pub enum StayReason {
     StatefulSet,
     /// It belongs to a Job.
     Job,
+    /// It belongs to a Job that waits for its end.
+    JobHangs,
     /// It belongs to a DaemonSet.
     DaemonSet,
     /// Its controller is the Node.
@@ -142,7 +146,7 @@ pub enum StayReason {
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 26] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
@@ -154,6 +158,7 @@ impl StayReason {
         Self::NoController,
         Self::StatefulSet,
         Self::Job,
+        Self::JobHangs,
         Self::DaemonSet,
         Self::OwnedByNode,
         Self::OtherController,
@@ -185,6 +190,7 @@ impl StayReason {
             | Self::NoController
             | Self::StatefulSet
             | Self::Job
+            | Self::JobHangs
             | Self::DaemonSet
             | Self::OwnedByNode
             | Self::OtherController
@@ -231,6 +237,7 @@ impl StayReason {
             Self::NoController => "no controller: nobody would replace it",
             Self::StatefulSet => "StatefulSet: it may still run under its name",
             Self::Job => "Job: it may fail if its pod is deleted",
+            Self::JobHangs => "Job: it waits for the end of this pod, so it hangs while the node is dead",
             Self::DaemonSet => "DaemonSet: it belongs to the node",
             Self::OwnedByNode => "static: it belongs to the node",
             Self::OtherController => {

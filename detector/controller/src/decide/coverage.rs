@@ -8,6 +8,7 @@ use thiserror::Error;
 use crate::decide::action::StayReason;
 use crate::decide::candidates::Candidates;
 use crate::decide::policy::{self, NamespacePolicy, VolumeAccess};
+use crate::decide::release;
 use crate::decide::survey::Survey;
 use crate::settings::Force;
 use detector_core::names;
@@ -63,6 +64,11 @@ pub(crate) enum Role {
     Waits,
     /// It has a replacement, which it may keep from running by a quota or an anti-affinity. It causes no commit.
     Replaced,
+    /// It belongs to a Job, and writes to no network volume. It blocks no proof, and only Off commits a move for it.
+    Job {
+        /// Whether the Job hangs until this pod has ended. Only then is the pod worth a fence, which may be a power cut.
+        hangs: bool,
+    },
     /// It would wait, but no proof moves it.
     Held(Blocker),
     /// It needs no forced delete.
@@ -99,7 +105,17 @@ pub(crate) struct AssessedPod {
 impl AssessedPod {
     /// Whether only a forced delete could move it.
     pub(crate) const fn is_concerned(&self) -> bool {
-        matches!(self.role, Role::Waits | Role::Held(_))
+        matches!(self.role, Role::Waits | Role::Held(_) | Role::Job { hangs: true })
+    }
+
+    /// Whether a forced delete would cause its replacement.
+    pub(crate) const fn moves_by_force(&self) -> bool {
+        matches!(self.role, Role::Waits | Role::Job { .. })
+    }
+
+    /// Whether it is a reason to ask for a fence.
+    pub(crate) const fn wants_fence(&self) -> bool {
+        matches!(self.role, Role::Waits | Role::Job { hangs: true })
     }
 
     /// Why it blocks the proof Gate. The reboot that follows would also hit a pod that has opted out.
@@ -117,9 +133,11 @@ impl AssessedPod {
     pub(crate) const fn is_forced_by(&self, proof: Proof) -> bool {
         match (proof, &self.role, &self.cover) {
             (Proof::Unknown, ..) | (_, Role::Held(_) | Role::Other, _) => false,
+            // A Job that hangs has been promised that its pods do not overlap. Kubernetes itself lets those of others overlap.
+            (Proof::Gate, Role::Job { hangs: true }, _) => self.past_gate.is_none(),
             (Proof::Off | Proof::Gate, ..)
             | (_, _, Cover::Revoked | Cover::Allowed)
-            | (_, Role::Replaced, Cover::Harmless) => true,
+            | (_, Role::Replaced | Role::Job { hangs: false }, Cover::Harmless) => true,
             (Proof::Storage, _, Cover::Harmless | Cover::Missing(_)) => false,
         }
     }
@@ -216,7 +234,20 @@ impl PodSurvey<'_> {
             // In a cluster that is enforced only in part, each node has such pods.
             (None | Some(StayReason::NamespaceObserved), true) => (Role::Other, Cover::Harmless),
             (Some(reason), _) => (Role::Other, Cover::Missing(Blocker::Stays(reason))),
+            (None, false)
+                if !policy::has_replacement(pod) && release::is_released(pod, self.survey, candidates) =>
+            {
+                (Role::Other, Cover::Harmless)
+            }
             (None, false) => match (self.role(), self.bound_reason(candidates)) {
+                (Role::Job { hangs }, bound) => {
+                    let role = match bound.or_else(|| self.toleration()) {
+                        None => Role::Job { hangs },
+                        Some(reason) if hangs => Role::Held(Blocker::Stays(reason)),
+                        Some(_) => Role::Other,
+                    };
+                    (role, bound.map_or_else(|| self.cover(), |_| Cover::Harmless))
+                }
                 (Role::Waits, Some(reason)) => (Role::Held(Blocker::Stays(reason)), self.cover_of_bound()),
                 (role, Some(_)) => (role, Cover::Harmless),
                 (Role::Waits, None) => (self.hindrance().map_or(Role::Waits, Role::Held), self.cover()),
@@ -308,7 +339,23 @@ impl PodSurvey<'_> {
                 || policy::held_by_volume(pod, set, access).is_some()
                 || (forbids_surge && (writes || !bears_twin))
         };
-        if waits { Role::Waits } else { Role::Other }
+        if waits {
+            Role::Waits
+        } else if owner.is_job() {
+            let hangs = self.survey.job(pod).is_some_and(|job| job.awaits_pod_end);
+            Role::Job { hangs }
+        } else {
+            Role::Other
+        }
+    }
+
+    /// The toleration that keeps it on a dead node.
+    fn toleration(&self) -> Option<StayReason> {
+        if self.pod.tolerations.iter().any(policy::tolerates_our_taint) {
+            return Some(StayReason::ToleratesTaint);
+        }
+        (placement::tolerates_unreachable(self.pod) && !self.is_allowed())
+            .then_some(StayReason::ToleratesUnreachable)
     }
 
     /// Why no replacement can run on another node.
@@ -349,12 +396,10 @@ impl PodSurvey<'_> {
         let mut claims = pod.claims.iter().chain(self.lent_claims());
         if let Some(claim) = claims.find(|claim| self.survey.volume(pod, claim).is_none()) {
             Some(Blocker::Unreadable(claim.clone()))
-        } else if pod.tolerations.iter().any(policy::tolerates_our_taint) {
-            Some(Blocker::Stays(StayReason::ToleratesTaint))
+        } else if let Some(reason) = self.toleration() {
+            Some(Blocker::Stays(reason))
         } else if self.is_allowed() {
             None
-        } else if placement::tolerates_unreachable(pod) {
-            Some(Blocker::Stays(StayReason::ToleratesUnreachable))
         } else {
             self.data_on_host().map(Blocker::HostPath)
         }

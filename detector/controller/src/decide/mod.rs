@@ -6,5 +6,6 @@ pub(crate) mod coverage;
 pub(crate) mod moves;
 pub(crate) mod owner;
 pub mod policy;
+pub(crate) mod release;
 pub(crate) mod survey;
 pub(crate) mod volumes;

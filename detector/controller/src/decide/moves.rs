@@ -4,7 +4,7 @@ use crate::decide::action::{PodAction, StayReason};
 use crate::decide::candidates::{Candidates, Fit};
 use crate::decide::owner::PodOwner;
 use crate::decide::policy::{self, VolumeAccess};
-use crate::decide::survey::Survey;
+use crate::decide::survey::{Survey, read_of_job};
 use detector_k8s::objects::Pod;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::read::Read;
@@ -17,6 +17,12 @@ pub(crate) fn action(
     candidates: Candidates<'_>,
 ) -> Option<PodAction> {
     let (reason, access) = reason_without_owner(pod, survey)?;
+    if let Some(job) = read_of_job(pod).filter(|_| reason == Some(StayReason::Job)) {
+        survey.outcome(&job)?;
+        if survey.job(pod).is_some_and(|job| job.awaits_pod_end) {
+            return Some(PodAction::Stay(StayReason::JobHangs));
+        }
+    }
     if let Some(reason) = reason {
         return Some(PodAction::Stay(reason));
     }
@@ -94,7 +100,7 @@ mod tests {
     use crate::stores::nodes::Nodes;
     use crate::stores::verdicts::Verdicts;
     use detector_core::identity::MemberId;
-    use detector_k8s::objects::{Deployment, Labels, Node, Owner, PodRef, ReplicaSet};
+    use detector_k8s::objects::{Deployment, Labels, Node, Owner, PodRef, Releases, ReplicaSet};
     use detector_k8s::read::Answer;
     use detector_k8s::reply::Outcome;
 
@@ -154,6 +160,7 @@ mod tests {
                 Read::Namespace { .. } if answers.has_namespace => Answer::Namespace {
                     opted_out: false,
                     is_observed: false,
+                    releases: Releases::Off,
                     labels: Labels::new(),
                 },
                 Read::Claim { .. } => Answer::Claim {

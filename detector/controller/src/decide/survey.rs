@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::cache::is_answer;
 use crate::decide::owner::{self, PodOwner};
 use crate::decide::policy::{self, NamespacePolicy};
+use crate::decide::release;
 use detector_k8s::objects::fence::left_claim;
+use detector_k8s::objects::job::Job;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::objects::{Attachment, Deployment, Labels, Pod, ReplicaSet, Volume};
+use detector_k8s::objects::{Attachment, Deployment, Labels, Pod, Releases, ReplicaSet, Volume};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -49,6 +51,23 @@ impl Survey {
             .iter()
             .filter(|pod| policy::needs_claims(pod, NamespacePolicy::Open));
         survey.need(with_claims.flat_map(reads_of_claims));
+        survey.need(pods.iter().filter_map(read_of_job));
+        survey.pods = pods;
+        survey
+    }
+
+    /// Starts a survey of only the Jobs of these pods.
+    pub(crate) fn for_jobs(pods: Vec<Pod>) -> Self {
+        let mut survey = Self::default();
+        survey.need(pods.iter().filter_map(read_of_job));
+        survey.pods = pods;
+        survey
+    }
+
+    /// Starts a survey of which of these pods are released. Each namespace then calls for the claims that decide.
+    pub(crate) fn for_release(pods: Vec<Pod>) -> Self {
+        let mut survey = Self::default();
+        survey.need(pods.iter().map(|pod| Read::namespace(&pod.id.namespace)));
         survey.pods = pods;
         survey
     }
@@ -68,8 +87,14 @@ impl Survey {
                 pod.own_controller()
                     .and_then(|owner| owner::read_of(namespace, owner)),
             );
-            survey.need(reads_of_claims(pod).chain([Read::namespace(namespace)]));
+            survey.need(
+                reads_of_claims(pod)
+                    .chain([Read::namespace(namespace)])
+                    .chain(read_of_job(pod)),
+            );
         }
+        let failed = pods.iter().filter(|pod| pod.is_failed_by_steward);
+        survey.need(failed.map(|pod| Read::namespace(&pod.id.namespace)));
         survey.pods = pods;
         survey
     }
@@ -127,6 +152,13 @@ impl Survey {
                 .iter()
                 .filter(|pod| !pod.finished)
                 .flat_map(reads_for_proof)
+                .collect(),
+            (Answer::Namespace { releases, .. }, _) => self
+                .pods()
+                .filter(|pod| {
+                    release::request(pod, *releases).is_some() && Read::namespace(&pod.id.namespace) == *read
+                })
+                .flat_map(reads_of_claims)
                 .collect(),
             (Answer::Claim { shared: false, .. }, Goal::Moves) => Vec::new(),
             (Answer::Claim { volume, .. }, _) => volume.iter().map(|name| Read::volume(name)).collect(),
@@ -220,6 +252,22 @@ impl Survey {
     /// Whether a namespace is known to allow remediation.
     pub(crate) fn is_open(&self, namespace: &str) -> bool {
         self.policy_of(namespace) == Some(NamespacePolicy::Open)
+    }
+
+    /// The pods of a namespace that may be released. None are if it could not be read.
+    pub(crate) fn releases_in(&self, namespace: &str) -> Releases {
+        match self.answer(&Read::namespace(namespace)) {
+            Some(Answer::Namespace { releases, .. }) => *releases,
+            _ => Releases::Off,
+        }
+    }
+
+    /// The Job of a pod, if it could be read.
+    pub(crate) fn job(&self, pod: &Pod) -> Option<&Job> {
+        match self.answer(&read_of_job(pod)?)? {
+            Answer::Job(job) => Some(job),
+            _ => None,
+        }
     }
 
     /// The labels of a namespace, if it could be read.
@@ -336,6 +384,18 @@ fn read_of_owner(pod: &Pod) -> Option<Read> {
     owner::read_of(&pod.id.namespace, pod.owner.as_ref()?)
 }
 
+/// The read of the Job of a pod that may still run.
+pub(crate) fn read_of_job(pod: &Pod) -> Option<Read> {
+    let job = pod
+        .owner
+        .as_ref()
+        .filter(|owner| owner.is_job() && !pod.finished)?;
+    Some(Read::Job {
+        namespace: pod.id.namespace.clone(),
+        name: job.name.clone(),
+    })
+}
+
 /// The reads of the claims of a pod.
 pub(crate) fn reads_of_claims(pod: &Pod) -> impl Iterator<Item = Read> {
     pod.claims
@@ -346,7 +406,11 @@ pub(crate) fn reads_of_claims(pod: &Pod) -> impl Iterator<Item = Read> {
 fn reads_for_proof(pod: &Pod) -> Vec<Read> {
     let mut reads = vec![Read::namespace(&pod.id.namespace)];
     if !policy::belongs_to_node(pod) {
-        reads.extend(reads_of_claims(pod).chain(read_of_owner(pod)));
+        reads.extend(
+            reads_of_claims(pod)
+                .chain(read_of_owner(pod))
+                .chain(read_of_job(pod)),
+        );
     }
     reads
 }

@@ -45,6 +45,8 @@ pub enum Resource {
     ReplicaSets,
     /// `deployments`.
     Deployments,
+    /// `jobs`.
+    Jobs,
     /// `leases`.
     Leases,
 }
@@ -119,6 +121,7 @@ impl<'a> Access<'a> {
             Call::Read(Read::Deployment { namespace, name }) => {
                 new(Verb::Read, R::Deployments, namespace, name)
             }
+            Call::Read(Read::Job { namespace, name }) => new(Verb::Read, R::Jobs, namespace, name),
             Call::Ledger { .. } => new(Update, R::ConfigMaps, names::NAMESPACE, names::LEDGER),
             Call::Taints { node, .. } => new(Update, R::Nodes, "", node),
             Call::Slice { namespace, name, .. } => new(Update, R::Slices, namespace, name),

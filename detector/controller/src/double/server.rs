@@ -9,11 +9,12 @@ use detector_core::names;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::change::{CostChange, NodeChange, PodChange, reachable_condition};
+use detector_k8s::objects::job::Job;
 use detector_k8s::objects::lease::{Heartbeat, Lease, LeaseName};
 use detector_k8s::objects::ledger::{Ledger, LedgerObject};
 use detector_k8s::objects::webhook::ServiceName;
 use detector_k8s::objects::{
-    Attachment, Deployment, EndpointSlice, Node, OwnTaint, Pod, PodRef, ReplicaSet, Taint, Volume,
+    Attachment, Deployment, EndpointSlice, Node, OwnTaint, Pod, PodRef, Releases, ReplicaSet, Taint, Volume,
 };
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
@@ -32,6 +33,8 @@ pub struct Namespace {
     pub opted_out: bool,
     /// Whether an option limits the remediation to other namespaces.
     pub is_observed: bool,
+    /// The pods that may be released.
+    pub releases: Releases,
 }
 
 /// An API server in memory. It refuses the same writes as a real one.
@@ -61,6 +64,8 @@ pub struct ApiServer {
     pub replica_sets: BTreeMap<String, ReplicaSet>,
     /// Deployments by [`key`].
     pub deployments: BTreeMap<String, Deployment>,
+    /// Jobs by [`key`].
+    pub jobs: BTreeMap<String, Job>,
     /// Whether several nodes can use a PersistentVolumeClaim at once, by its [`key`].
     pub claims: BTreeMap<String, bool>,
     /// PersistentVolumes. The name of each is the [`key`] of its claim.
@@ -200,6 +205,7 @@ impl ApiServer {
                 get(&self.namespaces, name).map(|namespace| Answer::Namespace {
                     opted_out: namespace.opted_out,
                     is_observed: namespace.is_observed,
+                    releases: namespace.releases,
                     labels: [("kubernetes.io/metadata.name".to_owned(), name.clone())].into(),
                 })
             }
@@ -231,6 +237,7 @@ impl ApiServer {
             Call::FailPod {
                 pod,
                 resource_version,
+                ..
             } => self.fail(pod, resource_version),
             Call::ReleaseLease {
                 lease,
@@ -249,6 +256,9 @@ impl ApiServer {
             }
             Call::Read(Read::Deployment { namespace, name }) => {
                 get(&self.deployments, &key(namespace, name)).map(Answer::Deployment)
+            }
+            Call::Read(Read::Job { namespace, name }) => {
+                get(&self.jobs, &key(namespace, name)).map(Answer::Job)
             }
             Call::Ledger {
                 resource_version,

@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::evacuation::fate::Stay;
 use crate::evacuation::round::{Action, BLOCKS, Findings, Round, Unfinished};
 use crate::evacuation::sickness::Sickness;
+use crate::force::ending::{self, Grounds};
 use crate::incident::Step;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::{Event, Write};
@@ -17,7 +18,13 @@ use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::{Pod, PodRef};
 
-const KINDS: [WriteKind; 3] = [WriteKind::HandOver, WriteKind::Mark, WriteKind::Evict];
+const KINDS: [WriteKind; 5] = [
+    WriteKind::HandOver,
+    WriteKind::Mark,
+    WriteKind::Evict,
+    WriteKind::FailPod,
+    WriteKind::Force,
+];
 
 /// The pause between two rounds is this part of the time without progress, within the next two limits.
 const PAUSE_DIVISOR: u32 = 10;
@@ -127,12 +134,9 @@ impl Drain {
             self.told = Told::Nothing;
             self.restart(context);
         }
-        let (none, mut is_waiting) = (BTreeSet::new(), false);
-        let stateful = self.last.as_ref().map_or(&none, |last| &last.stateful);
-        match self
-            .round
-            .step(cause, self.started_at, stateful, incident, context)
-        {
+        let (none, mut is_waiting) = (Findings::default(), false);
+        let last = self.last.as_ref().unwrap_or(&none);
+        match self.round.step(cause, self.started_at, last, incident, context) {
             Err(Unfinished::Waiting) => return,
             Err(Unfinished::Failed) => self.due_since.clear(),
             Ok(mut findings) => {
@@ -191,25 +195,34 @@ impl Drain {
             let due_at = match action {
                 Action::Evict => turn_at + PROXY_WAIT,
                 Action::EvictStateful => turn_at + STATEFUL_WAIT,
-                Action::HandOver(_) | Action::Mark => turn_at,
+                Action::HandOver(_) | Action::Mark | Action::EvictReleased | Action::End => turn_at,
             };
             let is_early = context.now < due_at && !context.is_dry_run_on(incident.subject);
             is_waiting |= is_early;
             let action = match action {
                 Action::Evict if is_early && context.now >= turn_at && pod.ready => Action::Mark,
                 _ if is_early => continue,
+                Action::End if !pod.marked && !context.is_dry_run_on(incident.subject) => Action::Mark,
                 action => action,
             };
             let required = RequiredVerdict::Heard;
+            let precondition = incident.requires(required, context.now + ROUND_VALID);
             match action {
                 Action::HandOver(deployment) => {
                     writes::hand_over(&pod, deployment, required, incident, context);
                 }
                 Action::Mark => writes::mark(&pod, MarkForm::Complete, required, incident, context),
-                Action::Evict | Action::EvictStateful => {
+                Action::Evict | Action::EvictStateful | Action::EvictReleased => {
                     let write = Write::new(WriteKind::Evict, Call::Evict { pod: pod.id });
-                    let precondition = incident.requires(required, context.now + ROUND_VALID);
                     context.ensure(incident, write.only_if(precondition));
+                }
+                Action::End => {
+                    let node = context.nodes.get(incident.subject);
+                    if let Some(write) =
+                        node.and_then(|node| ending::next_write(&pod, Grounds::Request, !pod.finished, node))
+                    {
+                        context.ensure(incident, write.only_if(precondition));
+                    }
                 }
             }
         }

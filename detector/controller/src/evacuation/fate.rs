@@ -1,10 +1,11 @@
-//! What becomes of each pod of a sick node. Its host lives, so nothing is forced, and no pod goes on a mere hope.
+//! What becomes of each pod of a sick node. Its host lives, so nothing is forced without a request, and no pod goes on a mere hope.
 
 use crate::decide::action::{DeleteReason, PodAction, StayReason};
 use crate::decide::candidates::{Candidates, Fit};
 use crate::decide::owner::PodOwner;
 use crate::decide::survey::Survey;
-use crate::decide::{moves, policy};
+use crate::decide::{moves, policy, release};
+use crate::force::ending;
 use detector_core::names;
 use detector_k8s::objects::{HostContent, OwnTaint, Owner, Pod};
 
@@ -19,6 +20,10 @@ pub(super) enum Fate {
     },
     /// It belongs to a StatefulSet, which starts its successor when it has ended.
     Evict,
+    /// Its owner has asked for its [release], so it goes at once. `is_graceful`: its host can end it.
+    Release {
+        is_graceful: bool,
+    },
     Stay(Stay),
     /// It belongs to its node, or has ended or is ending.
     Ignore,
@@ -34,6 +39,8 @@ pub(super) enum Stay {
     HostData,
     NoOtherNode,
     LastEndpoint,
+    NoNodeForRelease,
+    LastEndpointOfRelease,
 }
 
 impl Stay {
@@ -45,6 +52,8 @@ impl Stay {
             Self::CannotEnd => "StatefulSet: its host may be unable to end it",
             Self::HostData => "StatefulSet: it keeps data in a hostPath volume",
             Self::NoOtherNode => "StatefulSet: it fits on no other node",
+            Self::NoNodeForRelease => "not released: it fits on no other node",
+            Self::LastEndpointOfRelease => "not released: it is the last ready endpoint of a Service",
             Self::LastEndpoint => "StatefulSet: it is the last ready endpoint of a Service",
         }
     }
@@ -54,6 +63,16 @@ impl Stay {
 pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candidates<'_>) -> Option<Fate> {
     // The other stewards do the work of one on a sick host, and its replacement often has no node.
     let is_steward = pod.id.namespace == names::NAMESPACE;
+    let has_request = release::request(pod, survey.releases_in(&pod.id.namespace)).is_some();
+    // An eviction that its host could not finish any more, or a release of which one write is missing.
+    let is_unfinished = (pod.finished && ending::has_begun(pod))
+        || (pod.terminating
+            && !ends_pods
+            && pod.handover.is_none()
+            && release::is_released(pod, survey, candidates));
+    if has_request && is_unfinished {
+        return Some(Fate::Release { is_graceful: false });
+    }
     if policy::belongs_to_node(pod) || pod.finished || pod.terminating || is_steward {
         return Some(Fate::Ignore);
     }
@@ -73,6 +92,15 @@ pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candid
     if tolerations.any(|toleration| policy::tolerates(toleration, OwnTaint::Evacuation)) {
         return Some(Fate::Stay(Stay::Reason(StayReason::ToleratesTaint)));
     }
+    let may_hand_over = pod.owner.as_ref().is_some_and(policy::replaces_at_once);
+    if !may_hand_over && release::is_released(pod, survey, candidates) {
+        return Some(match moves::fit(pod, survey, candidates) {
+            Fit::OtherNode => Fate::Release {
+                is_graceful: ends_pods,
+            },
+            _ => Fate::Stay(Stay::NoNodeForRelease),
+        });
+    }
     if pod.owner.as_ref().is_some_and(Owner::is_stateful_set) {
         return Some(why_not_evicted(pod, ends_pods, survey, candidates).map_or(Fate::Evict, Fate::Stay));
     }
@@ -84,6 +112,8 @@ pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candid
                 Fate::HandOver(set.owner?)
             }
             (PodAction::Delete(_), _) => Fate::Stay(Stay::NoHandover),
+            // It does not hang, because its node lives.
+            (PodAction::Stay(StayReason::JobHangs), _) => Fate::Stay(Stay::Reason(StayReason::Job)),
             (PodAction::Stay(reason), _) => Fate::Stay(Stay::Reason(reason)),
         },
     )

@@ -2,7 +2,7 @@
 //! address and a port of each pod, and the pods of the same workload on other nodes.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeRequest, PingTarget, PodTargets};
 use detector_core::message::refusal_list::is_private;
+use detector_core::roster::Member;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{Endpoint, EndpointSlice, OwnTaint};
@@ -56,7 +57,7 @@ impl PingTargets {
         );
         let members = context.members.range(next).take(NODES);
         let targets = members.map(|(id, member)| {
-            let pods = pods_of(&member.name, &healthy, context);
+            let pods = pods_of(member, &healthy, context);
             let is_evacuated = context.nodes.has_taint(*id, OwnTaint::Evacuation);
             (*id, PodTargets { pods, is_evacuated })
         });
@@ -66,47 +67,48 @@ impl PingTargets {
     }
 }
 
-fn pods_of(node: &str, healthy: &BTreeMap<&str, MemberId>, context: &Context) -> Vec<PingTarget> {
+/// The pods of one node, from as many Services as possible. They have the address family of the node, so each counts once.
+fn pods_of(node: &Member, healthy: &BTreeMap<&str, MemberId>, context: &Context) -> Vec<PingTarget> {
+    let is_ipv6 = node.addresses.first().is_some_and(IpAddr::is_ipv6);
+    let socket = |slice: &EndpointSlice, endpoint: &Endpoint| {
+        let address = *endpoint
+            .addresses
+            .first()
+            .filter(|address| address.is_ipv6() == is_ipv6)?;
+        // A pod in the host's network needs no forwarding.
+        let is_usable = !endpoint.ending && is_private(address) && !context.node_addresses.contains(&address);
+        is_usable.then_some(SocketAddr::new(address, slice.port?))
+    };
     let mut targets: Vec<(&str, PingTarget)> = Vec::new();
-    for slice in context.slices.on(node) {
+    for slice in (0..PODS_OF_A_NAMESPACE).flat_map(|_| context.slices.on(&node.name)) {
         let of_namespace = targets
             .iter()
             .filter(|(namespace, _)| *namespace == slice.namespace);
         if targets.len() == PODS || of_namespace.count() == PODS_OF_A_NAMESPACE {
             continue;
         }
-        let is_new = |new: &PingTarget| targets.iter().all(|(_, known)| known.pod.ip() != new.pod.ip());
-        if let Some(target) = target_in(slice, node, healthy, context).filter(is_new) {
-            targets.push((&slice.namespace, target));
+        let endpoints = slice.endpoints.iter().flatten();
+        // A pod that is not ready answers too.
+        let own = endpoints.clone().filter(|endpoint| endpoint.node == node.name);
+        let own = own.filter_map(|endpoint| socket(slice, endpoint));
+        let Some(pod) = own
+            .filter(|new| targets.iter().all(|(_, known)| known.pod.ip() != new.ip()))
+            .min()
+        else {
+            continue;
+        };
+        let mut controls = Vec::new();
+        for endpoint in endpoints.filter(|endpoint| endpoint.ready && endpoint.node != node.name) {
+            let host = healthy.get(endpoint.node.as_str()).copied();
+            let host = host.filter(|host| controls.iter().all(|(known, _)| known != host));
+            controls.extend(host.zip(socket(slice, endpoint)));
+            if controls.len() == CONTROLS {
+                break;
+            }
+        }
+        if !controls.is_empty() {
+            targets.push((&slice.namespace, PingTarget { pod, controls }));
         }
     }
     targets.into_iter().map(|(_, target)| target).collect()
-}
-
-/// One pod of this node, if its Service has a ready pod on another healthy node. A pod that is not ready answers too.
-fn target_in(
-    slice: &EndpointSlice,
-    node: &str,
-    healthy: &BTreeMap<&str, MemberId>,
-    context: &Context,
-) -> Option<PingTarget> {
-    let socket = |endpoint: &Endpoint| {
-        let address = *endpoint.addresses.first()?;
-        // A pod in the host's network needs no forwarding.
-        let is_usable = !endpoint.ending && is_private(address) && !context.node_addresses.contains(&address);
-        is_usable.then_some(SocketAddr::new(address, slice.port?))
-    };
-    let endpoints = slice.endpoints.iter().flatten();
-    let own = endpoints.clone().filter(|endpoint| endpoint.node == node);
-    let pod = own.filter_map(socket).min()?;
-    let mut controls = Vec::new();
-    for endpoint in endpoints.filter(|endpoint| endpoint.ready && endpoint.node != node) {
-        let host = healthy.get(endpoint.node.as_str()).copied();
-        let host = host.filter(|host| controls.iter().all(|(known, _)| known != host));
-        controls.extend(host.zip(socket(endpoint)));
-        if controls.len() == CONTROLS {
-            break;
-        }
-    }
-    (!controls.is_empty()).then_some(PingTarget { pod, controls })
 }

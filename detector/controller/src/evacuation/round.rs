@@ -34,6 +34,10 @@ pub(super) enum Action {
     Evict,
     /// Its successor starts when it has ended.
     EvictStateful,
+    /// It is released, and its host can end it.
+    EvictReleased,
+    /// It is released, and its host cannot. Each round sends the next write.
+    End,
 }
 
 /// What a round has found.
@@ -47,6 +51,8 @@ pub(super) struct Findings {
     pub(super) stays: BTreeMap<PodRef, Stay>,
     /// The pods of StatefulSets whose successors the next round must look for.
     pub(super) stateful: BTreeSet<PodRef>,
+    /// Namespace and name of the controllers whose pods were released in any round.
+    pub(super) released: BTreeSet<(String, String)>,
     /// Names of the nodes that run replacements.
     pub(super) receivers: BTreeSet<String>,
 }
@@ -81,12 +87,12 @@ impl Round {
         Self { start, survey: None }
     }
 
-    /// Continues the reads. `stateful` is that of the last findings.
+    /// Continues the reads. `last` has the findings of the last round.
     pub(super) fn step(
         &mut self,
         cause: Sickness,
         evacuated_at: Instant,
-        stateful: &BTreeSet<PodRef>,
+        last: &Findings,
         incident: &Incident,
         context: &mut Context,
     ) -> Result<Findings, Unfinished> {
@@ -121,7 +127,9 @@ impl Round {
         let findings = &mut decisions.findings;
         for (pod, fate) in fates.ok_or(Unfinished::Failed)? {
             match fate {
-                Fate::HandOver(_) | Fate::Evict if suspects::is_suspect(pod, context) => {
+                Fate::HandOver(_) | Fate::Evict | Fate::Release { .. }
+                    if suspects::is_suspect(pod, context) =>
+                {
                     findings
                         .stays
                         .insert(pod.id.clone(), Stay::Reason(StayReason::Suspect));
@@ -135,12 +143,30 @@ impl Round {
                     findings.stays.insert(pod.id.clone(), Stay::LastEndpoint);
                 }
                 Fate::Evict => evictable.push(pod),
+                Fate::Release { .. } if pod.ready && decisions.last_endpoints.contains(&pod.id.uid) => {
+                    findings.stays.insert(pod.id.clone(), Stay::LastEndpointOfRelease);
+                }
+                Fate::Release { is_graceful } => {
+                    let action = if is_graceful {
+                        Action::EvictReleased
+                    } else {
+                        Action::End
+                    };
+                    findings.open.insert(pod.id.clone());
+                    findings.writes.push((pod.clone(), action));
+                    let owner = pod
+                        .owner
+                        .iter()
+                        .map(|owner| (pod.id.namespace.clone(), owner.name.clone()));
+                    findings.released.extend(owner);
+                }
                 Fate::Stay(stay) => _ = findings.stays.insert(pod.id.clone(), stay),
                 Fate::Ignore => {}
             }
         }
         decisions.take_out(&handed_over, cause, context)?;
-        decisions.evict_stateful(&evictable, stateful, context)?;
+        decisions.evict_stateful(&evictable, &last.stateful, context)?;
+        decisions.follow_released(&last.released, context)?;
         // A steward that has just started does not know which pod was evicted last.
         let is_ending = |pod: &Pod| pod.terminating && pod.owner.as_ref().is_some_and(Owner::is_stateful_set);
         if survey.all_pods().iter().any(is_ending) {
@@ -285,6 +311,29 @@ impl Decisions<'_> {
         }
         self.findings.open.extend(ids.iter().cloned());
         self.findings.stateful.extend(ids);
+        Ok(())
+    }
+
+    /// Finds the nodes that have got the successors of released pods. An operator creates their controllers anew, but with the
+    /// same names.
+    fn follow_released(
+        &mut self,
+        earlier: &BTreeSet<(String, String)>,
+        context: &mut Context,
+    ) -> Result<(), Unfinished> {
+        for (namespace, owner) in earlier {
+            let read = Read::PodsIn {
+                namespace: namespace.clone(),
+            };
+            let all = list(&read, self.start, self.incident, context)?;
+            let is_successor = |pod: &&Pod| pod.owner.as_ref().is_some_and(|own| own.name == *owner);
+            all.pods()
+                .unwrap_or_default()
+                .iter()
+                .filter(is_successor)
+                .for_each(|pod| self.note_receiver(pod));
+        }
+        self.findings.released.extend(earlier.iter().cloned());
         Ok(())
     }
 

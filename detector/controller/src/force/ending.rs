@@ -1,4 +1,4 @@
-//! The writes that end one pod of a fenced Node.
+//! The writes that end one pod of a fenced Node, or one that is released.
 //!
 //! The API server deletes a pod in two transactions, and stops between them if the call is cancelled. A ReplicaSet replaces
 //! the pod after the first one, and the kubelet of the next boot would mount the volumes of the terminating pod a second
@@ -13,14 +13,22 @@ use detector_k8s::objects::{Node, Pod, placement};
 pub(super) const KINDS: [WriteKind; 2] = [WriteKind::FailPod, WriteKind::Force];
 
 /// Whether a steward has begun to end this pod, and a write is still missing.
-pub(super) fn has_begun(pod: &Pod) -> bool {
+pub(crate) fn has_begun(pod: &Pod) -> bool {
     let has_ended = pod.is_forced && pod.finished && pod.has_finalizer;
     let has_failed = pod.finished && pod.is_failed_by_steward;
     pod.marked && (pod.is_forced || has_failed) && !has_ended
 }
 
+/// What allows to end a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Grounds {
+    Fence,
+    /// Its owner has asked for its [release](crate::decide::release).
+    Request,
+}
+
 /// The next write. None: the pod has ended, or Kubernetes is about to delete it by its name and would hit its successor.
-pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<Write> {
+pub(crate) fn next_write(pod: &Pod, grounds: Grounds, fails_first: bool, node: &Node) -> Option<Write> {
     let is_kept = pod.is_forced && pod.has_finalizer;
     if (is_kept && pod.finished) || (!pod.terminating && placement::is_evicted(pod, node)) {
         return None;
@@ -33,6 +41,7 @@ pub(super) fn next_write(pod: &Pod, fails_first: bool, node: &Node) -> Option<Wr
             Call::FailPod {
                 pod: id,
                 resource_version,
+                is_released: grounds == Grounds::Request,
             },
         )
     } else {

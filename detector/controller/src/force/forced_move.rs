@@ -14,17 +14,18 @@ use crate::decide::action::StayReason;
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
 use crate::decide::survey::Survey;
 use crate::decide::volumes::LeftVolumes;
+use crate::failure::FailedNode;
 use crate::failure::off::{self, OffTaint};
-use crate::failure::{DRILL_OVER, FailedNode};
+use crate::force::ending::{self, Grounds};
 use crate::force::gate_proof::{GateProof, Poll};
 use crate::force::kubelet_lease::KubeletLease;
-use crate::force::{ending, release_lease};
+use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, release_lease, write_due};
 use crate::incident::Step;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event, Write};
 use crate::rule::{Rule, Subject};
-use crate::schedule::{self, SLOW_TURN};
+use crate::schedule;
 use crate::suspects;
 use crate::task::{Incident, Moment};
 use detector_core::names;
@@ -36,17 +37,8 @@ use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::{Node, Pod, PodRef};
 use detector_k8s::read::Read;
 
-/// The first survey starts this long before the first write may follow.
-const SURVEY_LEAD: Duration = Duration::from_millis(400);
-
-/// No write follows from an older survey.
-const SURVEY_VALID: Duration = Duration::from_secs(10);
-
 /// Shortest pause between two rounds. The second one checks the result of the first.
 const NEXT_LOOK: Duration = Duration::from_millis(100);
-
-/// While pods wait, the first steward looks at this interval whether their owners have changed something.
-const WAITING_LOOK: Duration = Duration::from_secs(30);
 
 /// Maximum number of pods, and of reasons, in a record.
 const MAX_RECORDED: usize = 32;
@@ -180,7 +172,8 @@ impl ForcedMove {
             self.rounds = 0;
             self.end_round(incident, context);
         }
-        self.due = due(situation.off_since, node, context);
+        let after = context.config.settings.force.as_ref().map(|force| force.after);
+        self.due = write_due(after.unwrap_or_default(), situation.off_since, node, context);
         self.read(incident, context);
     }
 
@@ -298,7 +291,8 @@ impl ForcedMove {
         if fenced_by == Some(Proof::Unknown) {
             None
         } else if self.situation.off_since.is_some() {
-            (fenced_by.is_some() || pods.waiting().next().is_some() || volumes.wait()).then_some(Proof::Off)
+            (fenced_by.is_some() || pods.0.iter().any(AssessedPod::moves_by_force) || volumes.wait())
+                .then_some(Proof::Off)
         } else if fenced_by == Some(Proof::Gate)
             || (fenced_by.is_none() && now >= self.gate.available_at() && volumes.allow_gate(pods))
         {
@@ -413,7 +407,7 @@ impl ForcedMove {
             || self.is_in_dry_run(WriteKind::FenceWanted, incident, context);
         // The request is the record that the Node had no such taint.
         let may_ask = fenced_by.is_none() && !self.situation.has_off_taint && !is_asked;
-        (may_ask && (pods.waiting().next().is_some() || volumes.wait())).then_some(Goal::Ask)
+        (may_ask && (pods.0.iter().any(AssessedPod::wants_fence) || volumes.wait())).then_some(Goal::Ask)
     }
 
     fn is_in_dry_run(&self, kind: WriteKind, incident: &Incident, context: &Context) -> bool {
@@ -467,7 +461,11 @@ impl ForcedMove {
             .filter(|assessed| has_gate && proof.is_none() && assessed.is_open);
         let at_gate =
             at_gate.filter_map(|assessed| Some(format!("{}: {}", assessed.pod.id, assessed.gate_blocker()?)));
-        let waiting = pods.waiting().map(|assessed| assessed.pod.id.to_string());
+        let waiting = pods
+            .0
+            .iter()
+            .filter(|assessed| assessed.wants_fence() || (assessed.moves_by_force() && proof.is_some()));
+        let waiting = waiting.map(|assessed| assessed.pod.id.to_string());
         let missing = obstacles
             .map(|obstacle| obstacle.to_string())
             .chain(at_gate)
@@ -478,7 +476,7 @@ impl ForcedMove {
             waiting: waiting.take(MAX_RECORDED).collect(),
             missing: missing.take(MAX_RECORDED).collect(),
         };
-        if is_concerned(pods, volumes) && self.recorded.as_ref() != Some(&step) {
+        if (is_concerned(pods, volumes) || proof.is_some()) && self.recorded.as_ref() != Some(&step) {
             self.recorded = Some(step.clone());
             context.record(incident, step);
         }
@@ -519,7 +517,11 @@ impl ForcedMove {
             }
             (Goal::Force(proof), None)
                 if round.volumes.wait()
-                    || round.pods.waiting().any(|waiting| is_forcible(waiting, proof)) =>
+                    || round.pods.0.iter().any(|assessed| {
+                        assessed.moves_by_force()
+                            && is_forcible(assessed, proof)
+                            && (assessed.role == Role::Waits || proof == Proof::Off)
+                    }) =>
             {
                 if proof == Proof::Gate {
                     match self.gate.poll(&node, incident, context) {
@@ -547,12 +549,12 @@ impl ForcedMove {
                     .0
                     .iter()
                     .filter(|assessed| is_forcible(assessed, proof));
-                for assessed in pods.clone().filter(|assessed| assessed.role == Role::Waits) {
+                for assessed in pods.clone().filter(|assessed| assessed.moves_by_force()) {
                     suspects::note_move(&assessed.pod, failed, context);
                 }
                 writes.extend(pods.filter_map(|assessed| {
                     let fails_first = self.fails_first(assessed, incident, context);
-                    ending::next_write(&assessed.pod, fails_first, &node)
+                    ending::next_write(&assessed.pod, Grounds::Fence, fails_first, &node)
                 }));
                 writes.extend(round.leases.iter().map(release_lease));
                 self.stage = Stage::Ending;
@@ -572,7 +574,7 @@ impl ForcedMove {
     /// Whether this pod is set to `Failed` before its delete. One with a replacement has no volume to itself, and a dry run
     /// would have no answer for the delete to follow.
     fn fails_first(&self, assessed: &AssessedPod, incident: &Incident, context: &Context) -> bool {
-        assessed.role == Role::Waits
+        assessed.moves_by_force()
             && context.do_all_stewards_finish_failed_pods()
             && !context.is_dry_run_on(incident.subject)
             && !self.must_not_fail.contains(&assessed.pod.id)
@@ -603,7 +605,9 @@ impl ForcedMove {
             (WriteKind::FailPod, End::Done, Some(id), Some(pod)) => {
                 self.forced.insert(id.to_string(), id.uid.clone());
                 let node = context.nodes.get(incident.subject);
-                if let Some(delete) = node.and_then(|node| ending::next_write(pod, false, node)) {
+                if let Some(delete) =
+                    node.and_then(|node| ending::next_write(pod, Grounds::Fence, false, node))
+                {
                     context.ensure(
                         incident,
                         delete.only_if(incident.requires(RequiredVerdict::Dead, Instant::NEVER)),
@@ -628,25 +632,14 @@ impl ForcedMove {
 
 /// Keeps the young pods of suspect workloads from being forced. A forced delete that has begun is finished.
 fn hold_suspects(pods: &mut Coverage, node: &FailedNode, context: &mut Context) {
-    suspects::note_death(pods.waiting().map(|assessed| &assessed.pod), node, context);
+    let moving = pods.0.iter().filter(|assessed| assessed.moves_by_force());
+    suspects::note_death(moving.map(|assessed| &assessed.pod), node, context);
     for assessed in &mut pods.0 {
-        let may_hold = assessed.role == Role::Waits && !assessed.pod.is_forced;
+        let may_hold = assessed.moves_by_force() && !assessed.pod.is_forced;
         if may_hold && suspects::held(&assessed.pod, node, context).is_some() {
             assessed.role = Role::Held(Blocker::Stays(StayReason::Suspect));
         }
     }
-}
-
-/// When it is this steward's turn to write. The waits that give a host time to return do not apply to one that is off.
-fn due(off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Instant {
-    let config = &context.config;
-    let after = config.settings.force.as_ref().map(|force| force.after);
-    // At the verdict, the host has been silent for a window.
-    let silent = node.failed_at + after.unwrap_or_default().saturating_sub(config.profile.window);
-    let waited = off_since.unwrap_or_else(|| node.confirmation_due(&config.profile));
-    let in_drill = node.is_drill(context);
-    let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
-    silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
 }
 
 /// Whether anything on the node could move only with a proof.

@@ -46,8 +46,10 @@ enum Kubelet {
 }
 
 /// What the reads of the Lease have shown.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct KubeletLease {
+    /// The kind of write that stalls while the reads fail.
+    blocks: WriteKind,
     last: Option<Reading>,
     /// Start of the read in flight.
     reading: Option<Moment>,
@@ -55,7 +57,23 @@ pub(super) struct KubeletLease {
     next_read: Instant,
 }
 
+impl Default for KubeletLease {
+    fn default() -> Self {
+        Self::before(WriteKind::Fence)
+    }
+}
+
 impl KubeletLease {
+    /// Creates the reads that this kind of write waits for.
+    pub(super) const fn before(blocks: WriteKind) -> Self {
+        Self {
+            blocks,
+            last: None,
+            reading: None,
+            next_read: Instant(0),
+        }
+    }
+
     /// Takes in the read that has ended, or starts the first one.
     pub(super) fn observe(&mut self, incident: &Incident, context: &mut Context) {
         self.poll(incident, context);
@@ -95,7 +113,7 @@ impl KubeletLease {
         let Some(reading) = context.poll(
             &mut self.reading,
             &Read::KubeletLease { node },
-            Some(WriteKind::Fence),
+            Some(self.blocks),
             incident,
         ) else {
             return;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::cache::Fresh;
 use crate::context::Context;
 use crate::failure::FailedNode;
-use crate::force::ending;
+use crate::force::ending::{self, Grounds};
 use crate::rule::Subject;
 use crate::task::Moment;
 use detector_core::backoff::Backoff;
@@ -93,7 +93,7 @@ impl Leftovers {
                 .iter()
                 .filter(|pod| ending::has_begun(pod));
             let writes: Vec<_> = left
-                .filter_map(|pod| ending::next_write(pod, false, node))
+                .filter_map(|pod| ending::next_write(pod, Grounds::Fence, false, node))
                 .collect();
             let is_clean = list.pods().is_some() && writes.is_empty();
             self.pass = Pass::Writing { is_clean };

@@ -12,25 +12,42 @@
 //!
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
 //! who works: the stewards act in turn, each does what those before it have not done, and two at once do no harm.
+//!
+//! The [`pod_release`] ends pods in the same way without a proof, if their owners ask for it.
 
-mod ending;
+pub(crate) mod ending;
 mod forced_move;
 pub(super) mod gate_notices;
 mod gate_proof;
 mod kubelet_lease;
 mod leftovers;
+mod pod_release;
 mod release;
 
+use std::time::Duration;
+
 use crate::context::Context;
-use crate::failure::FailedNode;
+use crate::failure::{DRILL_OVER, FailedNode};
 use crate::queue::{Event, Write};
+use crate::schedule::SLOW_TURN;
+use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{Node, OwnTaint};
 
 pub(super) use forced_move::ForcedMove;
+pub(super) use pod_release::{PodRelease, may_release};
 pub(super) use release::{Release, has_records, keeps_taint};
+
+/// The first survey starts this long before the first write may follow.
+const SURVEY_LEAD: Duration = Duration::from_millis(400);
+
+/// No write follows from an older survey.
+const SURVEY_VALID: Duration = Duration::from_secs(10);
+
+/// While pods wait, the first steward looks at this interval whether their owners have changed something.
+const WAITING_LOOK: Duration = Duration::from_secs(30);
 
 /// The write that takes a Lease from its holder on a dead node.
 pub(super) fn release_lease(lease: &Lease) -> Write {
@@ -42,18 +59,37 @@ pub(super) fn release_lease(lease: &Lease) -> Write {
     Write::new(WriteKind::Lease, call).then(Event::warning("LeaseReleased", note))
 }
 
-/// Whether the forced move is on, and this boot has had its place in the budget and has our taint. While more than a third of
-/// the members are silent, only a move that is committed goes on.
+/// Whether the forced move is on, and may work on this node. While more than a third of the members are silent, only a move that
+/// is committed goes on.
 pub(super) fn may_move(node: &FailedNode, context: &Context) -> bool {
+    context.config.settings.force.is_some()
+        && (context.outage.is_small()
+            || context
+                .nodes
+                .get(node.incident.subject)
+                .is_some_and(Node::is_fenced))
+        && has_had_turn(node, context)
+}
+
+/// Whether this boot has had its place in the budget and has our taint, and nothing protects its Node.
+fn has_had_turn(node: &FailedNode, context: &Context) -> bool {
     let subject = node.incident.subject;
     let has_had_budget = context.ledger.get(subject).is_some_and(|entry| {
         entry.boot == node.incident.boot
             && !entry.awaits_turn
             && (Progress::Tainted..Progress::Revoked).contains(&entry.progress)
     });
-    context.config.settings.force.is_some()
-        && has_had_budget
-        && (context.outage.is_small() || context.nodes.get(subject).is_some_and(Node::is_fenced))
-        && context.hold_of(subject).is_none()
-        && context.nodes.has_taint(subject, OwnTaint::Dead)
+    has_had_budget && context.hold_of(subject).is_none() && context.nodes.has_taint(subject, OwnTaint::Dead)
+}
+
+/// When it is this steward's turn to write, if the host must be silent for `after`. The other waits that give a host time to
+/// return do not apply to one that is off.
+fn write_due(after: Duration, off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Instant {
+    let profile = &context.config.profile;
+    // At the verdict, the host has been silent for a window.
+    let silent = node.failed_at + after.saturating_sub(profile.window);
+    let waited = off_since.unwrap_or_else(|| node.confirmation_due(profile));
+    let in_drill = node.is_drill(context);
+    let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
+    silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
 }

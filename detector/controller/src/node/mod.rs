@@ -78,7 +78,7 @@ impl NodeRemediation {
     /// Cancels all calls, and forgets what was read and done.
     fn stop_work(&mut self, context: &mut Context) {
         context.stop(&self.node.incident);
-        context.queue.stalls.forget(self.node.incident.subject);
+        context.queue.stalls.forget(self.node.incident.subject, |_| true);
         self.node.has_restarted = true;
         self.work = None;
         self.pods = NodePods::default();

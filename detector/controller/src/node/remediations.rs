@@ -16,6 +16,7 @@ use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, ObserverReport};
 use detector_core::profile::STORM_DIVISOR;
 use detector_core::time::{Instant, nanos};
+use detector_k8s::call::WriteKind;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
@@ -115,6 +116,11 @@ impl Remediations {
             if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
                 self.by_member.remove(&member);
                 context.stop(&incident);
+                // Another steward may have removed the taint, at which this one failed.
+                context
+                    .queue
+                    .stalls
+                    .forget(member, |write| write == WriteKind::Untaint);
                 self.rules.end_failure(&incident, context);
             }
             match context.take_timer() {

@@ -3,6 +3,7 @@
 //! The plan needs the same reads as a remediation, and decides with the same functions. Answers may come from an API
 //! server or from saved lists.
 
+mod release;
 mod way_out;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,8 @@ use crate::cache::Cache;
 use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
 use crate::decide::candidates::{Candidates, Fit};
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
-use crate::decide::survey::{Survey, reads_of_claims};
+use crate::decide::release::request as release_request;
+use crate::decide::survey::{Survey, read_of_job, reads_of_claims};
 use crate::decide::{moves, policy};
 use crate::settings::Force;
 use crate::stores::nodes::Nodes;
@@ -96,6 +98,14 @@ pub struct PlannedForce {
 impl PlannedForce {
     fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool, wants_gate: bool) -> Option<Self> {
         let (proof, why) = match (&assessed.role, &assessed.cover) {
+            (Role::Job { hangs: true }, _) => (
+                Some(Proof::Off),
+                String::from("its Job hangs until the pod has ended"),
+            ),
+            (Role::Job { hangs: false }, _) => (
+                Some(Proof::Off),
+                String::from("its Job asks for no fence, as Kubernetes replaces the pod after 6 minutes"),
+            ),
             (Role::Held(blocker), _) | (Role::Replaced | Role::Other, Cover::Missing(blocker)) => {
                 (None, blocker.to_string())
             }
@@ -148,6 +158,8 @@ pub enum DecidingKind {
     ReplicaSet,
     /// `apps/v1/Deployment`.
     Deployment,
+    /// `batch/v1/Job`.
+    Job,
     /// `resource.k8s.io/v1/ResourceClaim`.
     ResourceClaim,
 }
@@ -161,6 +173,7 @@ fn deciding_object(read: &Read) -> Option<(DecidingKind, String)> {
         Read::ReplicationController { name, .. } => (DecidingKind::ReplicationController, name),
         Read::ReplicaSet { name, .. } => (DecidingKind::ReplicaSet, name),
         Read::Deployment { name, .. } => (DecidingKind::Deployment, name),
+        Read::Job { name, .. } => (DecidingKind::Job, name),
         _ => return None,
     };
     Some((kind, name.clone()))
@@ -369,7 +382,11 @@ impl NodePlan {
         // Without a pod that waits, no proof is needed, and so no pod blocks one.
         let is_needed = coverage.0.iter().any(AssessedPod::is_concerned);
         let (has_gate, wants_gate) = (self.has_gate(&coverage), self.wants_gate());
-        for assessed in coverage.0.iter().filter(|_| is_needed) {
+        for assessed in coverage
+            .0
+            .iter()
+            .filter(|assessed| is_needed || assessed.moves_by_force())
+        {
             let name = assessed.pod.id.to_string();
             if let Some(planned) = planned.iter_mut().find(|planned| planned.pod == name) {
                 planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate, wants_gate);
@@ -420,6 +437,9 @@ impl NodePlan {
         } else if policy::has_replacement(pod) {
             let why = "was handed over at an earlier death, and has a replacement";
             (PlannedAction::Stay, why.to_owned())
+        } else if self.is_released(pod) {
+            wait = Some(DeleteWait::ForceAfter);
+            (PlannedAction::Delete, self.why_released(pod))
         } else {
             match self.action(pod)? {
                 PodAction::HandOver(deployment) if self.binding_resource_claim(pod).is_some() => (
@@ -445,7 +465,14 @@ impl NodePlan {
                     } else {
                         PlannedAction::Ignore
                     };
-                    (action, reason.text().to_owned())
+                    let refusal = self
+                        .why_not_released(pod)
+                        .filter(|why| why != reason.text() && !reason.needs_no_replacement());
+                    let refusal = refusal.map(|why| format!("; not released: {why}"));
+                    (
+                        action,
+                        format!("{}{}", reason.text(), refusal.unwrap_or_default()),
+                    )
                 }
             }
         };
@@ -504,6 +531,14 @@ impl NodePlan {
         if policy::needs_claims(pod, survey.policy_of(namespace)?) {
             reads.extend(reads_of_claims(pod));
         }
+        if release_request(pod, survey.releases_in(namespace)).is_some() {
+            let volumes = pod
+                .claims
+                .iter()
+                .filter_map(|claim| survey.volume_name(pod, claim));
+            reads.extend(reads_of_claims(pod).chain(volumes.map(Read::volume)));
+        }
+        reads.extend(read_of_job(pod));
         // The rest only decides about pods that may be deleted otherwise.
         let may_move = matches!(moves::reason_without_owner(pod, survey), Some((None, _)));
         if may_move {
@@ -527,6 +562,7 @@ impl NodePlan {
 fn why_deleted(pod: &Pod, reason: &DeleteReason) -> String {
     let when = match reason.wait() {
         DeleteWait::Confirmation => "after a confirmation",
+        DeleteWait::ForceAfter => "after force-after",
         DeleteWait::TenSeconds => "after 10 s",
         DeleteWait::Kubernetes => "when Kubernetes has noticed the death",
     };

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 use thiserror::Error;
 
 use super::NodePlan;
+use super::release::KEEP_RETRIES;
 use crate::cache::Cache;
 use crate::decide::action::{PodAction, StayReason};
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Role};
 use crate::decide::policy;
+use crate::decide::release::{self, Obstacle, Request};
 use detector_core::names;
 use detector_k8s::objects::placement::Placement;
-use detector_k8s::objects::{ForceConsent, Pod};
+use detector_k8s::objects::{ForceConsent, Pod, Releases};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -49,6 +51,13 @@ enum Change {
         "add {0} to --force-drivers, but only if it meets the rule in deploy/reference/forced-move.md#proof-storage"
     )]
     ListDriver(String),
+    #[error("set the option release-pods")]
+    ReleasePods,
+    #[error(
+        "give its pod template the annotation {}: \"true\", which accepts a twin (deploy/jobs.md)",
+        names::RELEASE
+    )]
+    RequestRelease,
     #[error("set its annotation {}: {}", names::FORCE, describe(*.0))]
     Consent(ForceConsent),
 }
@@ -75,7 +84,8 @@ impl Change {
             Self::Unbind => pod.placement = Placement::default(),
             Self::LeaveHostNetwork => pod.host_network = false,
             Self::Consent(consent) => pod.force_consent = *consent,
-            Self::OptNamespaceIn | Self::EnforceNamespace | Self::ListDriver(_) => {}
+            Self::RequestRelease => pod.release = Some(true),
+            Self::OptNamespaceIn | Self::EnforceNamespace | Self::ListDriver(_) | Self::ReleasePods => {}
         }
     }
 
@@ -84,6 +94,7 @@ impl Change {
         match (self, answer) {
             (Self::OptNamespaceIn, Answer::Namespace { opted_out, .. }) => *opted_out = false,
             (Self::EnforceNamespace, Answer::Namespace { is_observed, .. }) => *is_observed = false,
+            (Self::ReleasePods, Answer::Namespace { releases, .. }) => *releases = Releases::AnnotatedPods,
             (Self::Unbind, Answer::ReplicaSet(set)) => *set.template = Placement::default(),
             _ => {}
         }
@@ -154,7 +165,7 @@ impl NodePlan {
     fn way_out(&mut self, pod: &Pod, blocks: bool, cache: &Cache) -> Result<Option<WayOut>, Vec<Read>> {
         let has_force = self.force.is_some();
         let (changes, end) = match self.action(pod) {
-            Some(PodAction::Stay(reason)) if !is_needless(reason) => {
+            Some(PodAction::Stay(reason)) if !is_needless(reason) && !self.is_released(pod) => {
                 self.search(pod, Self::towards_move, cache)?
             }
             _ => (Vec::new(), End::Needless),
@@ -170,6 +181,7 @@ impl NodePlan {
             End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
             End::Never(reason) => Some(format!("none: {reason}")),
             End::Unknown(reason) => Some(format!("not known: {reason}")),
+            End::Needless if self.failing_job(pod).is_some_and(|job| !job.has_operator) => Some(KEEP_RETRIES.to_owned()),
             End::Needless => (self.binding_resource_claim(pod)).map(|claim| {
                 format!("its replacement starts if you use a ResourceClaimTemplate in the place of the claim {claim}")
             }),
@@ -263,12 +275,25 @@ impl NodePlan {
 
     fn towards_move(&self, pod: &Pod) -> Next {
         let reason = match self.action(pod) {
-            Some(PodAction::Stay(reason)) => reason,
-            Some(PodAction::HandOver(_) | PodAction::Delete(_)) => return Next::End(End::Reached),
+            Some(PodAction::Stay(reason)) if !self.is_released(pod) => reason,
+            Some(_) => return Next::End(End::Reached),
             None => return Next::End(End::Needless),
         };
+        if matches!(reason, StayReason::Job | StayReason::JobHangs) || pod.release == Some(true) {
+            match self
+                .candidates()
+                .map(|candidates| release::obstacle(pod, Request::Pod, &self.proof, candidates))
+            {
+                Some(None) if self.proof.releases_in(&pod.id.namespace) == Releases::Off => {
+                    return Next::Try(Change::ReleasePods);
+                }
+                Some(None) => return Next::Try(Change::RequestRelease),
+                Some(Some(Obstacle::Stays(reason))) => return against_reason(reason, pod),
+                Some(Some(Obstacle::OneWriter | Obstacle::WritableVolume)) | None => {}
+            }
+        }
         match self.assessed(pod).map(|assessed| assessed.role) {
-            Some(Role::Waits) => Next::End(End::Proof),
+            Some(Role::Waits | Role::Job { .. }) => Next::End(End::Proof),
             Some(Role::Held(blocker)) => against_blocker(&blocker, pod),
             _ => against_reason(reason, pod),
         }
@@ -311,7 +336,6 @@ fn against_reason(reason: StayReason, pod: &Pod) -> Next {
         StayReason::BoundToHost => never("its controller has bound it to this host"),
         StayReason::VolumeOnHost => never("its data is on this host"),
         StayReason::NoController => never("only a controller, such as a Deployment, would create it again"),
-        StayReason::Job => never("stewards leave the pods of a Job to Kubernetes"),
         _ => never("no proof moves it"),
     }
 }

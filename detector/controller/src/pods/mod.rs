@@ -10,6 +10,7 @@ mod handover_steps;
 pub(super) mod handovers;
 pub(super) mod rebalance;
 mod siblings;
+pub(super) mod stranded;
 pub(super) mod stuck;
 mod summary;
 mod work;
@@ -731,6 +732,6 @@ fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
         DeleteWait::Kubernetes if context.has_kubernetes_noticed(node.incident.subject, node.failed_at) => {
             due
         }
-        DeleteWait::Kubernetes => Instant::NEVER,
+        DeleteWait::Kubernetes | DeleteWait::ForceAfter => Instant::NEVER,
     }
 }

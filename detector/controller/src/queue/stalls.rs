@@ -111,10 +111,12 @@ impl Stalls {
         !is_overdue && std::mem::replace(&mut failures.last_reason, reason.clone()) == reason
     }
 
-    /// Forgets the failures about a node, as its remediation starts again or is revoked.
-    pub(crate) fn forget(&mut self, subject: MemberId) {
-        for (_, blocked) in self.blocked.iter_mut().filter(|((of, _), _)| *of == subject) {
-            blocked.objects.clear();
+    /// Forgets the failures of some kinds of writes about a node, as its remediation starts again, is revoked or is over.
+    pub(crate) fn forget(&mut self, subject: MemberId, selects: impl Fn(WriteKind) -> bool) {
+        for (&(of, write), blocked) in &mut self.blocked {
+            if of == subject && selects(write) {
+                blocked.objects.clear();
+            }
         }
     }
 

@@ -139,6 +139,7 @@ impl Cluster {
             Call::Read(Read::Namespace { name }) => Answer::Namespace {
                 opted_out: name == "off",
                 is_observed: name == "observed",
+                releases: detector_k8s::objects::Releases::Off,
                 labels: [].into(),
             },
             Call::Read(Read::ReplicaSet { name, .. }) => Answer::ReplicaSet(ReplicaSet {

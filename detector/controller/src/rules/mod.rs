@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use crate::context::Context;
 use crate::evacuation::{self, Evacuation};
 use crate::failure::FailedNode;
-use crate::force::{self, ForcedMove, Release};
+use crate::force::{self, ForcedMove, PodRelease, Release};
 use crate::rule::{Rule, Subject};
 use crate::task::{Incident, RuleId};
 use detector_core::identity::MemberId;
@@ -36,6 +36,7 @@ const TABLE: &[(When, Start)] = &[
         When::Failed(|node, context| node.is_dead() && force::may_move(node, context)),
         start::<ForcedMove>,
     ),
+    (When::Failed(force::may_release), start::<PodRelease>),
     (When::Member(force::has_records), start::<Release>),
     (
         When::Member(condition::is_outdated),

@@ -12,7 +12,9 @@ use detector_core::message::LossCount;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Verdict};
 use detector_k8s::call::Call;
-use detector_k8s::objects::{HostContent, OwnTaint, Pod, SickCondition, TEMPLATE_HASH, Toleration, Volume};
+use detector_k8s::objects::{
+    HostContent, OwnTaint, Pod, Releases, SickCondition, TEMPLATE_HASH, Toleration, Volume,
+};
 use detector_k8s::read::Read;
 
 /// Twenty nodes, so that two can have the taint. `n0` and `n1` have two pods of the Deployment, and no other node has any.
@@ -737,4 +739,21 @@ fn death_during_an_evacuation_is_remediated() {
     let later = cluster.harness.writes.iter().filter(|(at, ..)| *at >= died_at);
     let kinds: BTreeSet<&str> = later.filter_map(|(.., call)| kind(call)).collect();
     assert_eq!(kinds, ["ledger", "mark", "slice", "taint"].into());
+}
+
+#[test]
+fn released_pod_leaves_a_sick_node_and_is_blamed_if_the_next_one_turns_sick() {
+    for (cause, evictions, endings) in [(Cause::Network, 1, 0), (Cause::Storage, 0, 1)] {
+        let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+            harness.set_releases(Releases::AnnotatedPods);
+            harness.add_job(true).release = Some(true);
+        });
+        cluster.sicken("n0", cause, 5_000);
+        let counts = ["evict", "fail", "force"].map(|kind| cluster.harness.count(kind));
+        assert_eq!(counts, [evictions, endings, endings], "{cause}");
+        cluster.start("n5", "train", "Job");
+        cluster.run(5_000);
+        cluster.sicken("n5", Cause::Kernel, 2_000);
+        assert_eq!(cluster.stops("n5"), [Some(Stop::Spreading)]);
+    }
 }

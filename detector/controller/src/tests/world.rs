@@ -94,6 +94,8 @@ pub(super) struct RemediationHarness {
     pub(super) evacuate: BTreeSet<Sickness>,
     /// Whether an evicted pod runs on another node at once.
     pub(super) reschedules: bool,
+    /// The options `release-pods` and `force-after` of the next stewards.
+    pub(super) release_after: Option<Duration>,
     /// The options of the forced move for the next stewards.
     pub(super) force: Option<Force>,
     /// Nodes that only this steward observes, as it has other options than the rest.
@@ -147,6 +149,7 @@ impl RemediationHarness {
             release_leases: Vec::new(),
             is_released: false,
             holds_storms: false,
+            release_after: None,
             evacuate: BTreeSet::new(),
             reschedules: true,
             force: None,
@@ -172,6 +175,7 @@ impl RemediationHarness {
             let namespace = Namespace {
                 opted_out: name == "quiet",
                 is_observed: name == "observed",
+                ..Namespace::default()
             };
             self.api.namespaces.insert(name.into(), namespace);
         }
@@ -356,6 +360,7 @@ impl RemediationHarness {
                 holds_storms: self.holds_storms,
                 evacuate: self.evacuate.clone(),
                 release_leases: self.release_leases.clone(),
+                release_after: self.release_after,
                 force: self.force.clone(),
                 end_connections_after: Some(Duration::from_secs(10)),
                 ..Settings::default()

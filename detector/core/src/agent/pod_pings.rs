@@ -23,7 +23,7 @@ const MAX_SUBJECTS: usize = 32;
 #[derive(Clone, Copy, Debug)]
 enum Stage {
     First,
-    /// One lost packet must not look like a broken network.
+    /// One lost packet must not look like a broken network. The host itself loses none, unless the pod is overloaded.
     Second,
     /// It comes last, so that a NetworkPolicy that has just arrived silences it too.
     Control,
@@ -72,7 +72,7 @@ impl PodPings {
         let (next_stage, next) = match (*stage, is_answered, ping.control) {
             (Stage::Control, true, _) => report(PodAnswer::OnlyControl),
             (_, true, _) => report(PodAnswer::Pod),
-            (Stage::First, false, _) => (Stage::Second, Next::Ping(pod)),
+            (Stage::First, false, Some(_)) => (Stage::Second, Next::Ping(pod)),
             (Stage::Second, false, Some(control)) => (Stage::Control, Next::Ping(control)),
             (_, false, _) => report(PodAnswer::Nobody),
         };
@@ -151,7 +151,7 @@ mod tests {
             control: None,
             ..PING
         };
-        assert_eq!(run(own, &[false; 3]), (vec![POD; 2], Some(PodAnswer::Nobody)));
+        assert_eq!(run(own, &[false; 3]), (vec![POD], Some(PodAnswer::Nobody)));
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Judge {
         peer.note_message(incarnation, sealed, now);
         subject.health.note_message(is_new_agent, now);
         if is_new_agent && let Some(network) = self.pod_pings.hosts.get_mut(&from) {
-            network.handle_new_agent();
+            network.handle_new_agent(now);
         }
         subject.key_heard_at.get_or_insert(now);
         if let Message::Pong(number) = message

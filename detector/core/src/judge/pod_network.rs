@@ -7,7 +7,8 @@
 //! 3. the pod then answers its own host.
 //!
 //! A NetworkPolicy fails the first or the second condition, and a pod that is overloaded or gone fails the third. The pods are
-//! unreachable after [`SILENCES`] such pings, if these are the newest ones of a quorum, and if no other pod still answers.
+//! unreachable after [`SILENCES`] such pings, if these are the newest ones of a quorum, and if no other pod still answers. They must
+//! show two pods, because a policy can select a single one, such as a canary or a primary.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -31,13 +32,27 @@ const SILENCE_VALID: Duration = Duration::from_secs(20);
 /// The pause for a pod that has answered before, but whose pings prove nothing any more.
 const REST: Duration = Duration::from_mins(5);
 
+/// See [`State::Doubtful`].
+const DOUBTFUL_FOR: Duration = Duration::from_hours(1);
+
+/// A steward learns within this time which Nodes had the taint of an evacuation at its start.
+const STARTING: Duration = Duration::from_secs(30);
+
+/// What the newest ping of an observer to a pod has shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shown {
+    Nothing,
+    Answer,
+    /// It counts against the host.
+    Silence,
+}
+
 /// A pod, and what its pings have shown.
 #[derive(Debug)]
 struct Pod {
     target: PingTarget,
     has_answered: bool,
-    /// Whether it has answered its newest ping from an observer.
-    answers: bool,
+    shown: Shown,
     /// The pings in a row that have shown nothing.
     misses: usize,
     rests_until: Instant,
@@ -48,7 +63,7 @@ impl Pod {
         Self {
             target,
             has_answered: false,
-            answers: false,
+            shown: Shown::Nothing,
             misses: 0,
             rests_until: Instant(0),
         }
@@ -56,7 +71,7 @@ impl Pod {
 
     /// Notes a ping that has shown nothing. A pod that has never answered is given up.
     fn miss(&mut self, now: Instant) {
-        (self.answers, self.misses) = (false, self.misses + 1);
+        (self.shown, self.misses) = (Shown::Nothing, self.misses + 1);
         if self.misses >= OBSERVERS {
             self.misses = 0;
             self.rests_until = if self.has_answered {
@@ -74,8 +89,8 @@ enum State {
     Reachable,
     /// An evacuation leaves no pod to ping, so this outlasts its newest evidence, which came at `at`.
     Unreachable { silence: PodSilence, at: Instant },
-    /// The host was sick, and none of its pods has answered since. Its new pods may never answer, so the first condition is waived.
-    Doubtful,
+    /// The host was sick, and none of its pods has answered since. Its new pods may never answer, so the first condition is waived for a time.
+    Doubtful { until: Instant },
 }
 
 /// The pings to the pods of one host.
@@ -91,12 +106,16 @@ pub(super) struct PodNetwork {
     silent_for: BTreeMap<MemberId, Instant>,
     /// The pings that have counted since [`Self::silent_for`] was empty.
     silences: usize,
+    /// The pings in a row that no control has answered either.
+    refutations: usize,
+    /// When this steward first learned the pods.
+    known_since: Option<Instant>,
     state: State,
 }
 
 impl PodNetwork {
     /// Replaces the pods. What is known of those that stay is kept.
-    pub(super) fn set_targets(&mut self, targets: &PodTargets) {
+    pub(super) fn set_targets(&mut self, targets: &PodTargets, now: Instant) {
         let is_listed = |pod: &Pod| targets.pods.iter().any(|target| target.pod == pod.target.pod);
         self.pods.retain(is_listed);
         for target in &targets.pods {
@@ -105,21 +124,29 @@ impl PodNetwork {
                 None => self.pods.push(Pod::new(target.clone())),
             }
         }
-        // This steward has started after the fault.
-        if targets.is_evacuated && self.reached_by.is_empty() && matches!(self.state, State::Reachable) {
-            self.state = State::Doubtful;
+        // This steward may have started after the fault.
+        let is_starting =
+            now.since(*self.known_since.get_or_insert(now)) < STARTING && self.reached_by.is_empty();
+        if targets.is_evacuated && is_starting && matches!(self.state, State::Reachable) {
+            self.doubt(now);
         }
+    }
+
+    fn doubt(&mut self, now: Instant) {
+        self.state = State::Doubtful {
+            until: now + DOUBTFUL_FOR,
+        };
     }
 
     /// Whether there is anything to ping or to report.
     pub(super) const fn is_in_use(&self) -> bool {
-        !self.pods.is_empty() || matches!(self.state, State::Unreachable { .. })
+        self.pods.len() > 1 || matches!(self.state, State::Unreachable { .. })
     }
 
     /// The host has rebooted or its agent has restarted, so it may have been repaired.
-    pub(super) const fn handle_new_agent(&mut self) {
+    pub(super) fn handle_new_agent(&mut self, now: Instant) {
         if let State::Unreachable { .. } = self.state {
-            self.state = State::Doubtful;
+            self.doubt(now);
         }
     }
 
@@ -174,10 +201,19 @@ impl PodNetwork {
         let Some(pod) = self.pods.iter_mut().find(|pod| pod.target.pod == to) else {
             return false;
         };
-        let is_waived = !matches!(self.state, State::Reachable);
+        let is_waived = match self.state {
+            State::Reachable => false,
+            State::Unreachable { .. } => true,
+            State::Doubtful { until } => now < until,
+        };
+        self.refutations = if answer == PodAnswer::Nobody {
+            self.refutations.saturating_add(1)
+        } else {
+            0
+        };
         match answer {
             PodAnswer::Pod => {
-                (pod.has_answered, pod.answers, pod.misses) = (true, true, 0);
+                (pod.has_answered, pod.shown, pod.misses) = (true, Shown::Answer, 0);
                 self.reached_by.insert(from);
                 self.silent_for.remove(&from);
                 if self.silent_for.len() < quorum(observers.len()).max(2) {
@@ -185,14 +221,19 @@ impl PodNetwork {
                 }
             }
             PodAnswer::OnlyControl if is_waived || (pod.has_answered && self.reached_by.contains(&from)) => {
-                pod.answers = false;
                 self.unconfirmed = Some((from, to));
                 return true;
             }
             PodAnswer::OnlyControl => pod.miss(now),
             PodAnswer::Nobody => {
                 pod.miss(now);
-                self.silent_for.clear();
+                // A pod that was always closed says nothing about a new policy.
+                if pod.has_answered {
+                    self.silent_for.clear();
+                    if self.refutations >= SILENCES {
+                        self.state = State::Reachable;
+                    }
+                }
             }
         }
         false
@@ -213,9 +254,11 @@ impl PodNetwork {
             return;
         };
         if answer != PodAnswer::Pod {
-            return pod.miss(now);
+            // An overloaded pod drops only some SYNs, so its other pings prove nothing either.
+            (pod.shown, pod.rests_until) = (Shown::Nothing, now + REST);
+            return self.silent_for.clear();
         }
-        pod.misses = 0;
+        (pod.shown, pod.misses) = (Shown::Silence, 0);
         self.silences = if self.silent_for.is_empty() {
             1
         } else {
@@ -223,7 +266,8 @@ impl PodNetwork {
         };
         self.silent_for.insert(observer, now);
         let is_known = matches!(self.state, State::Unreachable { .. });
-        let are_all_silent = self.active(now).all(|pod| !pod.answers);
+        let count = |shown| self.active(now).filter(|pod| pod.shown == shown).count();
+        let are_all_silent = count(Shown::Answer) == 0 && count(Shown::Silence) > 1;
         if self.silent_for.len() >= quorum(observers).max(2)
             && (is_known || (self.silences >= SILENCES && are_all_silent))
         {
@@ -241,7 +285,7 @@ impl PodNetwork {
             return None;
         };
         if now.since(at) >= POD_NETWORK_DOUBT {
-            self.state = State::Doubtful;
+            self.doubt(now);
             return None;
         }
         Some(silence)

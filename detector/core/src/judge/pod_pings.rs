@@ -52,7 +52,7 @@ impl Judge {
                 .hosts
                 .entry(*subject)
                 .or_default()
-                .set_targets(targets);
+                .set_targets(targets, now);
         }
         self.pod_pings.due_at = self.pod_pings.due_at.min(now + PHASE);
     }
@@ -99,17 +99,15 @@ impl Judge {
 
     pub(super) fn handle_pod_ping_result(&mut self, from: MemberId, result: PodPingResult, now: Instant) {
         let PodPingResult { subject, pod, answer } = result;
-        let (observers, is_own) = (self.observers_of(subject), self.pod_pings.is_own(subject));
+        let observers = self.observers_of(subject);
         let Some(network) = self.pod_pings.hosts.get_mut(&subject) else {
             return;
         };
         if from == subject {
             network.handle_own_result(pod, answer, observers.len(), now);
             self.commands.extend(event(subject, network, now));
-        } else if observers.contains(&from)
-            && network.handle_result(from, pod, answer, &observers, now)
-            && is_own
-        {
+        } else if observers.contains(&from) && network.handle_result(from, pod, answer, &observers, now) {
+            // Each steward asks, as the one that asks the observers may not know that the pod has answered before.
             let message = Message::PodPing(PodPing {
                 subject,
                 pod,

@@ -3,6 +3,7 @@
 
 pub mod fence;
 pub mod gate_webhooks;
+pub mod job;
 pub mod labels;
 pub mod lease;
 pub mod ledger;
@@ -557,6 +558,18 @@ impl ForceConsent {
     }
 }
 
+/// The pods of a namespace that may end without a proof.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Releases {
+    /// None, because the option `release-pods` is off.
+    #[default]
+    Off,
+    /// Those with the annotation [`names::RELEASE`].
+    AnnotatedPods,
+    /// The others too, because the namespace has that annotation.
+    AllPods,
+}
+
 /// A pod from the list of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
@@ -616,6 +629,8 @@ pub struct Pod {
     pub moves_with_volumes: Option<bool>,
     /// Value of the annotation [`names::MOVE_EARLY`].
     pub moves_early: Option<bool>,
+    /// Value of the annotation [`names::RELEASE`].
+    pub release: Option<bool>,
     /// Names of the PersistentVolumeClaims that the pod mounts. Those of generic ephemeral volumes are left out: each
     /// pod has its own, and a replacement pod gets a new one.
     pub claims: Vec<String>,
@@ -628,6 +643,8 @@ pub struct Pod {
     /// Whether the pod has another volume that is neither a claim nor local to its node. Two nodes can write to such
     /// a volume, and nothing locks it.
     pub shared_volume: bool,
+    /// Whether such a volume may be a disk, which bears only one writer. Only those of file protocols are none.
+    pub has_inline_disk: bool,
     /// What the pod keeps on its host.
     pub host_content: HostContent,
     /// The path of the `hostPath` volume with that content. Empty: it writes to none.

@@ -21,6 +21,7 @@ macro_rules! object {
 }
 
 mod host_path;
+mod job;
 mod lease;
 mod node;
 mod pod;
@@ -31,6 +32,7 @@ mod storage;
 mod workload;
 
 pub use crate::http::milliseconds;
+pub use job::JobView;
 pub use lease::LeaseView;
 pub use node::ZONE;
 pub use node::{ManagedNodeView, NodeView};
@@ -189,6 +191,12 @@ impl NamespaceView {
     #[must_use]
     pub fn opted_out(&self) -> bool {
         self.metadata.opted_out()
+    }
+
+    /// Whether it has the annotation `release: "true"`.
+    #[must_use]
+    pub fn releases_pods(&self) -> bool {
+        self.metadata.allows(names::RELEASE) == Some(true)
     }
 
     /// Its labels.

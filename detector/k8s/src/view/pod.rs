@@ -126,6 +126,9 @@ const LOCAL: [&str; 8] = [
     "image",
 ];
 
+/// The volume sources that are made for several writers.
+const FILE_PROTOCOLS: [&str; 5] = ["nfs", "cephfs", "glusterfs", "azureFile", "quobyte"];
+
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ClaimSource {
@@ -392,7 +395,9 @@ impl PodView {
             finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
             is_failed_by_steward: self
                 .own_condition("DisruptionTarget", "True")
-                .is_some_and(|mark| mark.message == change::FAILED_MESSAGE),
+                .is_some_and(|mark| {
+                    [change::FAILED_MESSAGE, change::RELEASED_MESSAGE].contains(&&*mark.message)
+                }),
             ready: self.is_ready(),
             ready_ms: self.condition("Ready", "True").and_then(ConditionView::since_ms),
             obstacle: self.obstacle(),
@@ -411,6 +416,7 @@ impl PodView {
             deletion_cost: meta.annotations.get(names::DELETION_COST).cloned(),
             moves_with_volumes: meta.moves_with_volumes(),
             moves_early: meta.allows(names::MOVE_EARLY),
+            release: meta.allows(names::RELEASE),
             claims: claims.map(|claim| claim.claim_name.clone()).collect(),
             read_only_claims,
             read_only_mounts,
@@ -421,6 +427,10 @@ impl PodView {
             shared_volume: self.spec.volumes.iter().any(|volume| {
                 let mut sources = volume.source.keys();
                 sources.any(|source| !LOCAL.contains(&source.as_str()))
+            }),
+            has_inline_disk: self.spec.volumes.iter().any(|volume| {
+                let mut sources = volume.source.keys().map(String::as_str);
+                sources.any(|source| !LOCAL.contains(&source) && !FILE_PROTOCOLS.contains(&source))
             }),
             host_network: self.spec.host_network,
             host_content,
@@ -459,6 +469,19 @@ mod tests {
     use detector_core::identity::BootId;
     use serde_json::json;
     use std::net::IpAddr;
+
+    #[test]
+    fn only_a_file_protocol_is_no_disk() {
+        for (source, is_disk) in [
+            ("nfs", false),
+            ("emptyDir", false),
+            ("iscsi", true),
+            ("rbd", true),
+        ] {
+            let json = json!({"spec": {"volumes": [{"name": "v", source: {}}]}});
+            assert_eq!(read::<PodView>(&json).pod().has_inline_disk, is_disk, "{source}");
+        }
+    }
 
     #[test]
     fn binding_and_exemption_are_read_for_the_rule_about_suspects() {

@@ -167,7 +167,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
             socket,
             kubelet_port: config.kubelet_port,
             kubelet_pinger: TcpPinger::default(),
-            pod_pinger: TcpPinger::default(),
+            pod_pinger: config.pings_pods.then(TcpPinger::default),
             inbox,
             outbox,
         };

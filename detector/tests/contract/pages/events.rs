@@ -29,6 +29,7 @@ const EVENTS: &[[&str; 4]] = &[
     ["PodsLeft", "Warning", "Node", "No confirmation came within 30 s, so the pods are left to Kubernetes."],
     ["WorkloadSuspect", "Warning", "Pod", "This pod is not moved, because it may [kill its hosts](../remediation.md#pods-that-kill-their-hosts)."],
     ["PodStuckTerminating", "Warning", "Node", "Pods behind a Service [should be gone](health.md)."],
+    ["PodReleased", "Warning", "Node", "A pod was [released](../jobs.md) without a proof."],
     ["LeaseReleased", "Warning", "Node", "The Lease of a dead [leader](../remediation.md#leaders), or one in the `force-lease-namespaces`, was released."],
     ["NodeReturned", "Normal", "Node", "The taint `dead` was removed."],
     ["EndpointsMissing", "Warning", "Node", "12 s after `NodeReturned`, endpoints are still not ready. Restart these pods."],

@@ -49,6 +49,12 @@ pub(super) fn set_by_users() -> String {
             "`gate`, `\"true\"` or `always` says [what you accept](forced-move.md#the-annotation-force) in a forced move.",
         ],
         [
+            names::RELEASE,
+            "Annotation",
+            "Pod, namespace",
+            "`\"true\"` says that a twin does no harm, so the pod may be [released](../jobs.md) without a proof.",
+        ],
+        [
             names::GATE,
             "Label",
             "Node",

@@ -1,5 +1,6 @@
 //! `lab bench …`: measures on this machine what the project promises.
 
+mod add_ons;
 mod api_server;
 mod chaos;
 pub mod cost;

@@ -14,10 +14,10 @@ use xtask_options::FailoverOptions;
 use super::failover::phase;
 use crate::client::ErrorWindow;
 use crate::failover::round::{await_alive, await_recovery};
-use crate::failover::sickness::{EVACUATE, Sickness, client_beside, serving};
+use crate::failover::sickness::{Sickness, client_beside, evacuating, serving};
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
-use crate::options::{DetectorOptions, EnvVar, Options};
+use crate::options::{DetectorOptions, Options};
 use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::report::Report;
@@ -51,8 +51,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
                "request_limit_ms": 250, "requests_per_second": 100, "longest_fault_s": LONGEST.as_secs(),
                "failed_requests": "a number of requests, and no time"}),
     );
-    let mut ours = DetectorOptions::new(detector, &wanted.profile, "enforce");
-    ours.steward_env.push(EnvVar::new("DETECTOR_EVACUATE", EVACUATE));
+    let ours = evacuating(DetectorOptions::new(detector, &wanted.profile, "enforce"));
     let options = Options {
         real: 4,
         detector: Some(ours),

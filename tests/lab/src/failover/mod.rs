@@ -2,6 +2,7 @@
 //! server (watches), and a client of the pods. The demo shows such a run, the bench counts them, and the test
 //! checks one.
 
+pub mod add_ons;
 pub mod callers;
 pub mod gap;
 pub mod gate;

@@ -12,13 +12,23 @@ use rustix::process::{Signal, kill_process};
 use crate::client::Client;
 use crate::lab::Lab;
 use crate::moment::Moment;
+use crate::options::{DetectorOptions, EnvVar};
 use crate::pods::incidents;
 use crate::topology::HUB;
 use crate::workload::nginx_targets;
 use crate::{process, processes};
 
 /// A value of the option `evacuate` that covers all these faults.
-pub const EVACUATE: &str = "all,GPUHealthy=False:0";
+const EVACUATE: &str = "all,GPUHealthy=False:0";
+
+/// Gives agents and stewards the option `evacuate`.
+#[must_use]
+pub fn evacuating(mut detector: DetectorOptions) -> DetectorOptions {
+    for variables in [&mut detector.agent_env, &mut detector.steward_env] {
+        variables.push(EnvVar::new("DETECTOR_EVACUATE", EVACUATE));
+    }
+    detector
+}
 
 /// Time limit of a script.
 const SCRIPT_LIMIT: Duration = Duration::from_secs(30);
@@ -75,7 +85,7 @@ pub enum Sickness {
     ReadOnly,
     /// One of its disks stops answering.
     HungDisk,
-    /// Its Node gets the condition in [`EVACUATE`].
+    /// Its Node gets a condition that [`evacuating`] names.
     Condition,
 }
 
@@ -245,7 +255,8 @@ pub fn without_program<T>(
     run(lab, node, &format!("umount {}", file.display())).and(result)
 }
 
-fn init(lab: &Lab, node: &str) -> Result<u32> {
+/// The first process of a node.
+pub(super) fn init(lab: &Lab, node: &str) -> Result<u32> {
     let host = lab.state()?.hosts.into_iter().find(|host| host.name == node);
     Ok(host.with_context(|| format!("no host {node}"))?.init)
 }

@@ -8,6 +8,7 @@ mod agent;
 mod force;
 mod leases;
 mod objects;
+mod release;
 mod restore;
 mod roles;
 mod steward;

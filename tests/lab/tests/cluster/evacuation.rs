@@ -6,11 +6,11 @@ use anyhow::{Context, Result, ensure};
 use detector_core::names::DEGRADED_TAINT;
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
-use detector_lab::failover::sickness::{EVACUATE, Sickness, diagnoses, run, serving, without_program};
+use detector_lab::failover::sickness::{Sickness, diagnoses, evacuating, run, serving, without_program};
 use detector_lab::lab::Lab;
 use detector_lab::mesh::load::Load;
 use detector_lab::moment::Moment;
-use detector_lab::options::{EnvVar, Options};
+use detector_lab::options::Options;
 use detector_lab::topology::Host;
 use detector_lab::wait::until;
 use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx, nginx_on};
@@ -108,9 +108,7 @@ fn drill(lab: &Lab, victim: &str) -> Result<()> {
 }
 
 fn lab_with_nginx(name: &str) -> Result<Lab> {
-    let mut detector = agents_and_stewards("enforce");
-    let option = EnvVar::new("DETECTOR_EVACUATE", EVACUATE);
-    detector.steward_env.push(option);
+    let detector = evacuating(agents_and_stewards("enforce"));
     let lab = up(&Options {
         real: 4,
         detector: Some(detector),
@@ -141,7 +139,7 @@ fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
 }
 
 /// Each packet between two nodes is lost with a chance of 2 %.
-const LOSS: &str = "table bridge lossy { chain all { type filter hook forward priority 0; numgen random mod 100 < 2 drop; }; }";
+const LOSS: &str = "table bridge lossy { chain every { type filter hook forward priority 0; numgen random mod 100 < 2 drop; }; }";
 
 /// What a network plugin makes of a default-deny NetworkPolicy. The lab has none that knows policies.
 const DENY: &str =

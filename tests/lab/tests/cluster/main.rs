@@ -4,6 +4,7 @@
     reason = "these tests do IO: they read clocks and wait"
 )]
 
+mod add_ons;
 mod admission;
 mod balancers;
 mod chart;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use detector_lab::failover::round::{all_alive, await_recovery};
-use detector_lab::failover::sickness::{diagnoses, serving};
+use detector_lab::failover::sickness::{diagnoses, evacuating, serving};
 use detector_lab::lab::Lab;
 use detector_lab::mesh::load::Flood;
 use detector_lab::moment::Moment;
-use detector_lab::options::{DetectorOptions, EnvVar, Options};
+use detector_lab::options::{DetectorOptions, Options};
 use detector_lab::pods::steward_statuses;
 use detector_lab::progress::Progress;
 use detector_lab::topology::{Host, STEWARDS};
@@ -53,8 +53,7 @@ const SLOW_DISK: u64 = 1 << 20;
 /// # Errors
 /// If the busy guest loses pods, or if the sick one keeps them.
 pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut Progress) -> Result<()> {
-    let mut detector = DetectorOptions::new(&programs.detector, PROFILE, "enforce");
-    detector.steward_env.push(EnvVar::new("DETECTOR_EVACUATE", "all"));
+    let detector = evacuating(DetectorOptions::new(&programs.detector, PROFILE, "enforce"));
     let options = Options {
         real: GUEST.0,
         guests: 1,

@@ -38,6 +38,9 @@ pub struct FailoverOptions {
     /// [default: 3]
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "3", conflicts_with_all = ["production", "gaps", "groups"])]
     pub sick: Option<usize>,
+    /// Measures the series addons/* instead of the others: a node dies beside Jobs, Traefik and CoreDNS, this often [default: 10]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", conflicts_with_all = ["production", "gaps", "groups", "sick"])]
+    pub addons: Option<usize>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,

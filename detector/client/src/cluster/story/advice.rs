@@ -137,8 +137,13 @@ pub fn explain_spared(text: &str) -> Advice {
         ),
         StayReason::Job => (
             "The pod belongs to a Job, which may fail if its pod is deleted.",
-            "Kubernetes replaces the pod after some minutes. But a Job with a podFailurePolicy, or with podReplacementPolicy: Failed, \
-             waits until the old pod is gone. For that, make sure that the machine is off, and delete its Node.",
+            "Kubernetes replaces the pod after some minutes. To let a Job continue in seconds, see deploy/jobs.md.",
+        ),
+        StayReason::JobHangs => (
+            "The pod belongs to a Job that waits for its end, so the Job hangs for as long as the node is dead.",
+            "If a twin of the pod does no harm, set the option release-pods, and give the pod the annotation \
+             node-failure-detector.io/release: \"true\". Otherwise make sure that the machine is off, and delete its Node, or run \
+             `kubectl detector fence` with the option force. See deploy/jobs.md.",
         ),
         StayReason::DaemonSet => (
             "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",

@@ -31,6 +31,7 @@ items:
     ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-578c958dbb, uid: r, controller: true}]
   spec: {nodeName: node-2}
   status: {phase: Running}
+- {apiVersion: batch/v1, kind: Job, metadata: {name: report, namespace: shop, uid: j}}
 - apiVersion: v1
   kind: Pod
   metadata:

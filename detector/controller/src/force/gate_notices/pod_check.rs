@@ -78,7 +78,8 @@ fn deciding_pods(pods: &[Pod]) -> Vec<Pod> {
         .iter_mut()
         .filter(|pod| is_stateless(pod) && !pod.host_network)
     {
-        pod.owner.take_if(|owner| policy::replaces_at_once(owner));
+        pod.owner
+            .take_if(|owner| policy::replaces_at_once(owner) || owner.is_job());
     }
     pods
 }

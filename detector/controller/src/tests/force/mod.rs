@@ -3,6 +3,7 @@
 mod coverage;
 mod finish;
 mod gate;
+mod jobs;
 mod off;
 mod races;
 mod release;

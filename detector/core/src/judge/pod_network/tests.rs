@@ -41,7 +41,8 @@ impl Host {
             controls: vec![(MemberId(1), address(101)), (MemberId(2), address(102))],
         };
         let pods = pods.iter().map(target).collect();
-        self.network.set_targets(&PodTargets { pods, is_evacuated });
+        self.network
+            .set_targets(&PodTargets { pods, is_evacuated }, self.now);
     }
 
     /// Lets one second pass. Returns whether the pods are unreachable.
@@ -92,7 +93,7 @@ const fn broken(_: MemberId, _: SocketAddr) -> PodAnswer {
 #[test]
 fn broken_network_is_found_with_five_pings_and_ends_with_the_quorum() {
     for (observers, answers) in [(2, 1), (3, 2), (8, 4)] {
-        for pods in [&[1][..], &[1, 2], &[1, 2, 3], &[1, 2, 3, 4, 5]] {
+        for pods in [&[1, 2][..], &[1, 2, 3], &[1, 2, 3, 4, 5]] {
             let mut host = Host::healthy(observers, pods);
             assert_eq!(host.found_after(60, broken), Some(5), "{observers} {pods:?}");
             assert_eq!(host.over_after(60, broken), None);
@@ -108,8 +109,8 @@ fn each_condition_is_needed() {
         None,
         "no observer has reached a pod"
     );
-    let mut host = Host::healthy(8, &[1]);
-    host.set_pods(&[2], false);
+    let mut host = Host::healthy(8, &[1, 2]);
+    host.set_pods(&[3, 4], false);
     assert_eq!(host.found_after(99, broken), None, "this pod has never answered");
     let policy = |_, _| PodAnswer::Nobody;
     assert_eq!(Host::healthy(8, &[1, 2]).found_after(99, policy), None);
@@ -127,7 +128,7 @@ fn observers_that_never_reached_the_host_do_not_count() {
             PodAnswer::OnlyControl
         }
     };
-    assert_eq!(Host::new(8, &[1]).found_after(99, firewall), None);
+    assert_eq!(Host::new(8, &[1, 2]).found_after(99, firewall), None);
     let mut host = Host::healthy(8, &[1, 2]);
     assert!(
         host.found_after(16, firewall).is_some(),
@@ -157,13 +158,13 @@ fn one_isolated_pod_and_a_minority_of_observers_prove_nothing() {
                 PodAnswer::OnlyControl
             }
         };
-        assert_eq!(Host::healthy(observers, &[1]).found_after(99, half), None);
+        assert_eq!(Host::healthy(observers, &[1, 2]).found_after(99, half), None);
     }
 }
 
 #[test]
 fn policy_may_reach_the_host_of_the_control_four_seconds_later() {
-    let mut host = Host::healthy(3, &[1]);
+    let mut host = Host::healthy(3, &[1, 2]);
     for _ in 0..3 {
         assert_eq!(host.found_after(4, broken), None);
         assert!(!host.tick(|_, _| PodAnswer::Nobody));
@@ -172,16 +173,17 @@ fn policy_may_reach_the_host_of_the_control_four_seconds_later() {
 
 #[test]
 fn pod_that_never_answers_makes_room_for_another() {
-    let mut host = Host::new(8, &[1, 2, 3, 4]);
+    let mut host = Host::new(8, &[1, 2, 3, 4, 5]);
+    let is_open = |pod| pod == address(4) || pod == address(5);
     let forbidden = |_, pod| {
-        if pod == address(4) {
+        if is_open(pod) {
             PodAnswer::Pod
         } else {
             PodAnswer::Nobody
         }
     };
     assert_eq!(host.found_after(1_000, forbidden), None);
-    let pings = host.pings.iter().filter(|(_, ping)| ping.pod != address(4));
+    let pings = host.pings.iter().filter(|(_, ping)| !is_open(ping.pod));
     assert_eq!(pings.count(), 3 * OBSERVERS);
     assert_eq!(host.found_after(60, broken), Some(5));
 }
@@ -199,22 +201,53 @@ fn control_is_never_on_the_host_that_pings() {
 #[test]
 fn host_without_pods_stays_sick_for_a_time_and_its_new_pods_count_at_once() {
     for restarts in [false, true] {
-        let mut host = Host::healthy(8, &[1]);
+        let mut host = Host::healthy(8, &[1, 2]);
         assert!(host.found_after(60, broken).is_some());
         host.set_pods(&[], true);
         if restarts {
-            host.network.handle_new_agent();
+            host.network.handle_new_agent(host.now);
         }
         assert_eq!(host.over_after(999, broken), Some(if restarts { 1 } else { 600 }));
         host.now = host.now + SILENCE_VALID;
-        host.set_pods(&[2], false);
+        host.set_pods(&[3, 4], false);
         assert_eq!(host.found_after(60, broken), Some(5));
     }
 }
 
 #[test]
 fn new_steward_finds_the_cause_of_an_evacuation_again() {
-    let mut host = Host::new(8, &[1]);
-    host.set_pods(&[1], true);
+    let mut host = Host::new(8, &[1, 2]);
+    host.set_pods(&[1, 2], true);
     assert_eq!(host.found_after(60, broken), Some(5));
+}
+
+#[test]
+fn single_pod_proves_nothing_and_a_late_policy_ends_the_sickness() {
+    assert_eq!(Host::healthy(8, &[1]).found_after(99, broken), None);
+    let mut host = Host::healthy(8, &[1, 2]);
+    assert!(host.found_after(60, broken).is_some());
+    assert_eq!(host.over_after(60, |_, _| PodAnswer::Nobody), Some(5));
+}
+
+#[test]
+fn pod_that_has_dropped_one_ping_of_its_own_host_is_not_trusted() {
+    let mut host = Host::healthy(3, &[1, 2]);
+    assert_eq!(host.found_after(4, broken), None);
+    host.answers_locally = false;
+    assert!(!host.tick(broken));
+    host.answers_locally = true;
+    assert_eq!(host.found_after(250, broken), None);
+}
+
+#[test]
+fn later_evacuation_does_not_make_silent_pods_count() {
+    let mut host = Host::new(8, &[]);
+    host.now = host.now + STARTING;
+    host.set_pods(&[1, 2], true);
+    assert_eq!(host.found_after(99, broken), None);
+    let mut host = Host::new(8, &[]);
+    host.set_pods(&[], true);
+    host.now = host.now + DOUBTFUL_FOR;
+    host.set_pods(&[1, 2], true);
+    assert_eq!(host.found_after(99, broken), None);
 }

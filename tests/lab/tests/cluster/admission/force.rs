@@ -202,6 +202,7 @@ fn phase(pod: &str, phase: &str) -> Write {
 /// The write of the phase `Failed`, as stewards send it.
 fn fail(pod: &str) -> Write {
     let call = Call::FailPod {
+        is_released: false,
         pod: PodRef::default(),
         resource_version: String::new(),
     };

@@ -1,0 +1,272 @@
+//! The rule that ends pods without a proof, [on request](crate::decide::release). It waits as long as the forced move, and
+//! needs the same confirmation and the same silent kubelet. But it writes nothing to the Node, so the host needs no reboot.
+//!
+//! The work comes in rounds: a list, a survey, and the writes that are missing. A call that fails ends its round.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::api::RequiredVerdict;
+use crate::cache::Fresh;
+use crate::confirmation::Confirmation;
+use crate::context::Context;
+use crate::decide::survey::Survey;
+use crate::decide::{policy, release};
+use crate::failure::FailedNode;
+use crate::force::ending::{self, Grounds};
+use crate::force::kubelet_lease::KubeletLease;
+use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, has_had_turn, write_due};
+use crate::pods::writes::{self, MarkForm};
+use crate::queue::retry::End;
+use crate::queue::{Ended, Event};
+use crate::rule::{Rule, Subject};
+use crate::schedule;
+use crate::suspects;
+use crate::task::{Incident, Moment};
+use detector_core::time::Instant;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::{Pod, PodRef};
+use detector_k8s::read::Read;
+
+/// The kind of write that stalls while a read fails.
+const BLOCKS: WriteKind = WriteKind::FailPod;
+
+/// Shortest pause between two rounds. The second one checks the result of the first.
+const NEXT_LOOK: Duration = Duration::from_millis(100);
+
+/// Whether the option is on, and the Node shows the boot that is dead.
+pub(crate) fn may_release(node: &FailedNode, context: &Context) -> bool {
+    let shown = context
+        .nodes
+        .get(node.incident.subject)
+        .and_then(|node| node.boot);
+    context.config.settings.release_after.is_some()
+        && node.is_dead()
+        && shown == Some(node.incident.boot)
+        && context.outage.is_small()
+        && has_had_turn(node, context)
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The next round starts at this time.
+    Resting(Instant),
+    /// The round takes only answers that were requested after this moment. None: the pods are being listed.
+    Surveying(Moment, Option<Survey>),
+    /// The round waits for its marks and its confirmation.
+    Writing {
+        pods: Vec<Pod>,
+        confirmation: Confirmation,
+        valid_until: Instant,
+    },
+    /// The round waits for its last answers.
+    Ending,
+}
+
+/// The release of the pods of one dead boot.
+#[derive(Debug)]
+pub(crate) struct PodRelease {
+    stage: Stage,
+    kubelet: KubeletLease,
+    /// Number of rounds since the last one that found nothing to do.
+    rounds: u32,
+    /// The pods whose delete the API server has accepted. After a dry run, they are still listed.
+    deleted: BTreeSet<PodRef>,
+}
+
+impl Default for PodRelease {
+    fn default() -> Self {
+        Self {
+            stage: Stage::Resting(Instant(0)),
+            kubelet: KubeletLease::before(BLOCKS),
+            rounds: 0,
+            deleted: BTreeSet::new(),
+        }
+    }
+}
+
+impl Rule for PodRelease {
+    fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+        let Some(node) = subject.failure.as_deref() else {
+            return false;
+        };
+        let (incident, task) = (&node.incident, context.task(&node.incident));
+        for write in context.queue.take_ended(task, &WriteKind::ALL) {
+            self.observe_write(&write, incident, context);
+        }
+        self.kubelet.observe(incident, context);
+        if let Stage::Writing { confirmation, .. } = &mut self.stage {
+            confirmation.observe(incident, context);
+        }
+        if context.queue.is_writing(task, &WriteKind::ALL) {
+            return false;
+        }
+        let due = write_due(
+            context.config.settings.release_after.unwrap_or_default(),
+            None,
+            node,
+            context,
+        );
+        if let Stage::Resting(at) = self.stage
+            && context.reached(due.before(SURVEY_LEAD).max(at))
+        {
+            self.rounds = self.rounds.saturating_add(1);
+            self.stage = Stage::Surveying(context.moment(), None);
+        }
+        self.survey(due, node, context);
+        if !context.queue.is_writing(task, &WriteKind::ALL) {
+            self.write(node, context);
+        }
+        if matches!(self.stage, Stage::Ending) && !context.queue.is_writing(task, &WriteKind::ALL) {
+            self.rest(schedule::retry_pause(self.rounds).max(NEXT_LOOK), context);
+        }
+        false
+    }
+}
+
+impl PodRelease {
+    fn rest(&mut self, pause: Duration, context: &Context) {
+        self.stage = Stage::Resting(context.now + pause);
+        context.wake_at(context.now + pause);
+    }
+
+    /// Continues the reads. When they are over and the time has come, it chooses the pods and marks them.
+    fn survey(&mut self, due: Instant, node: &FailedNode, context: &mut Context) {
+        let (Stage::Surveying(started, survey), incident) = (&mut self.stage, &node.incident) else {
+            return;
+        };
+        let (fresh, valid_until) = (Fresh::After(*started), started.at + SURVEY_VALID);
+        if survey.is_none() {
+            let Some(list) = context.read(&Read::pods_on(&incident.node), fresh, Some(BLOCKS), incident)
+            else {
+                return;
+            };
+            *survey = list.pods().map(|pods| Survey::for_release(pods.to_vec()));
+        }
+        if let Some(survey) = survey {
+            survey.advance(|read| Some(context.read(read, fresh, Some(BLOCKS), incident)?.outcome.clone()));
+            if !survey.is_over() || !context.reached(due) {
+                return;
+            }
+        }
+        let survey = survey.take().filter(|survey| !survey.has_failed());
+        let (Some(survey), Some(candidates)) = (survey, context.candidates(incident.subject)) else {
+            self.stage = Stage::Ending;
+            return;
+        };
+        let left = survey
+            .all_pods()
+            .iter()
+            .filter(|pod| !self.deleted.contains(&pod.id) && !policy::has_replacement(pod));
+        let is_wanted = |pod: &&Pod| {
+            let has_request = release::request(pod, survey.releases_in(&pod.id.namespace)).is_some();
+            release::is_released(pod, &survey, candidates)
+                || (has_request && pod.finished && ending::has_begun(pod))
+        };
+        let (mut pods, others): (Vec<&Pod>, Vec<&Pod>) = left.partition(is_wanted);
+        suspects::note_death(pods.iter().copied(), node, context);
+        pods.retain(|pod| suspects::held(pod, node, context).is_none());
+        if pods.is_empty() {
+            // A pod that stays may still get the annotation.
+            let may_follow =
+                |pod: &&Pod| !pod.finished && pod.owner.is_some() && !policy::belongs_to_node(pod);
+            self.rounds = 0;
+            self.stage = Stage::Resting(Instant::NEVER);
+            if others.iter().any(may_follow) {
+                self.rest(WAITING_LOOK * context.rank.saturating_add(1), context);
+            }
+            return;
+        }
+        for pod in pods.iter().filter(|pod| needs_mark(pod)) {
+            writes::mark(pod, MarkForm::Complete, RequiredVerdict::Dead, incident, context);
+        }
+        self.stage = Stage::Writing {
+            pods: pods.into_iter().cloned().collect(),
+            confirmation: Confirmation::new(BLOCKS),
+            valid_until,
+        };
+    }
+
+    /// Runs the confirmation, and then sends the first write that ends each pod.
+    fn write(&mut self, failed: &FailedNode, context: &mut Context) {
+        let (
+            Stage::Writing {
+                pods,
+                confirmation,
+                valid_until,
+            },
+            incident,
+        ) = (&mut self.stage, &failed.incident)
+        else {
+            return;
+        };
+        if context.reached(*valid_until) {
+            self.stage = Stage::Ending;
+            return;
+        }
+        let is_silent = self.kubelet.check(incident, context) & context.may_delete(incident.subject);
+        let confirmed = confirmation
+            .step(is_silent, incident, context)
+            .filter(|_| is_silent);
+        let (Some(not_after), Some(node)) = (confirmed, context.nodes.get(incident.subject).cloned()) else {
+            return;
+        };
+        let is_dry_run = context.is_dry_run_on(incident.subject);
+        for pod in pods.iter().filter(|pod| !needs_mark(pod)) {
+            suspects::note_move(pod, failed, context);
+            // A dry run would have no answer for the delete to follow.
+            let fails_first = !pod.finished && !is_dry_run;
+            if let Some(mut write) = ending::next_write(pod, Grounds::Request, fails_first, &node) {
+                if !pod.finished {
+                    let note = format!(
+                        "the pod {} is ended without a proof, as an annotation allows",
+                        pod.id
+                    );
+                    write = write.then(Event::warning("PodReleased", note));
+                }
+                context.ensure(
+                    incident,
+                    write.only_if(incident.requires(RequiredVerdict::Dead, not_after)),
+                );
+            }
+        }
+        self.stage = Stage::Ending;
+    }
+
+    fn observe_write(&mut self, write: &Ended, incident: &Incident, context: &mut Context) {
+        match (write.kind, write.end, write.written_pod()) {
+            (WriteKind::Mark, End::Done, written) => {
+                if let Stage::Writing { pods, .. } = &mut self.stage
+                    && let Some(pod) = pods.iter_mut().find(|pod| Some(&pod.id) == write.pod.as_ref())
+                {
+                    // A dry run has no new state.
+                    (pod.marked, pod.ready) = (true, false);
+                    written.inspect(|written| pod.clone_from(written));
+                }
+            }
+            // The delete needs no new confirmation, as the pod has ended for good.
+            (WriteKind::FailPod, End::Done, Some(pod)) if pod.finished => {
+                let node = context.nodes.get(incident.subject);
+                if let Some(delete) =
+                    node.and_then(|node| ending::next_write(pod, Grounds::Request, false, node))
+                {
+                    context.ensure(
+                        incident,
+                        delete.only_if(incident.requires(RequiredVerdict::Dead, Instant::NEVER)),
+                    );
+                }
+            }
+            (WriteKind::Force, End::Done, _) if context.is_dry_run_on(incident.subject) => {
+                self.deleted.extend(write.pod.clone());
+            }
+            // One pod whose mark is refused must not keep the others. The next round shows what else has happened.
+            (WriteKind::Mark, End::Refused, _) | (WriteKind::FailPod | WriteKind::Force, ..) => {}
+            _ => self.stage = Stage::Ending,
+        }
+    }
+}
+
+/// The API server ends only a pod with our mark, and Kubernetes takes a part of it away after two minutes.
+const fn needs_mark(pod: &Pod) -> bool {
+    !pod.finished && (pod.ready || !pod.marked)
+}
