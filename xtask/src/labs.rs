@@ -164,7 +164,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     let mut needs = vec![Need::KernelPrograms, Need::Mesh];
     match &options.bench {
         Bench::Failover(failover) if failover.addons.is_some() => {
-            needs.extend([Need::Cluster, Need::Helm, Need::AddOns]);
+            needs.extend([Need::AnyCluster, Need::AddOns]);
         }
         Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),

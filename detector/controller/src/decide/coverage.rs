@@ -9,7 +9,7 @@ use crate::decide::action::StayReason;
 use crate::decide::candidates::Candidates;
 use crate::decide::policy::{self, NamespacePolicy, VolumeAccess};
 use crate::decide::release;
-use crate::decide::survey::Survey;
+use crate::decide::survey::{Survey, read_of_job};
 use crate::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::fence::Proof;
@@ -69,6 +69,8 @@ pub(crate) enum Role {
         /// Whether the Job hangs until this pod has ended. Only then is the pod worth a fence, which may be a power cut.
         hangs: bool,
     },
+    /// It is released without a proof, or its Job cannot be read. It asks for no fence, and only Off forces it.
+    OnlyOff,
     /// It would wait, but no proof moves it.
     Held(Blocker),
     /// It needs no forced delete.
@@ -96,6 +98,8 @@ pub(crate) struct AssessedPod {
     pub(crate) cover: Cover,
     /// Whether stewards may write to it.
     pub(crate) is_open: bool,
+    /// Whether it would wait for a proof if nothing held it.
+    would_wait: bool,
     /// How it could write while the gate is shut.
     past_gate: Option<Blocker>,
     /// Whether it loses its data if the Node is fenced, although stewards do not force it.
@@ -110,7 +114,7 @@ impl AssessedPod {
 
     /// Whether a forced delete would cause its replacement.
     pub(crate) const fn moves_by_force(&self) -> bool {
-        matches!(self.role, Role::Waits | Role::Job { .. })
+        matches!(self.role, Role::Waits | Role::Job { .. } | Role::OnlyOff)
     }
 
     /// Whether it is a reason to ask for a fence.
@@ -120,8 +124,8 @@ impl AssessedPod {
 
     /// Why it blocks the proof Gate. The reboot that follows would also hit a pod that has opted out.
     pub(crate) fn gate_blocker(&self) -> Option<Blocker> {
-        let could_move =
-            self.role == Role::Waits || (matches!(self.role, Role::Held(_)) && self.cover != Cover::Harmless);
+        let is_held = matches!(self.role, Role::Held(_)) && self.would_wait;
+        let could_move = self.role == Role::Waits || (is_held && self.cover != Cover::Harmless);
         match &self.cover {
             Cover::Missing(blocker) if !self.is_open => Some(blocker.clone()),
             _ if self.starts_empty => Some(Blocker::StartsEmpty),
@@ -133,6 +137,7 @@ impl AssessedPod {
     pub(crate) const fn is_forced_by(&self, proof: Proof) -> bool {
         match (proof, &self.role, &self.cover) {
             (Proof::Unknown, ..) | (_, Role::Held(_) | Role::Other, _) => false,
+            (_, Role::OnlyOff, _) => matches!(proof, Proof::Off),
             // A Job that hangs has been promised that its pods do not overlap. Kubernetes itself lets those of others overlap.
             (Proof::Gate, Role::Job { hangs: true }, _) => self.past_gate.is_none(),
             (Proof::Off | Proof::Gate, ..)
@@ -237,13 +242,15 @@ impl PodSurvey<'_> {
             (None, false)
                 if !policy::has_replacement(pod) && release::is_released(pod, self.survey, candidates) =>
             {
-                (Role::Other, Cover::Harmless)
+                (Role::OnlyOff, Cover::Harmless)
             }
             (None, false) => match (self.role(), self.bound_reason(candidates)) {
-                (Role::Job { hangs }, bound) => {
+                (role @ (Role::Job { .. } | Role::OnlyOff), bound) => {
                     let role = match bound.or_else(|| self.toleration()) {
-                        None => Role::Job { hangs },
-                        Some(reason) if hangs => Role::Held(Blocker::Stays(reason)),
+                        None => role,
+                        Some(reason) if role == (Role::Job { hangs: true }) => {
+                            Role::Held(Blocker::Stays(reason))
+                        }
                         Some(_) => Role::Other,
                     };
                     (role, bound.map_or_else(|| self.cover(), |_| Cover::Harmless))
@@ -262,6 +269,7 @@ impl PodSurvey<'_> {
             role,
             cover,
             is_open: closed.is_none(),
+            would_wait: self.role() == Role::Waits,
             past_gate: self.past_gate(),
         }
     }
@@ -341,6 +349,8 @@ impl PodSurvey<'_> {
         };
         if waits {
             Role::Waits
+        } else if read_of_job(pod).is_some_and(|read| self.survey.is_refused(&read)) {
+            Role::OnlyOff
         } else if owner.is_job() {
             let hangs = self.survey.job(pod).is_some_and(|job| job.awaits_pod_end);
             Role::Job { hangs }

@@ -17,7 +17,9 @@ pub(crate) fn action(
     candidates: Candidates<'_>,
 ) -> Option<PodAction> {
     let (reason, access) = reason_without_owner(pod, survey)?;
-    if let Some(job) = read_of_job(pod).filter(|_| reason == Some(StayReason::Job)) {
+    if let Some(job) =
+        read_of_job(pod).filter(|_| matches!(reason, Some(StayReason::Job | StayReason::Terminating)))
+    {
         survey.outcome(&job)?;
         if survey.job(pod).is_some_and(|job| job.awaits_pod_end) {
             return Some(PodAction::Stay(StayReason::JobHangs));

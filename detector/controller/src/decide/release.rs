@@ -33,6 +33,8 @@ pub(crate) fn request(pod: &Pod, releases: Releases) -> Option<Request> {
     match (releases, pod.release) {
         (Releases::Off, _) | (_, Some(false)) | (Releases::AnnotatedPods, None) => None,
         (_, Some(true)) => Some(Request::Pod),
+        // The owner of such a pod has said that it bears no twin.
+        (Releases::AllPods, None) if [pod.moves_early, pod.moves_with_volumes].contains(&Some(false)) => None,
         (Releases::AllPods, None) => Some(Request::Namespace),
     }
 }

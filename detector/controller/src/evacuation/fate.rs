@@ -59,15 +59,31 @@ impl Stay {
     }
 }
 
-/// The fate of a pod. `ends_pods`: kubelet, runtime and disk of its host work. None: an answer is missing.
-pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candidates<'_>) -> Option<Fate> {
+/// Whether a host can end its pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PodEnding {
+    /// Kubelet, runtime and disk work.
+    Works,
+    /// Its agent does not report, as during a restart.
+    Unknown,
+    /// One of them has failed. The wall clock shows `now_ms`.
+    Broken { now_ms: u64 },
+}
+
+/// The fate of a pod. None: an answer is missing.
+pub(super) fn of(pod: &Pod, host: PodEnding, survey: &Survey, candidates: Candidates<'_>) -> Option<Fate> {
     // The other stewards do the work of one on a sick host, and its replacement often has no node.
     let is_steward = pod.id.namespace == names::NAMESPACE;
+    let mut tolerations = pod.tolerations.iter();
+    let tolerates = tolerations.any(|toleration| policy::tolerates(toleration, OwnTaint::Evacuation));
     let has_request = release::request(pod, survey.releases_in(&pod.id.namespace)).is_some();
-    // An eviction that its host could not finish any more, or a release of which one write is missing.
+    // A pod may write a checkpoint during its grace period.
+    let is_overdue =
+        matches!(host, PodEnding::Broken { now_ms } if pod.due_ms.is_some_and(|due_ms| due_ms <= now_ms));
+    // A release of which one write is missing, or an eviction that its host cannot finish.
     let is_unfinished = (pod.finished && ending::has_begun(pod))
-        || (pod.terminating
-            && !ends_pods
+        || (is_overdue
+            && !tolerates
             && pod.handover.is_none()
             && release::is_released(pod, survey, candidates));
     if has_request && is_unfinished {
@@ -88,21 +104,28 @@ pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candid
             PodOwner::Unreadable => Fate::Stay(Stay::NoHandover),
         });
     }
-    let mut tolerations = pod.tolerations.iter();
-    if tolerations.any(|toleration| policy::tolerates(toleration, OwnTaint::Evacuation)) {
+    if tolerates {
         return Some(Fate::Stay(Stay::Reason(StayReason::ToleratesTaint)));
     }
+    let is_stateful = pod.owner.as_ref().is_some_and(Owner::is_stateful_set);
+    let may_release = match host {
+        // The pods of a StatefulSet go one at a time.
+        PodEnding::Works => !is_stateful,
+        PodEnding::Unknown => false,
+        PodEnding::Broken { .. } => true,
+    };
     let may_hand_over = pod.owner.as_ref().is_some_and(policy::replaces_at_once);
-    if !may_hand_over && release::is_released(pod, survey, candidates) {
-        return Some(match moves::fit(pod, survey, candidates) {
-            Fit::OtherNode => Fate::Release {
-                is_graceful: ends_pods,
-            },
-            _ => Fate::Stay(Stay::NoNodeForRelease),
+    if may_release && !may_hand_over && release::is_released(pod, survey, candidates) {
+        return Some(if fits_elsewhere(pod, survey, candidates) {
+            Fate::Release {
+                is_graceful: host == PodEnding::Works,
+            }
+        } else {
+            Fate::Stay(Stay::NoNodeForRelease)
         });
     }
-    if pod.owner.as_ref().is_some_and(Owner::is_stateful_set) {
-        return Some(why_not_evicted(pod, ends_pods, survey, candidates).map_or(Fate::Evict, Fate::Stay));
+    if is_stateful {
+        return Some(why_not_evicted(pod, host, survey, candidates).map_or(Fate::Evict, Fate::Stay));
     }
     Some(
         match (moves::action(pod, true, survey, candidates)?, survey.owner(pod)) {
@@ -120,14 +143,18 @@ pub(super) fn of(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candid
 }
 
 /// Why the pod of a StatefulSet stays.
-fn why_not_evicted(pod: &Pod, ends_pods: bool, survey: &Survey, candidates: Candidates<'_>) -> Option<Stay> {
-    // A ResourceClaim may be bound to a device of this host.
-    let is_bound = candidates.is_bound(&pod.placement) || !pod.resource_claims.is_empty();
-    if !ends_pods {
+fn why_not_evicted(pod: &Pod, host: PodEnding, survey: &Survey, candidates: Candidates<'_>) -> Option<Stay> {
+    if host != PodEnding::Works {
         Some(Stay::CannotEnd)
     } else if pod.host_content == HostContent::Data {
         Some(Stay::HostData)
     } else {
-        (is_bound || moves::fit(pod, survey, candidates) != Fit::OtherNode).then_some(Stay::NoOtherNode)
+        (!fits_elsewhere(pod, survey, candidates)).then_some(Stay::NoOtherNode)
     }
+}
+
+fn fits_elsewhere(pod: &Pod, survey: &Survey, candidates: Candidates<'_>) -> bool {
+    // A ResourceClaim may be bound to a device of this host.
+    let is_bound = candidates.is_bound(&pod.placement) || !pod.resource_claims.is_empty();
+    !is_bound && moves::fit(pod, survey, candidates) == Fit::OtherNode
 }

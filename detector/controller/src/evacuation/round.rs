@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cache::{Fresh, Reading};
 use crate::context::Context;
 use crate::decide::action::StayReason;
 use crate::decide::survey::Survey;
 use crate::evacuation::diagnosis::is_reporting;
-use crate::evacuation::fate::{self, Fate, Stay};
+use crate::evacuation::fate::{self, Fate, PodEnding, Stay};
 use crate::evacuation::sickness::Sickness;
 use crate::pods::facts::ANSWER_VALID;
 use crate::suspects;
@@ -17,6 +18,9 @@ use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::{Owner, Pod, PodRef};
 use detector_k8s::read::Read;
+
+/// Rounds look for the successor of a released pod for this time. Each look lists its whole namespace.
+const FOLLOW_RELEASED: Duration = Duration::from_mins(1);
 
 /// The kind of write that stalls while these reads fail.
 pub(super) const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
@@ -51,8 +55,8 @@ pub(super) struct Findings {
     pub(super) stays: BTreeMap<PodRef, Stay>,
     /// The pods of StatefulSets whose successors the next round must look for.
     pub(super) stateful: BTreeSet<PodRef>,
-    /// Namespace and name of the controllers whose pods were released in any round.
-    pub(super) released: BTreeSet<(String, String)>,
+    /// Namespace and name of the controllers whose pods were released, and until when rounds look for their successors.
+    pub(super) released: BTreeMap<(String, String), Instant>,
     /// Names of the nodes that run replacements.
     pub(super) receivers: BTreeSet<String>,
 }
@@ -113,8 +117,8 @@ impl Round {
             return Err(Unfinished::Waiting);
         }
         let candidates = context.candidates(member).filter(|_| !survey.has_failed());
-        let ends_pods = ends_pods(incident, context);
-        let fate_of = |pod| Some((pod, fate::of(pod, ends_pods, survey, candidates?)?));
+        let host = pod_ending(incident, context);
+        let fate_of = |pod| Some((pod, fate::of(pod, host, survey, candidates?)?));
         let fates: Option<Vec<_>> = survey.all_pods().iter().map(fate_of).collect();
         let mut decisions = Decisions {
             start,
@@ -154,11 +158,10 @@ impl Round {
                     };
                     findings.open.insert(pod.id.clone());
                     findings.writes.push((pod.clone(), action));
-                    let owner = pod
-                        .owner
-                        .iter()
-                        .map(|owner| (pod.id.namespace.clone(), owner.name.clone()));
-                    findings.released.extend(owner);
+                    if let Some(owner) = &pod.owner {
+                        let key = (pod.id.namespace.clone(), owner.name.clone());
+                        findings.released.insert(key, context.now + FOLLOW_RELEASED);
+                    }
                 }
                 Fate::Stay(stay) => _ = findings.stays.insert(pod.id.clone(), stay),
                 Fate::Ignore => {}
@@ -177,14 +180,20 @@ impl Round {
     }
 }
 
-/// Whether kubelet, runtime and disk are known to work. That does not depend on the causes that the option lists.
-fn ends_pods(incident: &Incident, context: &Context) -> bool {
+/// Whether the host can end its pods. That does not depend on the causes that the option lists.
+fn pod_ending(incident: &Incident, context: &Context) -> PodEnding {
+    let is_broken = |cause: &Sickness| !cause.rules().ends_pods && cause.is_shown(incident.subject, context);
     let node = context.nodes.get(incident.subject);
-    node.is_some_and(|node| !node.is_lost && !node.is_not_ready)
+    if Sickness::BUILT_IN.iter().any(is_broken) {
+        let now_ms = context.wall_ms(context.now);
+        PodEnding::Broken { now_ms }
+    } else if node.is_some_and(|node| !node.is_lost && !node.is_not_ready)
         && is_reporting(incident.subject, context)
-        && Sickness::BUILT_IN
-            .iter()
-            .all(|cause| cause.rules().ends_pods || !cause.is_shown(incident.subject, context))
+    {
+        PodEnding::Works
+    } else {
+        PodEnding::Unknown
+    }
 }
 
 /// A list of pods that was requested after `start`.
@@ -318,10 +327,12 @@ impl Decisions<'_> {
     /// same names.
     fn follow_released(
         &mut self,
-        earlier: &BTreeSet<(String, String)>,
+        earlier: &BTreeMap<(String, String), Instant>,
         context: &mut Context,
     ) -> Result<(), Unfinished> {
-        for (namespace, owner) in earlier {
+        let now = context.now;
+        for (key @ (namespace, owner), until) in earlier.iter().filter(|(_, until)| now < **until) {
+            self.findings.released.entry(key.clone()).or_insert(*until);
             let read = Read::PodsIn {
                 namespace: namespace.clone(),
             };
@@ -333,7 +344,6 @@ impl Decisions<'_> {
                 .filter(is_successor)
                 .for_each(|pod| self.note_receiver(pod));
         }
-        self.findings.released.extend(earlier.iter().cloned());
         Ok(())
     }
 

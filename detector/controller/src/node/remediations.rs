@@ -16,8 +16,8 @@ use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, ObserverReport};
 use detector_core::profile::STORM_DIVISOR;
 use detector_core::time::{Instant, nanos};
-use detector_k8s::call::WriteKind;
 use detector_core::verdict::Verdict;
+use detector_k8s::call::WriteKind;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
 /// Maximum number of suspected nodes whose pods are listed at once.

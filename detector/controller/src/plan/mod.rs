@@ -106,10 +106,11 @@ impl PlannedForce {
                 Some(Proof::Off),
                 String::from("its Job asks for no fence, as Kubernetes replaces the pod after 6 minutes"),
             ),
-            (Role::Held(blocker), _) | (Role::Replaced | Role::Other, Cover::Missing(blocker)) => {
+            (Role::Held(blocker), _)
+            | (Role::Replaced | Role::OnlyOff | Role::Other, Cover::Missing(blocker)) => {
                 (None, blocker.to_string())
             }
-            (Role::Replaced | Role::Other, _) => return None,
+            (Role::Replaced | Role::OnlyOff | Role::Other, _) => return None,
             (Role::Waits, _) if has_gate => {
                 (Some(Proof::Gate), String::from("its node has a gate that is on"))
             }

@@ -293,7 +293,7 @@ impl NodePlan {
             }
         }
         match self.assessed(pod).map(|assessed| assessed.role) {
-            Some(Role::Waits | Role::Job { .. }) => Next::End(End::Proof),
+            Some(Role::Waits | Role::Job { .. } | Role::OnlyOff) => Next::End(End::Proof),
             Some(Role::Held(blocker)) => against_blocker(&blocker, pod),
             _ => against_reason(reason, pod),
         }

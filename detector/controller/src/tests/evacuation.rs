@@ -742,6 +742,19 @@ fn death_during_an_evacuation_is_remediated() {
 }
 
 #[test]
+fn released_pod_keeps_its_grace_period_on_a_host_that_cannot_end_it() {
+    for (due_ms, endings) in [(0, 1), (u64::MAX, 0)] {
+        let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+            harness.set_releases(Releases::AnnotatedPods);
+            let pod = harness.add_job(true);
+            (pod.release, pod.terminating, pod.due_ms) = (Some(true), true, Some(due_ms));
+        });
+        cluster.sicken("n0", Cause::Storage, 5_000);
+        assert_eq!(cluster.harness.count("fail"), endings);
+    }
+}
+
+#[test]
 fn released_pod_leaves_a_sick_node_and_is_blamed_if_the_next_one_turns_sick() {
     for (cause, evictions, endings) in [(Cause::Network, 1, 0), (Cause::Storage, 0, 1)] {
         let mut cluster = Cluster::with(Mode::Enforce, |harness| {

@@ -79,6 +79,34 @@ fn job_blocks_no_proof_and_keeps_its_promise_of_no_overlap() {
 }
 
 #[test]
+fn job_that_cannot_be_read_stalls_nothing_and_only_off_forces_its_pod() {
+    let mut harness = objects(DISKS, Mode::Enforce);
+    harness.add_job(true);
+    let mut harness = harness.start();
+    harness.fault = |call, _| {
+        matches!(call, Call::Read(detector_k8s::read::Read::Job { .. }))
+            .then(|| Outcome::Refused("403".into()))
+    };
+    harness.kill_for(ms(100_000));
+    assert!(!harness.has_pod("db"), "the proof Storage holds");
+    assert_eq!(harness.endings_of("train"), [""; 0]);
+
+    let mut harness = objects(SHARES, Mode::Enforce);
+    harness.add_job(true);
+    let mut harness = harness.start();
+    harness.fault = |call, _| {
+        matches!(call, Call::Read(detector_k8s::read::Read::Job { .. }))
+            .then(|| Outcome::Refused("403".into()))
+    };
+    harness.kill_for(ms(100_000));
+    let mut records = harness.stewards.iter().flat_map(|steward| &steward.records);
+    assert!(!records.any(|record| matches!(record.step, crate::incident::Step::Stalled { .. })));
+    harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
+    harness.run(ms(10_000));
+    assert_eq!(harness.endings_of("train"), ["fail", "force"]);
+}
+
+#[test]
 fn released_pod_fails_after_force_after_and_the_node_is_not_fenced() {
     for has_force in [false, true] {
         let mut harness = with_request(Mode::Enforce);
@@ -104,7 +132,7 @@ fn only_what_the_request_covers_is_released() {
         harness.set_releases(Releases::AllPods);
         harness.train().release = None;
     }
-    let cases: [(&[Change], bool); 17] = [
+    let cases: [(&[Change], bool); 18] = [
         (
             &[|harness| harness.train().owner.as_mut().unwrap().kind = "StatefulSet".into()],
             true,
@@ -123,6 +151,10 @@ fn only_what_the_request_covers_is_released() {
         (&[|harness| harness.set_releases(Releases::Off)], false),
         (
             &[by_namespace, |harness| harness.train().release = Some(false)],
+            false,
+        ),
+        (
+            &[by_namespace, |harness| harness.train().moves_early = Some(false)],
             false,
         ),
         (&[by_namespace, share], false),
