@@ -107,7 +107,7 @@ pub struct MemberStatus {
     pub silent: bool,
     /// Number of its observers.
     pub observers: usize,
-    /// Number of observers that hear it.
+    /// Number of observers that have heard its present boot.
     pub heard_by: usize,
     /// Time since its last message to the steward, in ms. None: there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -12,7 +12,7 @@ items:
     parallelism: 2
     podReplacementPolicy: Failed
     podFailurePolicy:
-      rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]
+      rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}]
     template:
       metadata:
         labels: {run: job}
@@ -33,7 +33,7 @@ items:
               - {weight: 100, preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [node-4]}]}}
             podAntiAffinity:
               requiredDuringSchedulingIgnoredDuringExecution:
-              - {topologyKey: kubernetes.io/hostname, labelSelector: {matchExpressions: [{key: run, operator: Exists}]}, matchLabelKeys: [run]}
+              - {topologyKey: kubernetes.io/hostname, labelSelector: {}, matchLabelKeys: [run]}
         restartPolicy: Never
 - apiVersion: jobset.x-k8s.io/v1alpha2
   kind: JobSet

@@ -212,8 +212,10 @@ pub(crate) fn webhook(program: &Path, archive: &Path) -> Result<()> {
 pub(crate) fn of_program(name: &str, program: &Path, archive: &Path) -> Result<()> {
     let mut layer = Layer::default();
     copy(&mut layer, program, "bin/program")?;
-    for library in libraries(program)? {
-        copy(&mut layer, Path::new(&library), library.trim_start_matches('/'))?;
+    // A position-independent Go program needs the loader, although `ldd` lists nothing for it.
+    let with_loader = libraries(Path::new("/bin/true"))?;
+    for library in libraries(program)?.union(&with_loader) {
+        copy(&mut layer, Path::new(library), library.trim_start_matches('/'))?;
     }
     write(name, &["/bin/program"], layer, archive)
 }

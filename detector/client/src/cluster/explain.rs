@@ -134,11 +134,15 @@ fn present_problem(mesh: &MeshStatus, node: &str) -> Option<String> {
         .filter(|member| member.verdict != Verdict::Alive)?;
     let hold = mesh.hold.or(member.hold);
     let hold = hold.map(|hold| format!(", and no node is declared dead while {}", explain_hold(hold)));
+    // The count includes observers that have lost it since.
+    let grounds = if member.verdict == Verdict::Dead || (member.silent && member.heard_by > 0) {
+        "its observers miss it".to_owned()
+    } else {
+        format!("{} of {} observers hear it", member.heard_by, member.observers)
+    };
     Some(format!(
-        "{:?}: {} of {} observers hear it{}",
+        "{:?}: {grounds}{}",
         member.verdict,
-        member.heard_by,
-        member.observers,
         hold.unwrap_or_default()
     ))
 }
@@ -334,6 +338,17 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part:?} is not in\n{text}");
         }
+    }
+
+    #[test]
+    fn dead_node_is_not_said_to_be_heard() {
+        let mut mesh = crate::cluster::fixture::mesh(3);
+        let node = mesh.nodes.get_mut("n1").unwrap();
+        (node.verdict, node.heard_by) = (Verdict::Dead, 2);
+        assert_eq!(
+            present_problem(&mesh, "n1").unwrap(),
+            "Dead: its observers miss it"
+        );
     }
 
     #[test]

@@ -8,7 +8,7 @@ use detector_k8s::objects::{Pod, Releases};
 
 /// The way out for a Job that a release would end.
 pub(super) const KEEP_RETRIES: &str = "the release costs no retry if you give the Job restartPolicy: Never and \
-    podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget}]}]}";
+    podFailurePolicy: {rules: [{action: Ignore, onPodConditions: [{type: DisruptionTarget, status: \"True\"}]}]}";
 
 impl NodePlan {
     /// Whether the release ends this pod. A handover and the earliest deletes come before it.

@@ -17,6 +17,7 @@ pub(super) const PARTS: &[Part] = &[
     ("groups", groups),
     ("simulated-zones", simulated_zones),
     ("sick-nodes", sick_nodes),
+    ("add-ons", add_ons),
     ("late-requests", late_requests),
     ("connections", connections),
     ("returns", returns),
@@ -78,6 +79,15 @@ impl Run {
 
     fn p50(&self, series: &str) -> Result<String> {
         self.figure(series, "p50_ms").map(number)
+    }
+
+    /// The median as a whole number. A series without samples stands for something that did not happen.
+    fn p50_or_never(&self, series: &str) -> Result<String> {
+        if self.figure(series, "n")? > 0.0 {
+            self.figure(series, "p50_ms").map(whole_number)
+        } else {
+            Ok("never".to_owned())
+        }
     }
 
     fn row(&self, label: &str, series: &str) -> Result<Vec<String>> {
@@ -352,34 +362,76 @@ fn sick_nodes() -> Result<String> {
     let run = Run::load(Source("failover-sick", "failover --sick 1"))?;
     let faults = [
         ("The link loses 30 % of the node's packets", "link"),
-        ("The same, Kubernetes alone", "stock/link"),
+        ("The node forwards nothing to its pods", "pods"),
         ("All processes stop", "frozen"),
-        ("The same, Kubernetes alone", "stock/frozen"),
         ("The kubelet stops", "kubelet"),
+        ("The container runtime stops", "runtime"),
+        ("No process can start", "no_pids"),
+        ("An interface goes down", "interface"),
         ("A file system turns read-only", "read_only"),
         ("A disk stops answering", "hung_disk"),
         ("A named condition, without a wait", "condition"),
     ];
     let rows = faults.into_iter().map(|(label, fault)| {
-        let p50 = |step| {
-            run.figure(&format!("sick/{fault}/{step}"), "p50_ms")
-                .map(whole_number)
-        };
-        let out = p50("out").unwrap_or_else(|_| "never".to_owned());
-        Ok(vec![
-            label.to_owned(),
-            out,
-            p50("client_window")?,
-            p50("failed_requests")?,
-        ])
+        let mut row = vec![label.to_owned()];
+        for step in ["out", "client_window", "failed_requests"] {
+            let [ours, stock] =
+                ["sick", "sick/stock"].map(|prefix| run.p50_or_never(&format!("{prefix}/{fault}/{step}")));
+            row.push(format!("{} ({})", ours?, stock?));
+        }
+        Ok(row)
     });
     let header = [
-        "Fault",
+        "Fault (in brackets: Kubernetes alone)",
         "No pod of the node is Ready",
         "Last failed request begins",
         "Failed requests",
     ];
     Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn add_ons() -> Result<String> {
+    let run = Run::load(Source("failover-addons", "failover --addons 10"))?;
+    let gangs = [
+        ("Indexed Job", "job"),
+        ("JobSet", "jobset"),
+        ("LeaderWorkerSet", "leaderworkerset"),
+    ];
+    let gangs = gangs.into_iter().map(|(label, name)| {
+        let series = [
+            ("", "failed"),
+            ("", "running"),
+            ("stock/", "running"),
+            ("", "restart"),
+            ("living/", "restart"),
+        ];
+        let cells = series.map(|(kind, step)| run.p50_or_never(&format!("addons/{kind}{name}/{step}")));
+        std::iter::once(Ok(label.to_owned())).chain(cells).collect()
+    });
+    let gang_header = [
+        "Run",
+        "The lost pod has failed",
+        "All pods are Ready again",
+        "The same, Kubernetes alone",
+        "From the failure to Ready",
+        "The same after a failure on a living node",
+    ];
+    let clients = [
+        ("Traefik: the last failed request begins", "traefik/client_window"),
+        ("Traefik: the last failed request ends", "traefik/last_answer"),
+        ("CoreDNS: the last failed lookup begins", "coredns/client_window"),
+    ];
+    let clients = clients.into_iter().map(|(label, name)| {
+        let cells = ["addons", "addons/stock"].map(|prefix| run.p50_or_never(&format!("{prefix}/{name}")));
+        std::iter::once(Ok(label.to_owned())).chain(cells).collect()
+    });
+    let client_header = ["Clients", "With the detector", "Kubernetes alone"];
+    Ok(format!(
+        "{}\n{}{}",
+        table(&gang_header, gangs.collect::<Result<Vec<_>>>()?),
+        table(&client_header, clients.collect::<Result<Vec<_>>>()?),
+        run.method()
+    ))
 }
 
 fn simulated_zones() -> Result<String> {

@@ -13,6 +13,7 @@ use serde_json::json;
 use xtask_options::FailoverOptions;
 
 use super::failover::phase;
+use crate::detector::NAMESPACE;
 use crate::failover::add_ons::{self, CutResults, GangTimes};
 use crate::lab::{Lab, Launcher};
 use crate::pods::incidents;
@@ -85,7 +86,16 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
             add_ons::heal(&lab)?;
         }
         if !wanted.skip_stock {
-            lab.detector_cluster(&["pause"])?;
+            let pause = r#"--patch={"data":{"paused":"Kubernetes alone"}}"#;
+            lab.kubectl(&[
+                "-n",
+                NAMESPACE,
+                "patch",
+                "configmap",
+                NAMESPACE,
+                "--type=merge",
+                pause,
+            ])?;
             samples.add_cut("addons/stock", &add_ons::cut(&lab, phase(0), STOCK_LIMIT)?);
         }
         Ok(())

@@ -48,6 +48,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(50);
 /// Clients send for at most this time after a cut, and each request waits as long for its answer.
 const CLIENT_TIME: Duration = Duration::from_secs(70);
+/// They send for at least this time, which includes the reset of the open connections.
+const SHORTEST_CLIENT_TIME: Duration = Duration::from_secs(15);
 
 /// What came of the loss of one pod of a gang, in ms from the fault. None: it did not happen within the limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -288,6 +290,8 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
     std::thread::sleep(phase);
     let at = lab.cut(&victim)?.started;
     let mut gangs = time_gangs(lab, &lost, at, limit.min(CLIENT_TIME))?;
+    let passed = Duration::from_secs_f64(Moment::now().ms_since(at) / 1e3);
+    std::thread::sleep(SHORTEST_CLIENT_TIME.saturating_sub(passed));
     let (lookups, requests) = (dns.stop()?, web.stop()?);
     if gangs.values().any(|times| times.running_ms.is_none()) {
         gangs = time_gangs(lab, &lost, at, limit)?;

@@ -79,10 +79,7 @@ fn gangs_ingress_and_dns_outlive_a_node() -> Result<()> {
             eventually(|| {
                 let text = lab.detector_cluster(&["explain", &victim(), "-o", "json"])?;
                 let story: Value = serde_json::from_str(&text)?;
-                let workloads = story
-                    .pointer("/report/workloads")
-                    .or(story.get("workloads"))
-                    .and_then(Value::as_object);
+                let workloads = story.get("workloads").and_then(Value::as_object);
                 let is_ready = |(name, workload): &(&String, &Value)| {
                     name.starts_with("gangs/") && workload["state"] == "ready"
                 };

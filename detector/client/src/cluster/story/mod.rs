@@ -258,7 +258,7 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
                     ("Would have been deleted by force, and replaced then", None)
                 }
                 (_, false) if is_forced => (
-                    "Deleted by force on a proof, so that their owner creates replacements",
+                    "Deleted by force, on a proof or as their annotation allows, so that their owner creates replacements",
                     None,
                 ),
                 (_, true) => (
