@@ -1,6 +1,7 @@
 //! Everything that a guest needs to be a node of a lab. The caller boots the guests, see
 //! [`crate::options::Options::guests`].
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,6 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::lab::Lab;
+use crate::libraries::libraries;
 use crate::requirements::{PATH, cni_folder};
 use crate::supervisor::Setup;
 use crate::topology::{Host, on_lan};
@@ -37,8 +39,12 @@ pub fn files(lab: &Lab) -> Result<Vec<PathBuf>> {
     let layout = lab.layout();
     let setup: Setup = serde_json::from_slice(&fs::read(layout.options())?)?;
     let mut files: Vec<_> = setup.images.into_iter().map(|(_, archive)| archive).collect();
-    let (kubernetes, _) = setup.programs.command("kubelet");
-    files.extend([kubernetes, layout.pki(), cni_folder()?.into()]);
+    let programs = BTreeSet::from(["kubelet", "kube-proxy"].map(|name| setup.programs.command(name).0));
+    for program in programs {
+        files.extend(libraries(&program)?.into_iter().map(PathBuf::from));
+        files.push(program);
+    }
+    files.extend([layout.pki(), cni_folder()?.into()]);
     files.extend(["config", "kubeconfig", "resolv.conf"].map(|name| layout.root().join(name)));
     Ok(files)
 }

@@ -170,6 +170,9 @@ impl Sickness {
                 ensure!(fs::read(PID_MAX)? == machine_limit, "this fault needs Linux 6.14");
                 input.write_all(b"\n")?;
                 output.read_exact(&mut [0])?;
+                // On a real node, the program that has used them all up is the first to fail.
+                let forks = script(lab, node, &["--pid"], "sleep 1 & sleep 1 & wait")?.output()?;
+                ensure!(!forks.status.success(), "{node} can still start processes");
             }
             Ok(())
         };

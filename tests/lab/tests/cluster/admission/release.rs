@@ -55,7 +55,12 @@ fn release_allows_to_end_only_the_pods_that_an_annotation_covers() -> Result<()>
     })?;
     lab.apply_deploy()?;
     for file in ["admission.yaml", "force.yaml"] {
-        lab.apply(&rendered_file(file, &["steward.options.release-pods=on"])?)?;
+        let objects = tempfile::NamedTempFile::new()?;
+        std::fs::write(
+            &objects,
+            rendered_file(file, &["steward.options.release-pods=on"])?,
+        )?;
+        lab.kubectl(&["apply", "-f", &objects.path().display().to_string()])?;
     }
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "training", "annotations": {RELEASE: "true"}}});
     lab.apply(&format!(
