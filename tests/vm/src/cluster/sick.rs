@@ -34,16 +34,19 @@ const BUSY_FOR: Duration = Duration::from_secs(45);
 const WRITE: &str =
     "for i in 1 2 3 4 5; do dd if=/dev/zero of=/var/log/written bs=4k count=1 conv=fsync 2>/dev/null; done";
 
-/// Fills the memory with files, which the kernel can neither kill nor swap out. It stops short of the OOM killer, so the pages of
-/// all programs compete for the rest.
-const FILL_MEMORY: &str = "mkdir /full && mount -t tmpfs -o size=100% full /full && exec >/full/file || exit
-chunk=$(printf %65536s .)
-while :; do
-  { read -r _; read -r _; read -r _ available _; } </proc/meminfo
-  if [ $available -gt 300000 ]; then dd if=/dev/zero bs=1M count=100 2>/dev/null
-  elif [ $available -gt 0 ]; then echo \"$chunk\"
-  else break; fi
-done";
+/// Fills the memory with files, which the kernel can neither kill nor swap out. It stops short of the OOM killer, and leaves 16 MB
+/// for the pages of all programs. Its own program is among these files, so that it does not wait for the disk itself.
+const FILL_MEMORY: &str = r#"mkdir /full && mount -t tmpfs -o size=100% full /full && cp /bin/sh /full/sh || exit
+ln -s sh /full/dd; ln -s sh /full/sleep
+exec /full/sh -c 'while :; do
+  cached=0
+  while read -r name kb _; do
+    case $name in MemAvailable:) available=$kb;; *ctive?file?:) cached=$((cached + kb));; esac
+  done </proc/meminfo
+  if [ $available -gt 300000 ]; then /full/dd if=/dev/zero bs=1M count=100
+  elif [ $cached -gt 16000 ]; then /full/dd if=/dev/zero bs=64k count=$((cached / 512))
+  else /full/sleep 1; fi
+done >/full/file 2>/dev/null'"#;
 
 /// The speed of a network disk that has used up its credits, in bytes a second.
 const SLOW_DISK: u64 = 1 << 20;
