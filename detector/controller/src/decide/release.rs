@@ -8,7 +8,7 @@ use crate::decide::policy;
 use crate::decide::survey::Survey;
 use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, Releases, placement};
 
-/// Who has asked for the release of a pod.
+/// The annotation that asks for the release of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// The annotation of the pod.
@@ -45,7 +45,7 @@ pub(crate) fn is_released(pod: &Pod, survey: &Survey, candidates: Candidates<'_>
     request.is_some_and(|request| obstacle(pod, request, survey, candidates).is_none())
 }
 
-/// What would keep such a request from taking effect.
+/// The reason why such a request would have no effect.
 pub(crate) fn obstacle(
     pod: &Pod,
     request: Request,

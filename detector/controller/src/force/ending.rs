@@ -19,7 +19,7 @@ pub(crate) fn has_begun(pod: &Pod) -> bool {
     pod.marked && (pod.is_forced || has_failed) && !has_ended
 }
 
-/// What allows to end a pod.
+/// The reason why a pod may be ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grounds {
     Fence,

@@ -372,12 +372,17 @@ fn sick_nodes() -> Result<String> {
         ("A disk stops answering", "hung_disk"),
         ("A named condition, without a wait", "condition"),
     ];
-    let rows = faults.into_iter().map(|(label, fault)| {
+    let measured = |prefix: &str, fault: &str| run.figure(&format!("{prefix}/{fault}/out"), "n").is_ok();
+    let faults = faults.into_iter().filter(|(_, fault)| measured("sick", fault));
+    let rows = faults.map(|(label, fault)| {
         let mut row = vec![label.to_owned()];
         for step in ["out", "client_window", "failed_requests"] {
-            let [ours, stock] =
-                ["sick", "sick/stock"].map(|prefix| run.p50_or_never(&format!("{prefix}/{fault}/{step}")));
-            row.push(format!("{} ({})", ours?, stock?));
+            let p50 = |prefix| run.p50_or_never(&format!("{prefix}/{fault}/{step}"));
+            row.push(if measured("sick/stock", fault) {
+                format!("{} ({})", p50("sick")?, p50("sick/stock")?)
+            } else {
+                p50("sick")?
+            });
         }
         Ok(row)
     });
@@ -401,7 +406,6 @@ fn add_ons() -> Result<String> {
         let series = [
             ("", "failed"),
             ("", "running"),
-            ("stock/", "running"),
             ("", "restart"),
             ("living/", "restart"),
         ];
@@ -412,26 +416,25 @@ fn add_ons() -> Result<String> {
         "Run",
         "The lost pod has failed",
         "All pods are Ready again",
-        "The same, Kubernetes alone",
         "From the failure to Ready",
         "The same after a failure on a living node",
     ];
-    let clients = [
-        ("Traefik: the last failed request begins", "traefik/client_window"),
-        ("Traefik: the last failed request ends", "traefik/last_answer"),
-        ("CoreDNS: the last failed lookup begins", "coredns/client_window"),
-    ];
-    let clients = clients.into_iter().map(|(label, name)| {
-        let cells = ["addons", "addons/stock"].map(|prefix| run.p50_or_never(&format!("{prefix}/{name}")));
-        std::iter::once(Ok(label.to_owned())).chain(cells).collect()
-    });
-    let client_header = ["Clients", "With the detector", "Kubernetes alone"];
-    Ok(format!(
-        "{}\n{}{}",
-        table(&gang_header, gangs.collect::<Result<Vec<_>>>()?),
-        table(&client_header, clients.collect::<Result<Vec<_>>>()?),
-        run.method()
-    ))
+    let clients = run.rows(&[
+        (
+            "Traefik: the last failed request begins",
+            "addons/traefik/client_window",
+        ),
+        (
+            "Traefik: the last failed request ends",
+            "addons/traefik/last_answer",
+        ),
+        (
+            "CoreDNS: the last failed lookup begins",
+            "addons/coredns/client_window",
+        ),
+    ])?;
+    let gangs = table(&gang_header, gangs.collect::<Result<Vec<_>>>()?);
+    Ok(format!("{gangs}\n{}{}", times("Clients", clients), run.method()))
 }
 
 fn simulated_zones() -> Result<String> {

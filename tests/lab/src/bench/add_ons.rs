@@ -84,6 +84,8 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
                 .filter(|record| matches!(record.step, Step::Verdict { verdict, .. } if verdict.needs_remediation()))
                 .count();
             add_ons::heal(&lab)?;
+            // Stewards remember deaths, and the recovery time of a node doubles with each one.
+            lab.restart_stewards()?;
         }
         if !wanted.skip_stock {
             let pause = r#"--patch={"data":{"paused":"Kubernetes alone"}}"#;

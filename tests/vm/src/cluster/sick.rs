@@ -69,9 +69,11 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
         deploy_nginx(&lab, LIMIT)?;
         give_pods(&lab)
     })?;
-    progress.stage("16 busy loops and a flood of packets: it is not sick", |_| {
+    // The other trials do not depend on this one, so its failure is reported after them.
+    let busy = progress.stage("16 busy loops and a flood of packets: it is not sick", |_| {
         be_busy(&lab, &guest)
-    })?;
+    });
+    restore(&lab)?;
 
     let began = Moment::now();
     guest.limit_disk(Some(1))?;
@@ -81,9 +83,7 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
         await_evacuation(&lab, "storage", began)?
     ));
     guest.limit_disk(None)?;
-    await_recovery(&lab, &GUEST.name(), LIMIT)?;
-    await_returned_pods(&lab, LIMIT)?;
-    give_pods(&lab)?;
+    restore(&lab)?;
 
     let began = Moment::now();
     guest.limit_disk(Some(SLOW_DISK))?;
@@ -93,7 +93,14 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
         await_evacuation(&lab, "kubelet", began)?
     ));
     drop(guest);
-    lab.down()
+    lab.down().and(busy)
+}
+
+/// Waits until an evacuation is over, and gives the guest its pods again.
+fn restore(lab: &Lab) -> Result<()> {
+    await_recovery(lab, &GUEST.name(), LIMIT)?;
+    await_returned_pods(lab, LIMIT)?;
+    give_pods(lab)
 }
 
 fn give_pods(lab: &Lab) -> Result<()> {

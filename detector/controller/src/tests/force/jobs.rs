@@ -8,6 +8,7 @@ use detector_core::mode::Mode;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::job::Job;
 use detector_k8s::objects::{HostContent, Pod, Releases, Toleration};
+use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
 type Change = fn(&mut RemediationHarness);
@@ -80,25 +81,20 @@ fn job_blocks_no_proof_and_keeps_its_promise_of_no_overlap() {
 
 #[test]
 fn job_that_cannot_be_read_stalls_nothing_and_only_off_forces_its_pod() {
-    let mut harness = objects(DISKS, Mode::Enforce);
-    harness.add_job(true);
-    let mut harness = harness.start();
-    harness.fault = |call, _| {
-        matches!(call, Call::Read(detector_k8s::read::Read::Job { .. }))
-            .then(|| Outcome::Refused("403".into()))
+    let kill = |driver| {
+        let mut harness = objects(driver, Mode::Enforce);
+        harness.add_job(true);
+        let mut harness = harness.start();
+        harness.fault =
+            |call, _| matches!(call, Call::Read(Read::Job { .. })).then(|| Outcome::Refused("403".into()));
+        harness.kill_for(ms(100_000));
+        harness
     };
-    harness.kill_for(ms(100_000));
+    let harness = kill(DISKS);
     assert!(!harness.has_pod("db"), "the proof Storage holds");
     assert_eq!(harness.endings_of("train"), [""; 0]);
 
-    let mut harness = objects(SHARES, Mode::Enforce);
-    harness.add_job(true);
-    let mut harness = harness.start();
-    harness.fault = |call, _| {
-        matches!(call, Call::Read(detector_k8s::read::Read::Job { .. }))
-            .then(|| Outcome::Refused("403".into()))
-    };
-    harness.kill_for(ms(100_000));
+    let mut harness = kill(SHARES);
     let mut records = harness.stewards.iter().flat_map(|steward| &steward.records);
     assert!(!records.any(|record| matches!(record.step, crate::incident::Step::Stalled { .. })));
     harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
