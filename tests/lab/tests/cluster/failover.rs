@@ -32,7 +32,7 @@ use crate::plan::{audit_logs, check_plan, planned};
 use crate::{LIMIT, eventually};
 
 /// Pods on the victim with volume claims. The stewards mark them, and leave them to Kubernetes. For the second one, they
-/// use their rights to read a volume and a ReplicationController.
+/// use their rights to read a volume and a ReplicationController, and for the third one that to read a Job.
 const CLAIMING: &str = r"
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -71,6 +71,17 @@ spec:
       nodeName: node-1
       containers: [{name: c, image: lab.local/nginx:1, imagePullPolicy: Never}]
       volumes: [{name: files, persistentVolumeClaim: {claimName: files}}]
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: report}
+spec:
+  template:
+    spec:
+      nodeName: node-1
+      restartPolicy: Never
+      containers: [{name: c, image: lab.local/nginx:1, imagePullPolicy: Never, volumeMounts: [{name: data, mountPath: /data}]}]
+      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]
 ";
 
 /// Position of the first entry of a kind in the incident records.
