@@ -61,6 +61,10 @@ pub mod health {
     pub const REFUSES_PARTLY: u32 = 0x400;
     /// The agent asks its guards to release the [gate](crate::gate). This is no problem of the host.
     pub const QUIT: u32 = 0x800;
+    /// The problem behind [`RUNTIME_DOWN`] has outlasted its wait. That bit alone also shows a restart.
+    pub const RUNTIME_LASTS: u32 = 0x1000;
+    /// The same for [`NETWORK_FAULT`].
+    pub const NETWORK_LASTS: u32 = 0x2000;
 
     /// Mask of the bits above. The upper half of the word holds a number, see [`stall_ms`].
     pub const BITS: u32 = 0xffff;

@@ -70,6 +70,8 @@ pub enum RequiredVerdict {
     Back,
     /// This boot is heard.
     Heard,
+    /// This boot is heard, by its observers or by the API server.
+    Lives,
     /// This boot is `Degraded`, and no pod can start on it.
     StartsNoPod,
     /// The node is none of these, whatever its boot, and pods can start on it as far as is known.

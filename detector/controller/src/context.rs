@@ -26,6 +26,7 @@ use crate::stores::stragglers::Stragglers;
 use crate::stores::verdicts::Verdicts;
 use crate::stores::webhooks::Webhooks;
 use crate::task::{Incident, Moment, RuleId, Task};
+use detector_core::agent::alive::Announcement;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -47,6 +48,12 @@ pub(super) struct Context {
     pub(super) now: Instant,
     /// Until then, verdicts may date from before a pause of this steward.
     pub(super) stale_until: Instant,
+    /// Until then, this steward hears too few members to know which are healthy.
+    pub(super) deaf_until: Instant,
+    /// The members that only the API server hears, each with the time at which its word expires.
+    vouched: Vec<(MemberId, Instant)>,
+    /// The announcements that rules have found, and that are not handled yet.
+    pub(super) announced: Vec<(MemberId, Announcement)>,
     /// The rule that runs now.
     rule: RuleId,
     /// The earliest time that a rule has waited for since [`Self::take_timer`].
@@ -89,6 +96,9 @@ impl Context {
             config,
             now: wall.at,
             stale_until: Instant(0),
+            deaf_until: Instant(0),
+            vouched: Vec::new(),
+            announced: Vec::new(),
             rule: RuleId::Remediation,
             timer: Cell::new(Instant::NEVER),
             judge_event: None,
@@ -142,7 +152,31 @@ impl Context {
     /// Stores the members that are suspected or worse, and calculates the rank of this steward.
     pub(super) fn set_suspected(&mut self, suspected: impl Iterator<Item = (MemberId, Instant)>) {
         self.suspected = suspected.collect();
-        self.rank = schedule::takeover_rank(self.config.own, &self.stewards, &self.suspected_nodes());
+        self.vouched = self.verdicts.vouched(self.now);
+        self.rank = schedule::takeover_rank(self.config.own, &self.stewards, &self.last_nodes());
+    }
+
+    /// The nodes whose stewards come last in the takeover order.
+    fn last_nodes(&self) -> BTreeSet<&str> {
+        let vouched = self
+            .vouched
+            .iter()
+            .filter_map(|(member, _)| self.members.get(member));
+        let mut last = self.suspected_nodes();
+        last.extend(vouched.map(|member| member.name.as_str()));
+        last
+    }
+
+    /// Whether a firewall may keep this steward from the others. It then only ends its own remediations, because its verdicts
+    /// are no reason to undo the work of stewards that see more.
+    pub(super) fn is_cut_off(&self) -> bool {
+        let is_own = |member| {
+            self.members
+                .get(member)
+                .is_some_and(|member| member.name == self.config.own_node)
+        };
+        let own = self.vouched.iter().find(|(member, _)| is_own(member));
+        !self.reached(own.map_or(self.deaf_until, |(_, until)| self.deaf_until.max(*until)))
     }
 
     fn suspected_nodes(&self) -> BTreeSet<&str> {
@@ -155,7 +189,7 @@ impl Context {
 
     /// The rank of this steward if those on this node come last too.
     pub(super) fn rank_beside(&self, node: &str) -> u32 {
-        let mut last = self.suspected_nodes();
+        let mut last = self.last_nodes();
         last.insert(node);
         schedule::takeover_rank(self.config.own, &self.stewards, &last)
     }
@@ -257,7 +291,8 @@ impl Context {
     }
 
     /// Whether pods of this dead node may be deleted after a confirmation. Hosts behind the same firewall still probe each
-    /// other, so none of them says that it lives. Only the Lease of its kubelet shows that.
+    /// other, so none of them says that it lives, and neither does a host without an agent. Only the Lease of its kubelet shows
+    /// that.
     pub(super) fn may_delete(&self, subject: MemberId) -> bool {
         if !self.outage.is_small() || self.is_quorum_reduced(subject) {
             return false;
@@ -274,6 +309,10 @@ impl Context {
         });
         if is_lost(subject) {
             return true;
+        }
+        if self.verdicts.is_doubted(subject) && !is_silent(subject) {
+            self.wake_at(self.now + schedule::RETRY);
+            return false;
         }
         if is_alone {
             return self.reached(outage.changed_at + ALONE_WAIT);

@@ -61,6 +61,7 @@ mod evacuation;
 mod failure;
 mod force;
 mod group;
+mod kubelet_lease;
 mod node;
 mod pods;
 mod queue;

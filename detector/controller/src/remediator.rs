@@ -25,6 +25,7 @@ use crate::settings::Config;
 use crate::stores::sick::Sign;
 use crate::stores::verdicts::{self, Verdicts};
 use crate::task::{Incident, RuleId, Task};
+use detector_core::agent::alive::Announcement;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -57,6 +58,8 @@ pub struct Remediator {
     /// When the rules about the whole cluster must run again.
     timer: Instant,
     swept_at: Instant,
+    /// Whether the rules were last held, see [`Context::is_cut_off`].
+    was_cut_off: bool,
 }
 
 impl Remediator {
@@ -77,6 +80,7 @@ impl Remediator {
             reported_members: ReportedMembers::default(),
             timer: Instant(0),
             swept_at: wall.at,
+            was_cut_off: false,
         }
     }
 
@@ -95,6 +99,12 @@ impl Remediator {
     #[must_use]
     pub const fn is_first(&self) -> bool {
         self.context.rank == 0
+    }
+
+    /// Whether a firewall may keep this steward from the others, so that it must not contradict them.
+    #[must_use]
+    pub const fn is_cut_off(&self) -> bool {
+        self.was_cut_off
     }
 
     /// Whether the pause switch is on.
@@ -193,6 +203,13 @@ impl Remediator {
                 if self.context.outage.set(members, *extent, now) {
                     self.remediations.touch_all();
                 }
+            }
+            JudgeEvent::CutOff(is_cut_off) => {
+                self.context.deaf_until = if *is_cut_off {
+                    now + AGENT_STALE
+                } else {
+                    Instant(0)
+                };
             }
             JudgeEvent::Lossy { subject, count } => {
                 self.note_sign(*subject, Sickness::Link, Sign::Loss(*count), now + AGENT_STALE);
@@ -325,14 +342,29 @@ impl Remediator {
         if self.context.rank != rank {
             self.remediations.touch_rules();
         }
+        let is_cut_off = self.context.is_cut_off();
+        let cut_off_until = self.context.take_timer();
+        if std::mem::replace(&mut self.was_cut_off, is_cut_off) && !is_cut_off {
+            for subject in self.context.nodes.members() {
+                self.remediations.touch(subject);
+            }
+            self.touch_all();
+        }
         for _ in 0..MAX_TURNS {
             self.context.degraded = None;
             self.read_ledger();
-            self.remediations.advance(&mut self.context);
-            self.context
-                .run(RuleId::Handovers, |context| self.handovers.advance(context));
+            self.remediations.advance(is_cut_off, &mut self.context);
+            for (subject, announcement) in std::mem::take(&mut self.context.announced) {
+                self.handle_announcement(subject, announcement);
+            }
+            if !is_cut_off {
+                self.context
+                    .run(RuleId::Handovers, |context| self.handovers.advance(context));
+            }
             self.context.run(RuleId::Cluster, |context| {
-                self.rebalancer.step(context);
+                if !is_cut_off {
+                    self.rebalancer.step(context);
+                }
                 self.stuck_pods.step(context);
                 self.stranded_pods.step(context);
                 self.gate_notices.step(context);
@@ -343,7 +375,7 @@ impl Remediator {
             });
             self.write_ledger();
             self.context.report_stalls();
-            self.timer = self.context.take_timer();
+            self.timer = self.context.take_timer().min(cut_off_until);
             if !self.answer_dry_run() && self.remediations.is_idle() {
                 break;
             }
@@ -371,7 +403,11 @@ impl Remediator {
         // An annotation that was there when this steward started may be old. So may one from a backup of the API server.
         let is_newer = |old: &Node| !is_older(&node.resource_version, &old.resource_version);
         let has_changed = old.is_some_and(|old| old.alive != node.alive && is_newer(old));
-        let annotation = node.alive.clone().filter(|_| has_changed);
+        let announcement = node
+            .alive
+            .as_deref()
+            .filter(|_| has_changed)
+            .and_then(Announcement::parse);
         let is_lost = old.is_some_and(|old| old.is_lost);
         let was_observed = old.map(|old| old.is_observed);
         let was_tainted = self.context.nodes.has_taint(subject, OwnTaint::Dead);
@@ -387,8 +423,8 @@ impl Remediator {
         if ends_dry_run || was_observed.is_some_and(|was_observed| was_observed != is_observed) {
             self.start_again(subject);
         }
-        if let Some(annotation) = annotation {
-            self.handle_alive_annotation(subject, &annotation);
+        if let Some(announcement) = announcement {
+            self.handle_announcement(subject, announcement);
         }
         if self.context.nodes.has_taint(subject, OwnTaint::Dead) != was_tainted {
             self.reported_members.check_again();
@@ -402,18 +438,19 @@ impl Remediator {
         self.remediations.restart(subject, &mut self.context);
     }
 
-    /// Handles the annotation `alive`: the host says that it lives. A host that gets no probes but reaches
-    /// the API server is not dead.
-    fn handle_alive_annotation(&mut self, subject: MemberId, annotation: &str) {
-        let boot = annotation.split_whitespace().next();
-        let Some(boot) = boot.and_then(|boot| boot.parse::<BootId>().ok()) else {
-            return;
-        };
-        let is_revoked = self.context.verdicts.says_alive(subject, boot);
+    /// Handles that the API server hears a host. Its observers may miss it, but it is not dead.
+    fn handle_announcement(&mut self, subject: MemberId, announcement: Announcement) {
+        let is_revoked = self
+            .context
+            .verdicts
+            .says_alive(subject, announcement.boot, self.context.now);
         if let Some(remediation) = self.remediations.touch(subject).filter(|_| is_revoked) {
             remediation.handle_alive(&mut self.context);
         }
-        self.context.ask(JudgeRequest::AliveByApi { subject, boot });
+        self.context.ask(JudgeRequest::AliveByApi {
+            subject,
+            announcement,
+        });
     }
 
     fn handle_deleted_node(&mut self, subject: MemberId) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::agent::alive::Blocked;
 use crate::gate::GateStatus;
 use crate::identity::MemberId;
 use crate::long_window::LongWindow;
@@ -105,6 +106,9 @@ pub struct MemberStatus {
     /// Whether at least two observers miss it, and it has said no goodbye.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub silent: bool,
+    /// The packets that are lost, while only the API server hears it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
     /// Number of its observers.
     pub observers: usize,
     /// Number of observers that have heard its present boot.
@@ -239,6 +243,7 @@ impl MeshStatus {
                 causes: subject.causes,
                 hold: subject.hold,
                 silent: subject.silent,
+                blocked: subject.blocked,
                 observers: subject.observers,
                 heard_by: subject.heard_by,
                 message_ms: subject.message_ms,

@@ -81,7 +81,7 @@ pub const OUTAGE_TTL: Duration = ms(15_000);
 /// The agent renews its time stamp in the BPF map this often. Each echo carries the age of the stamp.
 pub const STAMP_INTERVAL: Duration = ms(100);
 
-/// A host that gets no probes writes the annotation `alive` again after this time. That is twice in the time
+/// An isolated host writes the annotation `alive` again after this time. That is twice in the time
 /// for which the stewards believe it ([`ALIVE_BY_API_VALID`]).
 pub const ALIVE_REPEAT: Duration = ms(2_000);
 
@@ -151,8 +151,8 @@ pub const TCP_PING_FRESH: Duration = ms(400);
 /// write to the API that it lives.
 pub const TCP_PING_HOLD: Duration = ms(1_000);
 
-/// How long stewards believe the annotation `alive` of a host. The host writes it again while it gets no
-/// probes. The time ends early if the host is heard more than W after the annotation.
+/// How long stewards believe the annotation `alive` of a host. The host writes it again while it is
+/// isolated. The time ends early if the host answers a probe more than W after the annotation.
 pub const ALIVE_BY_API_VALID: Duration = ms(5_000);
 
 /// A host whose agent answers by its socket is silent for this time if the agent crashes and starts again.

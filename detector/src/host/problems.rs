@@ -248,8 +248,8 @@ impl Problems {
     #[must_use]
     pub fn bits(&self) -> u32 {
         let reported = self.active.iter().filter(|((problem, _), active)| {
-            // Stewards may know of these two at once. They wait 10 s before they set a taint, and set none
-            // for the pods' network.
+            // Stewards may know of these two at once. They wait 10 s before they set a taint, set none
+            // for the pods' network, and evacuate the node only for a problem that lasts.
             let at_once = matches!(
                 problem,
                 Problem::ContainerRuntimeNotRunning | Problem::NetworkAgentNotRunning
@@ -259,8 +259,11 @@ impl Problems {
         // Stewards already know this problem, as they reported it. It also does not show that the runtime has
         // failed, as other pods may start.
         let own = reported.filter(|((problem, _), _)| *problem != Problem::PodStuckTerminating);
-        let parts = own.filter_map(|((problem, _), _)| self.condition_of(*problem));
-        parts.fold(0, |bits, part| bits | part.bit())
+        let bits = own.filter_map(|((problem, _), active)| {
+            let part = self.condition_of(*problem)?;
+            Some(part.bit() | if active.is_reported { part.lasting_bit() } else { 0 })
+        });
+        bits.fold(0, |all, bits| all | bits)
     }
 }
 
@@ -321,7 +324,7 @@ mod tests {
         assert_eq!(problems.bits(), 0, "its time starts again");
         problems.handle_timeout(at(11));
         assert_eq!(reasons(&problems), ["InterfaceNotUp"]);
-        assert_eq!(problems.bits(), health::NETWORK_FAULT);
+        assert_eq!(problems.bits(), health::NETWORK_FAULT | health::NETWORK_LASTS);
         assert_eq!(problems.take_new_problems(), down);
 
         // The problem comes and goes. The condition stays False, and there is one Event.
@@ -456,6 +459,31 @@ mod tests {
         );
         problems.handle_problems(&[], at(3));
         assert_eq!((problems.bits(), problems.take_new_problems()), (0, vec![]));
+    }
+
+    #[test]
+    fn missing_service_lasts_only_after_its_wait() {
+        for (problem, wait, early, lasting) in [
+            (
+                Problem::ContainerRuntimeNotRunning,
+                15,
+                health::RUNTIME_DOWN,
+                health::RUNTIME_LASTS,
+            ),
+            (
+                Problem::NetworkAgentNotRunning,
+                120,
+                health::NETWORK_FAULT,
+                health::NETWORK_LASTS,
+            ),
+        ] {
+            let mut problems = Problems::default();
+            problems.handle_problems(&[found(problem, "service")], START);
+            problems.handle_timeout(at(wait - 1));
+            assert_eq!(problems.bits(), early);
+            problems.handle_timeout(at(wait));
+            assert_eq!(problems.bits(), early | lasting);
+        }
     }
 
     #[test]

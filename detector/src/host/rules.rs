@@ -60,6 +60,16 @@ impl HostPart {
             Self::ContainerRuntime => health::RUNTIME_DOWN,
         }
     }
+
+    /// The bit that says that such a problem has outlasted its wait. 0: the mesh learns of none earlier.
+    #[must_use]
+    pub const fn lasting_bit(self) -> u32 {
+        match self {
+            Self::Kernel | Self::Storage => 0,
+            Self::Networking => health::NETWORK_LASTS,
+            Self::ContainerRuntime => health::RUNTIME_LASTS,
+        }
+    }
 }
 
 /// Where a problem is reported.

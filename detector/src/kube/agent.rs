@@ -141,15 +141,19 @@ impl AgentApi {
 
     /// Writes the annotation `alive` for each announcement of a boot, until the channel is closed. One write is in
     /// flight at a time, and all announcements during it cause only one more.
-    pub async fn write_announcements(&self, uid: &str, mut announcements: watch::Receiver<BootId>) {
+    pub async fn write_announcements(
+        &self,
+        uid: &str,
+        mut announcements: watch::Receiver<alive::Announcement>,
+    ) {
         while announcements.changed().await.is_ok() {
-            let boot = *announcements.borrow_and_update();
+            let announcement = *announcements.borrow_and_update();
             let mut later = announcements.clone();
             let cease = async {
                 while let Ok(Ok(())) = tokio::time::timeout(alive::GIVE_UP_AFTER, later.changed()).await {}
             };
             tokio::select! {
-                written = self.write_alive(uid, boot, clock::now().0) => if let Err(error) = written {
+                written = self.write_alive(uid, announcement, clock::now().0) => if let Err(error) = written {
                     tracing::warn!(error, "cannot write the `alive` annotation to the Node");
                 },
                 () = cease => announcements.mark_unchanged(),
@@ -157,17 +161,21 @@ impl AgentApi {
         }
     }
 
-    /// Writes the annotation `alive` to the own Node. An agent does so if no probes arrive. The annotation
+    /// Writes the annotation `alive` to the own Node. An agent does so if it is isolated. The annotation
     /// tells the stewards that this boot of the host is alive.
     ///
     /// A failed write is repeated as the request limit allows, because the stewards may soon declare the host dead. The
-    /// tries end only if a write succeeds, or if the API server refuses it. `nonce` must differ each time, as the stewards
-    /// react only to a change.
+    /// tries end only if a write succeeds, or if the API server refuses it.
     ///
     /// # Errors
     /// The answer of the API server.
-    pub async fn write_alive(&self, uid: &str, boot: BootId, nonce: u64) -> Result<(), String> {
-        let http = self.annotation(uid, names::ALIVE, &format!("{boot} {nonce}"));
+    pub async fn write_alive(
+        &self,
+        uid: &str,
+        announcement: alive::Announcement,
+        nonce: u64,
+    ) -> Result<(), String> {
+        let http = self.annotation(uid, names::ALIVE, &announcement.annotation(nonce));
         loop {
             let (turn, pause) = self.servers.turn_in(&alive::flow()).await?;
             let reply = self

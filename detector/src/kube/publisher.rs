@@ -194,6 +194,11 @@ impl Publisher {
         self.stewards.handle_heard(steward, now);
     }
 
+    /// Handles that this steward is cut off from the mesh. The silence of the others then says nothing about them.
+    pub fn handle_cut_off(&mut self, now: Instant) {
+        self.stewards.handle_cut_off(now);
+    }
+
     /// Handles the end of a write.
     pub fn handle_written(&mut self, name: &'static str, done: bool, now: Instant) {
         if self.in_flight == Some(name) {

@@ -244,6 +244,9 @@ impl RemediationLoop {
                 // This comes first. It changes the verdict that the writer checks before each try.
                 self.remediator.handle_judge_event(&judgement, now);
                 self.rehearsals.rehearser.handle_judge_event(&judgement, now);
+                if self.remediator.is_cut_off() {
+                    self.publisher.handle_cut_off(now);
+                }
                 if let JudgeEvent::Suspected { subject, .. }
                 | JudgeEvent::Changed {
                     subject,

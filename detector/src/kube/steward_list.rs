@@ -138,6 +138,16 @@ impl StewardList {
         }
     }
 
+    /// Lets the silence of each other steward start again. A steward that is not in the list hears no agent for that
+    /// reason alone, and may need the place of a silent one.
+    pub(super) fn handle_cut_off(&mut self, now: Instant) {
+        if self.lists_own() {
+            self.fellows
+                .values_mut()
+                .for_each(|fellow| fellow.silent_since = now);
+        }
+    }
+
     /// Notes that the write of [`Self::wanted`] starts.
     pub(super) fn start_write(&mut self, now: Instant) {
         let changed = self.fellows.iter().filter_map(|(&id, &fellow)| {

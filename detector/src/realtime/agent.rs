@@ -19,6 +19,7 @@ use super::{BATCH, MAX_DATAGRAM};
 use crate::clock;
 use crate::datapath::{DatagramResult, Datapath, MIN_CHECK_INTERVAL};
 use crate::thread::Scheduling;
+use detector_core::agent::alive::Announcement;
 use detector_core::agent::{Agent, AgentCommand, AgentEvent, AgentRoster, AgentStatus};
 use detector_core::canary::SharedReceivePath;
 use detector_core::gate::{GateCommand, GateInput};
@@ -63,7 +64,7 @@ pub enum FromAgent {
     /// The roster of this host is still valid at this resource version.
     RosterRevision(u64),
     /// No probes arrive any more. The Node must get the annotation `alive` for this boot.
-    AnnounceAlive(BootId),
+    AnnounceAlive(Announcement),
     /// A steward has sent the addresses of dead pods.
     RefuseConnections {
         /// The steward.
@@ -361,8 +362,8 @@ impl AgentLoop {
                         pinger.begin(subject, to, clock::now());
                     }
                 }
-                AgentCommand::AnnounceAlive { boot } => {
-                    self.outbox.post(FromAgent::AnnounceAlive(boot));
+                AgentCommand::AnnounceAlive(announcement) => {
+                    self.outbox.post(FromAgent::AnnounceAlive(announcement));
                     self.hooks.report_no_probes();
                 }
                 AgentCommand::RefuseConnections {

@@ -15,6 +15,7 @@ use detector_controller::plan::PlannedForce;
 use detector_controller::rehearsal::report::{self, Report};
 use detector_controller::stores::verdicts;
 use detector_controller::{Config, Remediator, Settings};
+use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::names;
@@ -402,6 +403,7 @@ impl Cluster {
             incident: Some(INCIDENT),
             verdict,
             causes,
+            lasting: causes,
             evidence: Evidence::default(),
             heard_by: None,
             reports: Vec::new(),
@@ -786,7 +788,7 @@ async fn agent_writes_keep_annotations_and_field_manager() {
         () = serve(&listener, &mut requests) => {}
         () = async {
             api.publish_key("uid-n1", &PublicKey([0xab; 32])).await.unwrap();
-            api.write_alive("uid-n1", BOOT, 7).await.unwrap();
+            api.write_alive("uid-n1", Announcement { boot: BOOT, blocked: Blocked::Outbound }, 7).await.unwrap();
             let conditions = Problems::default().conditions();
             api.write_conditions("uid-n1", &conditions, ConditionNames::Own, wall).await.unwrap();
             api.create_event("uid-n1", &finding("DiskError"), wall).await.unwrap();
@@ -803,7 +805,7 @@ async fn agent_writes_keep_annotations_and_field_manager() {
         .collect();
     let expected = [
         json!({"node-failure-detector.io/public-key": "ab".repeat(32)}),
-        json!({"node-failure-detector.io/alive": "00000000000000b0 7"}),
+        json!({"node-failure-detector.io/alive": "00000000000000b0 7 outbound"}),
     ];
     assert_eq!(annotations, expected.each_ref());
     let status = "PATCH /api/v1/nodes/n1/status?fieldManager=node-failure-detector.io%2Fagent";

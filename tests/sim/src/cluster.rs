@@ -408,7 +408,7 @@ impl Cluster {
             } => self.refuse_connections(from.host, steward, sent_at, list),
             ProgramEvent::TcpPing(subject) => self.send_tcp_ping(from.host, subject),
             ProgramEvent::PingPod(subject, to) => self.ping_pod(from.host, subject, to),
-            ProgramEvent::AnnounceAlive(boot) => {
+            ProgramEvent::AnnounceAlive(announcement) => {
                 let host = from.host;
                 self.results.announcements.push((at, host));
                 if self.reaches_api(host)
@@ -416,7 +416,7 @@ impl Cluster {
                 {
                     let count = &mut self.results.received_announcements;
                     *count += 1;
-                    api.announce_alive(&members::name(host), format!("{boot} {count}"));
+                    api.announce_alive(&members::name(host), announcement.annotation(*count));
                     self.send_watch_events();
                 }
             }

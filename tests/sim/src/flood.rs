@@ -134,7 +134,10 @@ impl Run<'_> {
         }
         let agent = &mut self.agents[index];
         let probes = Probes(self.flood.isolated.start * SECOND);
-        let is_announced = agent.isolation.check(Instant(now), Instant(now), &probes);
+        let is_announced = agent
+            .isolation
+            .check(Instant(now), Instant(now), &probes)
+            .is_some();
         // No probe arrives, so the checks right after an announcement would find nothing new.
         let skipped = if is_announced { nanos(ALIVE_REPEAT) } else { 0 };
         let next = agent.isolation.due_at().0.max(now + skipped);

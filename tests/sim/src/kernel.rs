@@ -19,6 +19,8 @@ struct Peer {
     key: PeerKey,
     /// Created at the first packet, as most members of a large roster never send packets to each other.
     state: OnceCell<Box<PeerState>>,
+    /// Its newest probe.
+    probe: RefCell<Option<Box<Packet>>>,
 }
 
 /// Measurements of the canaries: the stalls of the receive path, by the host's clock.
@@ -112,6 +114,7 @@ impl Kernel {
                 id: *id,
                 key: *key,
                 state: known.remove(id).map(|peer| peer.state).unwrap_or_default(),
+                probe: RefCell::default(),
             })
             .collect();
     }
@@ -162,6 +165,9 @@ impl Tables for Kernel {
     }
 
     fn keep(&self, peer: u64, packet: &Packet) {
+        if let Some(entry) = self.find(peer).filter(|_| packet.kind() == kind::PROBE) {
+            **entry.probe.borrow_mut().get_or_insert_with(|| Box::new(*packet)) = *packet;
+        }
         if let Some(maps) = &self.gate {
             maps.packets.borrow_mut().insert((packet.kind(), peer), *packet);
         }
@@ -172,6 +178,10 @@ impl PeerStates for Kernel {
     fn state(&self, peer: MemberId) -> Option<PeerState> {
         self.find(peer.0)
             .map(|entry| entry.state.get_or_init(Box::default).as_ref().clone())
+    }
+
+    fn last_probe(&self, peer: MemberId) -> Option<Packet> {
+        self.find(peer.0)?.probe.borrow().as_deref().copied()
     }
 
     fn last_echo(&self, peer: MemberId) -> Option<Packet> {

@@ -118,8 +118,40 @@ pub struct Rule {
     pub delay: u64,
 }
 
+/// Where a [`Firewall`] drops received packets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ingress {
+    /// Nowhere.
+    #[default]
+    Open,
+    /// Behind the eBPF program, which still gets probes and echoes.
+    BehindHook,
+    /// In front of it.
+    BeforeHook,
+}
+
+/// The packets that the firewall of one host drops. The API server stays reachable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Firewall {
+    /// Where it drops those that the host receives.
+    pub ingress: Ingress,
+    /// Whether it drops those that the host sends.
+    pub egress: bool,
+    /// Whether it drops only packets to this port, on whichever host.
+    pub only: Option<Port>,
+    /// Whether it also drops TCP pings to the kubelet.
+    pub drops_pings: bool,
+}
+
+impl Firewall {
+    fn covers(self, to: ProcessId) -> bool {
+        self.only.is_none_or(|port| port == to.port)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct Uplink {
+    firewall: Firewall,
     loss_out: f64,
     loss_in: f64,
     is_cut: bool,
@@ -223,10 +255,28 @@ impl Network {
         self.uplinks[host as usize].input_closed = closed;
     }
 
+    /// Replaces the firewall of this host.
+    pub fn set_firewall(&mut self, host: u32, firewall: Firewall) {
+        self.uplinks[host as usize].firewall = firewall;
+    }
+
+    /// Whether the firewall of this host lets TCP pings in.
+    #[must_use]
+    pub fn accepts_pings(&self, host: u32) -> bool {
+        !self.uplinks[host as usize].firewall.drops_pings
+    }
+
     /// Whether the firewall lets a received datagram into its socket.
     #[must_use]
-    pub fn accepts(&self, to: ProcessId) -> bool {
-        !(self.uplinks[to.host as usize].input_closed && to.port == Port::Agent)
+    pub fn accepts(&self, from: ProcessId, to: ProcessId) -> bool {
+        let Uplink {
+            firewall,
+            input_closed,
+            ..
+        } = self.uplinks[to.host as usize];
+        let is_dropped =
+            firewall.ingress == Ingress::BehindHook && firewall.covers(to) && from.host != to.host;
+        !(is_dropped || input_closed && to.port == Port::Agent)
     }
 
     /// Moves a host to a side of a partition. Hosts on different sides do not reach each other. All start on
@@ -290,7 +340,9 @@ impl Network {
         let rng = &mut self.rng;
         let sender = &mut self.uplinks[from.host as usize];
         let side = sender.side;
-        if sender.mesh_closed && from.port == Port::Agent {
+        if sender.mesh_closed && from.port == Port::Agent
+            || sender.firewall.egress && sender.firewall.covers(to)
+        {
             return None;
         }
         if sender.is_cut || rng.chance(sender.loss_out) {
@@ -306,7 +358,8 @@ impl Network {
         if receiver.is_cut || receiver.side != side || rng.chance(receiver.loss_in) {
             return None;
         }
-        if receiver.mesh_closed && to.port == Port::Agent {
+        let is_filtered = receiver.firewall.ingress == Ingress::BeforeHook && receiver.firewall.covers(to);
+        if is_filtered || receiver.mesh_closed && to.port == Port::Agent {
             return None;
         }
         if let Some(outages) = &mut receiver.outages {

@@ -33,6 +33,7 @@ pub(crate) fn member(other: &str) -> MemberStatus {
         causes: Causes::NONE,
         hold: None,
         silent: false,
+        blocked: None,
         observers: 2,
         heard_by: 2,
         message_ms: Some(7),

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::evacuation::lease::{Lease, LeaseWatch};
 use crate::evacuation::sickness::Sickness;
+use crate::kubelet_lease::{Lease, LeaseWatch, pause_among};
 use crate::task::Incident;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::time::Instant;
 use detector_core::verdict::{Cause, Verdict};
+use detector_k8s::call::WriteKind;
+
+/// Pause between two reads of a kubelet's Lease.
+const LEASE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The result of a diagnosis.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,8 +74,13 @@ impl Diagnosis {
             cause.rules().is_kubelet_silent && !context.sick.is_drill(member, cause, context.now)
         };
         let lease = if symptoms.keys().any(|cause| needs_lease(*cause, context)) {
-            let watch = self.lease.get_or_insert_with(|| LeaseWatch::new(member, context));
-            watch.step(incident, context)
+            context.sick.followed.insert(member);
+            let followed = context.sick.followed.len();
+            let (first, blocks) = (pause_among(followed - 1), Some(WriteKind::DegradedTaint));
+            let watch = self
+                .lease
+                .get_or_insert_with(|| LeaseWatch::new(first, blocks, context));
+            watch.step(|_| pause_among(followed).max(LEASE_PAUSE), incident, context)
         } else {
             self.lease = None;
             context.sick.followed.remove(&member);

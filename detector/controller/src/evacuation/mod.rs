@@ -12,7 +12,6 @@
 mod diagnosis;
 mod drain;
 mod fate;
-mod lease;
 pub(crate) mod ping_targets;
 mod round;
 pub(crate) mod sickness;

@@ -34,7 +34,7 @@ pub enum Sickness {
 pub(super) struct Rules {
     /// Its word in the option.
     name: &'static str,
-    /// The causes of the verdict `Degraded` that show it. The agent has waited for each, so stewards add no wait.
+    /// The causes of the verdict `Degraded` that show it. Each counts once the agent has waited for it, so stewards add no wait.
     pub(super) signs: &'static [Cause],
     /// Whether the kubelet's Lease must be overdue too. Nobody then overwrites a mark, so no pod needs to be evicted.
     pub(super) is_kubelet_silent: bool,
@@ -86,7 +86,7 @@ impl Sickness {
 
     /// Whether this member has a sign of this cause. A condition of its Node does not count here.
     pub(super) fn is_shown(self, member: MemberId, context: &Context) -> bool {
-        let mut causes = context.verdicts.causes(member).iter();
+        let mut causes = context.verdicts.lasting_causes(member).iter();
         causes.any(|cause| self.rules().signs.contains(&cause))
             || context.sick.sign(member, self, context.now).is_some()
     }

@@ -176,7 +176,7 @@ impl NodeRemediation {
         node.goodbye = node.goodbye.or(farewell.map(|farewell| (farewell, *at)));
     }
 
-    /// Handles that the annotation `alive` has ended a verdict that needed remediation.
+    /// Handles that a sign of life through the API server has ended a verdict that needed remediation.
     pub(crate) fn handle_alive(&mut self, context: &mut Context) {
         if self.node.is_judged() {
             self.stop_work(context);

@@ -97,11 +97,17 @@ impl Remediations {
         self.dirty.is_empty()
     }
 
-    /// Runs the remediation and the rules of each scheduled member.
-    pub(crate) fn advance(&mut self, context: &mut Context) {
+    /// Runs the remediation and the rules of each scheduled member. A steward that `is_cut_off` skips those for which the
+    /// ledger does not name it.
+    pub(crate) fn advance(&mut self, is_cut_off: bool, context: &mut Context) {
         self.find_stragglers(context);
         let mut patches = Patches::default();
         for member in std::mem::take(&mut self.dirty) {
+            let entry = context.ledger.get(member);
+            if is_cut_off && entry.is_none_or(|entry| entry.steward != context.config.own) {
+                self.timers.remove(&member);
+                continue;
+            }
             let incident = self.incident_of(member, context);
             let mut remediation = self.by_member.get_mut(&member);
             if let Some(remediation) = &mut remediation {

@@ -148,6 +148,7 @@ impl Rehearser {
             JudgeEvent::Changed { .. }
             | JudgeEvent::Held { .. }
             | JudgeEvent::Outage { .. }
+            | JudgeEvent::CutOff(_)
             | JudgeEvent::Lossy { .. }
             | JudgeEvent::PodsUnreachable { .. }
             | JudgeEvent::ConfirmationResult { .. }

@@ -428,6 +428,7 @@ fn rehearsal_makes_way_for_a_remediation() {
         incident: None,
         verdict,
         causes: Causes::NONE,
+        lasting: Causes::NONE,
         evidence: Evidence::default(),
         heard_by: None,
         reports: Vec::new(),

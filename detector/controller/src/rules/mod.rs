@@ -3,6 +3,7 @@
 
 mod condition;
 mod degraded;
+mod living_kubelet;
 mod restore;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,10 @@ type Start = fn() -> Box<dyn Rule>;
 
 /// All rules, in the order in which they run.
 const TABLE: &[(When, Start)] = &[
+    (
+        When::Member(living_kubelet::is_needed),
+        start::<living_kubelet::LivingKubelet>,
+    ),
     (
         When::Failed(|node, context| restore::is_needed(node.incident.subject, context)),
         start::<restore::Restore>,

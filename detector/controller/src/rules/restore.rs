@@ -1,4 +1,4 @@
-//! Makes the pods of a node ready again as soon as it is heard and its ledger entry is revoked. The kubelet would do that
+//! Makes the pods of a node ready again as soon as it is heard, by its observers or the API server, and its ledger entry is revoked. The kubelet would do that
 //! too, but only at its next round, up to 10 s later.
 //!
 //! A pod is restored only if our mark says that it was ready in this very boot, and nothing else speaks against it. Each
@@ -37,7 +37,11 @@ fn heard_boot(member: MemberId, context: &Context) -> Option<BootId> {
     // While the entry stands, another steward finds the node dead, and this one may only lag behind.
     let entry = context.ledger.get(member);
     let is_revoked = entry.is_none_or(|entry| entry.progress == Progress::Revoked);
-    let heard = context.verdicts.heard_boot(member);
+    // Only its observers can show that a fenced host is back.
+    let heard = match context.nodes.get(member) {
+        Some(node) if node.is_fenced() => context.verdicts.heard_boot(member),
+        _ => context.verdicts.living_boot(member, context.now),
+    };
     heard.filter(|_| is_ready && is_revoked && !context.is_dry_run_on(member))
 }
 
@@ -105,5 +109,5 @@ fn restore(pod: &Pod, incident: &Incident, context: &Context) -> Write {
         with_containers: pod.containers_marked,
         with_disruption: pod.marked,
     };
-    Write::new(KIND, call).only_if(incident.requires(RequiredVerdict::Heard, Instant::NEVER))
+    Write::new(KIND, call).only_if(incident.requires(RequiredVerdict::Lives, Instant::NEVER))
 }

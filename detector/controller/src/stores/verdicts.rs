@@ -7,14 +7,15 @@
 //! kubectl -n node-failure-detector patch configmap node-failure-detector --type merge -p '{"data":{"paused":"true"}}'
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::api::{Precondition, RequiredVerdict};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::judge::JudgeEvent;
+use detector_core::profile::ALIVE_BY_API_VALID;
 use detector_core::time::Instant;
-use detector_core::verdict::{Causes, Verdict};
+use detector_core::verdict::{Cause, Causes, Hold, Verdict};
 
 /// The data key of the pause switch in the ConfigMap [`detector_core::names::SETTINGS`].
 pub const PAUSED: &str = "paused";
@@ -33,9 +34,35 @@ pub fn is_paused(value: Option<&str>) -> bool {
 #[derive(Clone, Debug, Default)]
 pub struct Verdicts(Arc<Mutex<Table>>);
 
+/// What is known about one boot.
+#[derive(Clone, Copy, Debug)]
+struct Row {
+    boot: BootId,
+    verdict: Verdict,
+    causes: Causes,
+    lasting: Causes,
+    /// Until then, the API server vouches for this boot.
+    vouched_until: Instant,
+    /// Whether its silence may be a firewall that no agent reports, until its kubelet is found silent too.
+    is_doubted: bool,
+}
+
+impl Row {
+    /// Whether only the API server hears the host.
+    fn is_vouched(&self, now: Instant) -> bool {
+        self.verdict == Verdict::Partial && now < self.vouched_until
+    }
+
+    fn lives(&self, now: Instant) -> bool {
+        is_heard(self.verdict) || self.is_vouched(now)
+    }
+}
+
 #[derive(Debug)]
 struct Table {
-    by_member: BTreeMap<MemberId, (BootId, Verdict, Causes)>,
+    by_member: BTreeMap<MemberId, Row>,
+    /// The members whose [`Row::vouched_until`] may be in the future.
+    vouched: BTreeSet<MemberId>,
     is_paused: bool,
 }
 
@@ -44,6 +71,7 @@ impl Default for Table {
     fn default() -> Self {
         Self {
             by_member: BTreeMap::new(),
+            vouched: BTreeSet::new(),
             is_paused: true,
         }
     }
@@ -71,32 +99,92 @@ impl Verdicts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores a new verdict.
+    /// Stores a new verdict, and the reasons to doubt the next `Dead`.
     pub(crate) fn note(&self, event: &JudgeEvent) {
-        if let JudgeEvent::Changed {
-            subject,
-            boot,
-            verdict,
-            causes,
-            ..
-        } = *event
-        {
-            self.table().by_member.insert(subject, (boot, verdict, causes));
+        let mut table = self.table();
+        match *event {
+            JudgeEvent::Changed {
+                subject,
+                boot,
+                verdict,
+                causes,
+                lasting,
+                ..
+            } => {
+                let same_silence = table.by_member.get(&subject);
+                let same_silence = same_silence.filter(|old| old.boot == boot && !is_heard(verdict));
+                let has_no_agent =
+                    verdict == Verdict::Away || causes.iter().any(|cause| cause == Cause::Agent);
+                let row = Row {
+                    boot,
+                    verdict,
+                    causes,
+                    lasting,
+                    vouched_until: same_silence.map_or(Instant(0), |old| old.vouched_until),
+                    is_doubted: has_no_agent || same_silence.is_some_and(|old| old.is_doubted),
+                };
+                table.by_member.insert(subject, row);
+            }
+            JudgeEvent::Held {
+                subject: Some(subject),
+                hold: Some(Hold::Answered),
+                ..
+            } => {
+                _ = table
+                    .by_member
+                    .entry(subject)
+                    .and_modify(|row| row.is_doubted = true)
+            }
+            _ => {}
         }
     }
 
     /// The host says through the API server that this boot lives. A verdict of `Deaf`, `Leaving` or `Dead`
     /// then becomes `Partial`, until the judge sends another one. Returns whether it did.
-    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId) -> bool {
-        let mut table = self.table();
-        let Some((_, verdict, _)) = table
-            .by_member
-            .get_mut(&subject)
-            .filter(|(judged, ..)| *judged == boot)
-        else {
+    pub(crate) fn says_alive(&self, subject: MemberId, boot: BootId, now: Instant) -> bool {
+        let Table {
+            by_member, vouched, ..
+        } = &mut *self.table();
+        let Some(row) = by_member.get_mut(&subject).filter(|row| row.boot == boot) else {
             return false;
         };
-        std::mem::replace(verdict, (*verdict).min(Verdict::Partial)).needs_remediation()
+        vouched.insert(subject);
+        (row.vouched_until, row.is_doubted) = (now + ALIVE_BY_API_VALID, true);
+        let verdict = row.verdict.min(Verdict::Partial);
+        std::mem::replace(&mut row.verdict, verdict).needs_remediation()
+    }
+
+    /// The members that only the API server hears, each with the time at which its word expires.
+    pub(crate) fn vouched(&self, now: Instant) -> Vec<(MemberId, Instant)> {
+        let Table {
+            by_member, vouched, ..
+        } = &mut *self.table();
+        vouched.retain(|member| by_member.get(member).is_some_and(|row| now < row.vouched_until));
+        let rows = vouched
+            .iter()
+            .filter_map(|member| Some((*member, by_member.get(member)?)));
+        rows.filter(|(_, row)| row.is_vouched(now))
+            .map(|(member, row)| (member, row.vouched_until))
+            .collect()
+    }
+
+    /// Whether a silent member may live behind a firewall without saying so: its agent was down, its kubelet's port has
+    /// answered, or the API server has heard it during this silence.
+    pub(crate) fn is_doubted(&self, subject: MemberId) -> bool {
+        self.row(subject).is_some_and(|row| row.is_doubted)
+    }
+
+    /// The kubelet of this member is silent too.
+    pub(crate) fn end_doubt(&self, subject: MemberId) {
+        let mut table = self.table();
+        table
+            .by_member
+            .entry(subject)
+            .and_modify(|row| row.is_doubted = false);
+    }
+
+    fn row(&self, subject: MemberId) -> Option<Row> {
+        self.table().by_member.get(&subject).copied()
     }
 
     /// Stores the state of the pause switch. Returns whether it has changed.
@@ -116,9 +204,7 @@ impl Verdicts {
 
     /// The verdict about a member, and the boot it is about.
     pub(crate) fn get(&self, subject: MemberId) -> Option<(BootId, Verdict)> {
-        let table = self.table();
-        let (boot, verdict, _) = table.by_member.get(&subject)?;
-        Some((*boot, *verdict))
+        self.row(subject).map(|row| (row.boot, row.verdict))
     }
 
     /// The boot of a member, if the observers hear it.
@@ -127,21 +213,26 @@ impl Verdicts {
         is_heard(verdict).then_some(boot)
     }
 
+    /// The boot of a member, if the observers or the API server hear it.
+    pub(crate) fn living_boot(&self, subject: MemberId, now: Instant) -> Option<BootId> {
+        self.row(subject).filter(|row| row.lives(now)).map(|row| row.boot)
+    }
+
     /// Why a member is `Degraded`.
     pub(crate) fn causes(&self, subject: MemberId) -> Causes {
-        let table = self.table();
-        table
-            .by_member
-            .get(&subject)
-            .map_or(Causes::NONE, |(.., causes)| *causes)
+        self.row(subject).map_or(Causes::NONE, |row| row.causes)
+    }
+
+    /// Those of these causes that are more than a restart of a service.
+    pub(crate) fn lasting_causes(&self, subject: MemberId) -> Causes {
+        self.row(subject).map_or(Causes::NONE, |row| row.lasting)
     }
 
     /// Whether no pod can start on this member. None: nobody knows, or the member needs remediation, which is
     /// more important.
     pub(crate) fn starts_no_pod(&self, subject: MemberId) -> Option<bool> {
-        let table = self.table();
-        let (_, verdict, causes) = table.by_member.get(&subject)?;
-        starts_no_pod(*verdict, *causes)
+        let row = self.row(subject)?;
+        starts_no_pod(row.verdict, row.causes)
     }
 
     /// Whether a request with this precondition may be tried now. A member without a verdict fulfils no
@@ -152,7 +243,15 @@ impl Verdicts {
         if table.is_paused || now > precondition.not_after {
             return false;
         }
-        let Some(&(boot, verdict, causes)) = table.by_member.get(&precondition.subject) else {
+        let Some(
+            &row @ Row {
+                boot,
+                verdict,
+                causes,
+                ..
+            },
+        ) = table.by_member.get(&precondition.subject)
+        else {
             return false;
         };
         let needs_remediation = verdict.needs_remediation();
@@ -161,6 +260,7 @@ impl Verdicts {
             RequiredVerdict::NeedsRemediation => boot == precondition.boot && needs_remediation,
             RequiredVerdict::Back => !needs_remediation,
             RequiredVerdict::Heard => boot == precondition.boot && is_heard(verdict),
+            RequiredVerdict::Lives => boot == precondition.boot && row.lives(now),
             RequiredVerdict::StartsNoPod => {
                 boot == precondition.boot && starts_no_pod(verdict, causes) == Some(true)
             }
@@ -173,7 +273,7 @@ impl Verdicts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detector_core::verdict::{Cause, Evidence};
+    use detector_core::verdict::Evidence;
     use std::time::Duration;
 
     const SUBJECT: MemberId = MemberId(7);
@@ -197,6 +297,7 @@ mod tests {
             incident: None,
             verdict,
             causes,
+            lasting: causes,
             evidence: Evidence::default(),
             heard_by: None,
             reports: Vec::new(),
@@ -304,13 +405,13 @@ mod tests {
     #[test]
     fn alive_annotation_ends_dead_only_for_its_own_boot() {
         let dead = verdicts(BOOT, Verdict::Dead);
-        dead.says_alive(SUBJECT, BootId(2));
+        dead.says_alive(SUBJECT, BootId(2), Instant(0));
         assert!(allowed(&dead, RequiredVerdict::Dead));
-        dead.says_alive(SUBJECT, BOOT);
+        dead.says_alive(SUBJECT, BOOT, Instant(0));
         assert!(!allowed(&dead, RequiredVerdict::Dead));
         assert!(allowed(&dead, RequiredVerdict::Exactly(Verdict::Partial)));
         let alive = verdicts(BOOT, Verdict::Alive);
-        alive.says_alive(SUBJECT, BOOT);
+        alive.says_alive(SUBJECT, BOOT, Instant(0));
         assert!(
             allowed(&alive, RequiredVerdict::Exactly(Verdict::Alive)),
             "a better verdict stays"

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::judge::{BOOT, changed};
 use super::world::{RemediationHarness, START, WALL, id, kind, ms, steps, uid};
 use crate::double::{ApiFault, Effect, Resource, Verb, key};
 use crate::incident::Step;
@@ -10,7 +11,7 @@ use crate::{Sickness, Stop};
 use detector_core::judge::JudgeEvent;
 use detector_core::message::LossCount;
 use detector_core::mode::Mode;
-use detector_core::verdict::{Cause, Verdict};
+use detector_core::verdict::{Cause, Causes, Verdict};
 use detector_k8s::call::Call;
 use detector_k8s::objects::{
     HostContent, OwnTaint, Pod, Releases, SickCondition, TEMPLATE_HASH, Toleration, Volume,
@@ -75,6 +76,17 @@ impl Cluster {
 
     fn sicken(&mut self, node: &str, cause: Cause, milliseconds: u64) {
         self.harness.degrade(node, &[cause]);
+        self.run(milliseconds);
+    }
+
+    /// The agent reports this cause at once, before its wait is over.
+    fn restart_service(&mut self, node: &str, cause: Cause, milliseconds: u64) {
+        let causes = Causes::NONE.with(cause);
+        let mut event = changed(node, BOOT, Verdict::Degraded, causes, None, self.harness.now);
+        if let JudgeEvent::Changed { lasting, .. } = &mut event {
+            *lasting = Causes::NONE;
+        }
+        self.harness.judge(&event);
         self.run(milliseconds);
     }
 
@@ -768,5 +780,21 @@ fn released_pod_leaves_a_sick_node_and_is_blamed_if_the_next_one_turns_sick() {
         cluster.run(5_000);
         cluster.sicken("n5", Cause::Kernel, 2_000);
         assert_eq!(cluster.stops("n5"), [Some(Stop::Spreading)]);
+    }
+}
+
+#[test]
+fn restart_of_a_service_evacuates_nothing_until_the_agent_has_waited() {
+    for cause in [Cause::Runtime, Cause::Network] {
+        let mut cluster = Cluster::new();
+        let is_evacuated = |cluster: &Cluster| {
+            cluster.harness.api.nodes["n0"]
+                .own_taint(OwnTaint::Evacuation)
+                .is_some()
+        };
+        cluster.restart_service("n0", cause, 14_000);
+        assert!(!is_evacuated(&cluster), "{cause:?}");
+        cluster.sicken("n0", cause, 1_000);
+        assert!(is_evacuated(&cluster), "{cause:?}");
     }
 }

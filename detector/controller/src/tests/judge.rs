@@ -29,6 +29,7 @@ pub(super) fn changed(
         incident: needs_remediation.then_some(INCIDENT),
         verdict,
         causes,
+        lasting: causes,
         evidence: Evidence::default(),
         heard_by: None,
         reports: Vec::new(),

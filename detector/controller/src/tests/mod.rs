@@ -20,6 +20,7 @@ mod judge;
 mod kubelets;
 mod leases;
 mod limits;
+mod living_kubelet;
 mod node_plan;
 mod placement;
 mod reads;

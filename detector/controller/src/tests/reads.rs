@@ -42,11 +42,14 @@ fn ten_dead_nodes_cause_one_read_of_each_namespace_owner_and_claim() {
     let mut reads: BTreeMap<&Read, usize> = BTreeMap::new();
     for (.., call) in &harness.tries {
         match call {
-            Call::Read(Read::Ledger | Read::Node { .. } | Read::PodsOn { .. }) => {}
+            Call::Read(Read::Ledger | Read::Node { .. } | Read::PodsOn { .. } | Read::Heartbeat { .. }) => {}
             Call::Read(read) => *reads.entry(read).or_default() += 1,
             _ => {}
         }
     }
+    let tries = harness.tries.iter();
+    let leases = tries.filter(|(.., call)| matches!(call, Call::Read(Read::Heartbeat { .. })));
+    assert!((1..=8).contains(&leases.count()), "at most four a second");
     // Each has a namespace, a ReplicaSet, a Deployment, a claim and its volume. `shop` has no claim.
     assert_eq!(reads.len(), NAMESPACES.len() * 5 + 3, "{reads:?}");
     assert!(reads.values().all(|&count| count == 1), "{reads:?}");

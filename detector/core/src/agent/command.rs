@@ -6,10 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use detector_common::packet::Packet;
 use detector_common::state::PeerKey;
 
+use crate::agent::alive::Announcement;
 use crate::control::Transmit;
 use crate::gate::GateCommand;
 use crate::gossip::ReceivedRoster;
-use crate::identity::{BootId, MemberId};
+use crate::identity::MemberId;
 use crate::message::RefusalList;
 use crate::time::Instant;
 
@@ -50,11 +51,8 @@ pub enum AgentCommand {
         /// Address and port of the pod.
         to: SocketAddr,
     },
-    /// No probes arrive any more. Write to the API that this boot is alive.
-    AnnounceAlive {
-        /// The own boot.
-        boot: BootId,
-    },
+    /// No probes arrive any more, or no echoes. Write to the API that this boot is alive.
+    AnnounceAlive(Announcement),
     /// Refuse connections to the pods of a dead host ([`crate::refusals`]).
     RefuseConnections {
         /// The steward that says so.

@@ -65,7 +65,7 @@ impl DrillState {
             | AgentCommand::Datagram(_)
             | AgentCommand::TcpPing { .. }
             | AgentCommand::PingPod { .. }
-            | AgentCommand::AnnounceAlive { .. } => None,
+            | AgentCommand::AnnounceAlive(_) => None,
             AgentCommand::Peers(_) => Some(AgentCommand::Peers(BTreeMap::new())),
             AgentCommand::Health(_)
             | AgentCommand::Incarnation(_)

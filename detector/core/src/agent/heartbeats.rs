@@ -76,7 +76,7 @@ impl Heartbeats {
         LongWindow::of(&self.profile, Some(self.health_word()))
     }
 
-    /// When the next extra heartbeat is due. Extra heartbeats are needed while no probes arrive, or while the
+    /// When the next extra heartbeat is due. Extra heartbeats are needed while the host is isolated, or while the
     /// own receive path is stalled. They show that this host is alive, as its own packets may still leave.
     pub(super) fn extra_due_at(&self, is_isolated: bool) -> Instant {
         if self.goodbye.is_some() || !(self.is_stalled || is_isolated) {

@@ -1,8 +1,10 @@
-//! Detects that no probes reach this host any more. A host with a closed mesh port but a working API
-//! connection can then announce that it is alive.
+//! Detects that no probes reach this host any more, or that its echoes do not reach the observers. A host with a closed
+//! mesh port but a working API connection can then announce that it is alive.
 
 use std::time::Duration;
 
+use crate::agent::alive::Blocked;
+use crate::agent::lost_echoes::{Echoes, LostEchoes};
 use crate::identity::MemberId;
 use crate::limit::Bucket;
 use crate::peer_states::PeerStates;
@@ -14,7 +16,10 @@ use crate::time::{Instant, nanos};
 /// [`ALIVE_REPEAT`].
 const ANNOUNCEMENT_BURST: u32 = 3;
 
-/// Checks when the observers of this host last sent a probe.
+/// An echo has this number of slots to be acknowledged. Observers with losses send at least four probes in that time.
+const ACKNOWLEDGEMENT_SLOTS: u32 = 2;
+
+/// Checks when the observers of this host last sent a probe, and what it has acknowledged.
 #[derive(Clone, Debug)]
 pub struct IsolationDetector {
     /// In the order of their slots.
@@ -26,9 +31,10 @@ pub struct IsolationDetector {
     /// Lower bound of `silence_limit`.
     min_silence_limit: Duration,
     silence_limit: Duration,
-    /// When the isolation was last announced. None after a new probe.
+    /// When the isolation was last announced. None after its end.
     announced_at: Option<Instant>,
     is_isolated: bool,
+    lost_echoes: LostEchoes,
     announcements: Bucket,
     due_at: Instant,
 }
@@ -45,6 +51,7 @@ impl IsolationDetector {
             silence_limit: profile.isolation_time(),
             announced_at: None,
             is_isolated: false,
+            lost_echoes: LostEchoes::default(),
             announcements: Bucket::new(ALIVE_REPEAT, ANNOUNCEMENT_BURST),
             due_at: Instant::NEVER,
         }
@@ -73,45 +80,68 @@ impl IsolationDetector {
         };
     }
 
-    /// Whether the agent must announce now that this host is alive. This is so if no probe has arrived for
-    /// too long. At least a quorum of the observers must have sent probes before.
+    /// What is blocked, if the agent must announce now that this host is alive. This is so if the echoes are lost, or if no
+    /// probe has arrived for too long. At least a quorum of the observers must have sent probes before.
     ///
     /// The agent wakes up at `wake_at` anyway. A check that is due before runs now, so that it needs no wake-up of its own.
-    pub fn check(&mut self, now: Instant, wake_at: Instant, arrivals: &impl PeerStates) -> bool {
+    pub fn check(&mut self, now: Instant, wake_at: Instant, arrivals: &impl PeerStates) -> Option<Blocked> {
         let may_find_newer_probe = self.due_at + self.slot <= now + self.silence_limit;
         let is_worth_checking_early = self.due_at < wake_at && may_find_newer_probe;
         if now < self.due_at && !is_worth_checking_early {
-            return false;
+            return None;
         }
         let mut newest = Instant(0);
         let mut heard = 0;
         for index in self.latest_slots(now) {
-            let Some(observer) = self.own_observers.get(index) else {
+            let Some(&observer) = self.own_observers.get(index) else {
                 continue;
             };
-            let at = arrivals.state(*observer).map_or(0, |state| state.heard_at.get());
+            let at = arrivals.state(observer).map_or(0, |state| state.heard_at.get());
             heard += usize::from(at != 0);
             newest = newest.max(Instant(at));
             if newest + self.silence_limit > now {
                 // One recent probe is enough, and each state costs a system call.
-                (self.announced_at, self.is_isolated) = (None, false);
                 self.due_at = newest + self.silence_limit;
                 self.newest_probe = (index, newest);
-                return false;
+                return self.check_echoes(observer, now, arrivals);
             }
         }
         self.due_at = now + self.silence_limit;
         if heard < quorum(self.own_observers.len()) {
-            return false;
+            return None;
         }
+        self.announce(Blocked::Inbound, now)
+    }
+
+    /// The rest of a check that has found a recent probe of this observer.
+    fn check_echoes(
+        &mut self,
+        newest: MemberId,
+        now: Instant,
+        arrivals: &impl PeerStates,
+    ) -> Option<Blocked> {
+        let round = self.slot * u32::try_from(self.own_observers.len()).unwrap_or(u32::MAX);
+        let patience = self.slot * ACKNOWLEDGEMENT_SLOTS;
+        let (observers, times) = ((newest, &*self.own_observers), (now.before(round * 2), patience));
+        match self.lost_echoes.check(observers, times, arrivals, now) {
+            Echoes::Lost => return self.announce(Blocked::Outbound, now),
+            Echoes::Doubtful => self.due_at = self.due_at.min(now + patience),
+            Echoes::Arrive => {}
+        }
+        (self.announced_at, self.is_isolated) = (None, false);
+        None
+    }
+
+    /// Notes the isolation. Returns it if an announcement is due.
+    fn announce(&mut self, blocked: Blocked, now: Instant) -> Option<Blocked> {
         self.is_isolated = true;
         let announced_lately = self.announced_at.is_some_and(|at| now.since(at) < ALIVE_REPEAT);
         if announced_lately || now < self.announcements.ready_at(0) {
-            return false;
+            return None;
         }
         self.announcements.take(now);
         self.announced_at = Some(now);
-        true
+        Some(blocked)
     }
 
     /// Indices of the observers. The one whose slot was last comes first, as its probe is the newest.
@@ -124,7 +154,7 @@ impl IsolationDetector {
         (0..count).map(move |back| (latest % count + count - back) % count)
     }
 
-    /// Whether a check has found the isolation, and no probe has arrived since then.
+    /// Whether a check has found the isolation, and none its end.
     pub(super) const fn is_isolated(&self) -> bool {
         self.is_isolated
     }
@@ -183,7 +213,10 @@ mod tests {
             reads: Cell::new(0),
         };
         while arrivals.now < start + 100 * slot {
-            assert!(!detector.check(Instant(arrivals.now), Instant::NEVER, &arrivals));
+            assert_eq!(
+                detector.check(Instant(arrivals.now), Instant::NEVER, &arrivals),
+                None
+            );
             arrivals.now = detector.due_at.0;
         }
         // A check is due 4.5 slots after the newest probe.
@@ -204,7 +237,7 @@ mod tests {
                 reads: Cell::new(0),
             };
             let wake_at = Instant(now + slot);
-            assert!(!detector.check(Instant(now), wake_at, &arrivals));
+            assert_eq!(detector.check(Instant(now), wake_at, &arrivals), None);
             assert!(detector.due_at >= wake_at);
             reads += arrivals.reads.get();
         }

@@ -21,6 +21,7 @@ mod gossip;
 mod heartbeats;
 mod info;
 mod isolation;
+mod lost_echoes;
 mod outage;
 mod pod_pings;
 mod roster;
@@ -45,6 +46,7 @@ use crate::rings::Rings;
 use crate::roster::Roster;
 use crate::time::Instant;
 
+use alive::Announcement;
 use control_paths::ControlPaths;
 use drill::DrillState;
 use gossip::LostSubjects;
@@ -365,9 +367,10 @@ impl Agent {
             self.heartbeats.due_at = now;
         }
         self.tick_gate(arrivals, now);
-        if self.isolation.check(now, self.observer.poll_timeout(), arrivals) {
+        if let Some(blocked) = self.isolation.check(now, self.observer.poll_timeout(), arrivals) {
+            let boot = self.boot;
             self.commands
-                .push_back(AgentCommand::AnnounceAlive { boot: self.boot });
+                .push_back(AgentCommand::AnnounceAlive(Announcement { boot, blocked }));
         }
         if self.heartbeats.extra_due_at(self.isolation.is_isolated()) <= now {
             let heartbeat = self.heartbeats.take_extra(now);

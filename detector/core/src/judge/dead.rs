@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::agent::alive::Blocked;
 use crate::identity::MemberId;
 use crate::judge::records::{ObserverRecord, ObserverRecords};
 use crate::judge::thresholds::{SilenceTotals, Threshold};
@@ -77,9 +78,9 @@ pub(super) struct DeadState {
     held_back_at: Option<Instant>,
     /// When a single observer last met the rule. One observer cannot decide.
     too_few_at: Option<Instant>,
-    /// When the host wrote the annotation `alive` through the API. It prevents `Dead` for
+    /// When the API server last heard the host, and why the observers do not. It prevents `Dead` for
     /// [`ALIVE_BY_API_VALID`].
-    alive_by_api_at: Option<Instant>,
+    alive_by_api: Option<(Instant, Blocked)>,
     /// Latest time at which the newest answered TCP ping can have been sent.
     tcp_ping_sent_at: Option<Instant>,
     /// Until then, answered TCP pings do not count.
@@ -148,19 +149,27 @@ impl DeadState {
     }
 
     fn is_alive_by_api(&self, now: Instant) -> bool {
-        self.alive_by_api_at
-            .is_some_and(|at| now.since(at) < ALIVE_BY_API_VALID)
+        self.blocked(now).is_some()
     }
 
-    /// Notes that the host has written the annotation `alive` through the API.
-    pub(super) const fn note_alive_by_api(&mut self, now: Instant) {
-        self.alive_by_api_at = Some(now);
+    /// What is blocked, while the API server hears the host.
+    #[must_use]
+    pub(super) fn blocked(&self, now: Instant) -> Option<Blocked> {
+        let (at, blocked) = self.alive_by_api?;
+        (now.since(at) < ALIVE_BY_API_VALID).then_some(blocked)
     }
 
-    /// Drops the annotation `alive` if the host was heard more than one window after it. The annotation is
-    /// then no longer needed, and must not hide a death.
-    pub(super) fn drop_old_annotation(&mut self, last_sign: Option<Instant>, window: Duration) {
-        self.alive_by_api_at = self.alive_by_api_at.filter(|at| last_sign <= Some(*at + window));
+    /// Notes that the API server hears the host. Its kubelet knows less than its agent.
+    pub(super) fn note_alive_by_api(&mut self, blocked: Blocked, now: Instant) {
+        let known = self.blocked(now).filter(|_| blocked == Blocked::Unknown);
+        self.alive_by_api = Some((now, known.unwrap_or(blocked)));
+    }
+
+    /// Drops the annotation `alive` if the host has answered a probe more than one window after it. The annotation is
+    /// then no longer needed, and must not hide a death. Other packets prove less, as some may pass a firewall.
+    pub(super) fn drop_old_annotation(&mut self, last_echo: Option<Instant>, window: Duration) {
+        self.alive_by_api
+            .take_if(|(at, _)| last_echo > Some(*at + window));
     }
 
     /// When the newest answered TCP ping was sent, at the latest.

@@ -58,7 +58,7 @@ pub(super) struct DeafState {
     /// hypervisor pauses the steward. All losses of that time then seem to lie between two signs of life. So
     /// `Deaf` also waits for this time.
     reported_since: Option<Instant>,
-    /// When the host last wrote the annotation `alive`. Answers of the API server have reached it then.
+    /// When the host last said through the API server that it lives. Answers of the API server have reached it then.
     alive_by_api_at: Option<Instant>,
     /// Set while the subject is deaf: the newest echo that any observer had got by then. A newer one ends the
     /// verdict.
@@ -79,7 +79,7 @@ impl DeafState {
         self.is_deaf() || self.unanswered.losses.meets(&threshold)
     }
 
-    /// Notes that the host has written the annotation `alive` through the API.
+    /// Notes that the API server hears the host.
     pub(super) const fn note_alive_by_api(&mut self, now: Instant) {
         self.alive_by_api_at = Some(now);
     }

@@ -25,6 +25,12 @@ const AGENT_CAUSES: [(u32, Cause); 6] = [
     (health::KEY_LOST, Cause::Key),
 ];
 
+/// Problems that the agent reports at once, each with the bit that it adds after the problem's wait.
+const EARLY_CAUSES: [(Cause, u32); 2] = [
+    (Cause::Runtime, health::RUNTIME_LASTS),
+    (Cause::Network, health::NETWORK_LASTS),
+];
+
 /// The problems in a health word, see [`health`].
 pub(crate) fn reported_causes(word: u32) -> impl Iterator<Item = Cause> {
     let reported = AGENT_CAUSES.into_iter().filter(move |(bit, _)| word & bit != 0);
@@ -382,6 +388,16 @@ impl HostHealth {
         reported_causes(word)
             .chain(has_lost_path.then_some(Cause::ControlPath))
             .collect()
+    }
+
+    /// Those of these causes that are more than a restart of a service.
+    #[must_use]
+    pub(super) fn lasting(&self, causes: Causes, records: &ObserverRecords) -> Causes {
+        let is_early = |cause| {
+            let mut early = EARLY_CAUSES.into_iter();
+            early.any(|(early, lasts)| early == cause && !self.has_bit(records, lasts))
+        };
+        causes.iter().filter(|cause| !is_early(*cause)).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::agent::alive::Announcement;
 use crate::gate::{GateNotice, NodeState};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::message::refusal_list::RefusedAddress;
@@ -91,6 +92,8 @@ pub enum JudgeEvent {
         /// With `Degraded`: the problems of the host. Empty with every other verdict, and if nobody has
         /// reported a problem for [`crate::profile::AGENT_STALE`].
         causes: Causes,
+        /// Those of them that have outlasted their wait on the host. The others may be a restart of a service.
+        lasting: Causes,
         /// The evidence for the verdict.
         evidence: Evidence,
         /// With `Partial`: the observer that heard the host last, while others lost all their probes.
@@ -121,6 +124,9 @@ pub enum JudgeEvent {
         /// Their share.
         extent: Extent,
     },
+    /// This steward hears less than half of the members, although they are not silent: a firewall may close its port. The
+    /// event comes every second while that lasts, and once with `false` at its end.
+    CutOff(bool),
     /// The link of a member loses packets. The event comes at least once a second while that lasts, as it can get lost.
     Lossy {
         /// The member.
@@ -229,12 +235,13 @@ pub enum JudgeRequest {
         /// Whether this steward runs on that host. Then it is silent too, as it would show that the host lives.
         is_own_host: bool,
     },
-    /// The host has written the annotation `alive` for this boot. The verdict is then at most `Partial` for
+    /// The API server hears the host: its agent has written the annotation `alive`, or its kubelet renews its Lease. The
+    /// verdict is then at most `Partial` for
     /// [`crate::profile::ALIVE_BY_API_VALID`].
     AliveByApi {
         /// The member.
         subject: MemberId,
-        /// The boot that lives.
-        boot: BootId,
+        /// The boot that lives, and why it is not heard.
+        announcement: Announcement,
     },
 }

@@ -370,11 +370,14 @@ impl Judge {
             JudgeRequest::SendRefusalList { .. }
             | JudgeRequest::SendGateNotices(_)
             | JudgeRequest::ProveGate { .. } => {}
-            JudgeRequest::AliveByApi { subject: id, boot } => {
+            JudgeRequest::AliveByApi {
+                subject: id,
+                announcement,
+            } => {
                 if let Some(subject) = self.find_subject(*id)
-                    && subject.boot == *boot
+                    && subject.boot == announcement.boot
                 {
-                    subject.dead.note_alive_by_api(now);
+                    subject.dead.note_alive_by_api(announcement.blocked, now);
                     subject.deaf.note_alive_by_api(now);
                     self.evaluate(*id, now);
                 }

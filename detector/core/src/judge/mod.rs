@@ -27,7 +27,7 @@
 //! | An observer is late, cut off or stalled. | It is not able. | `observer::self_check`, `weigh` |
 //! | The reports of an observer that hears the host are lost. | The verdict waits for it. | `weigh`, `dead` |
 //! | Reports are late, or the steward is. | Silence expires after 2.5 probe intervals, and at a late tick. | this file |
-//! | A firewall closes the mesh port. | The host says through the API server that it lives. | `agent::isolation`, `dead` |
+//! | A firewall closes the mesh port, in either direction. | The host says through the API server that it lives. | `agent::isolation`, `dead` |
 //! | The host can stall. | Its window is longer. | `subject` |
 //! | The host has a new key. | Losses with the old key do not count. | `weigh` |
 //! | The agent restarts, and its socket sent the echoes. | Its goodbye excuses the silence. | `health` |
@@ -120,6 +120,8 @@ pub struct Judge {
     guard: StormGuard,
     /// The members and the extent in the last [`JudgeEvent::Outage`], and when it was sent.
     sent_outage: (Vec<MemberId>, Extent, Instant),
+    /// While this steward is cut off: when it last said so.
+    sent_cut_off_at: Option<Instant>,
     /// This steward has heard more than half of the members since this time.
     majority_heard_at: Instant,
     /// Whether a report since the last tick needs that time.
@@ -155,6 +157,7 @@ impl Judge {
             shared: BTreeSet::new(),
             guard: StormGuard::new(&profile, now),
             sent_outage: Default::default(),
+            sent_cut_off_at: None,
             majority_heard_at: Instant(0),
             is_majority_needed: false,
             tick_at: Instant::NEVER,
@@ -269,6 +272,7 @@ impl Judge {
     fn sweep(&mut self, now: Instant) {
         self.count_members(now);
         self.send_outage(now);
+        self.send_cut_off(now);
         let part = self.members.len().div_ceil(SWEEP_PARTS);
         let after = (Bound::Excluded(self.last_swept), Bound::Unbounded);
         let ids: Vec<MemberId> = self.members.range(after).map(|(id, _)| *id).take(part).collect();
@@ -331,6 +335,17 @@ impl Judge {
             self.sent_outage = (ids, extent, now);
             self.commands
                 .push_back(Command::Event(JudgeEvent::Outage { members, extent }));
+        }
+    }
+
+    /// Tells the remediation whether this steward is cut off.
+    fn send_cut_off(&mut self, now: Instant) {
+        let is_cut_off = self.guard.is_cut_off(now);
+        let is_due = |at| !is_cut_off || now.since(at) >= HEARTBEAT_INTERVAL;
+        if self.sent_cut_off_at.map_or(is_cut_off, is_due) {
+            self.sent_cut_off_at = is_cut_off.then_some(now);
+            self.commands
+                .push_back(Command::Event(JudgeEvent::CutOff(is_cut_off)));
         }
     }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::agent::alive::Blocked;
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::long_window::LongWindow;
 use crate::verdict::{Causes, Hold, Verdict};
@@ -64,6 +65,9 @@ pub struct SubjectStatus {
     /// Whether its agent uses another profile than this steward, so its reports do not count.
     #[serde(default)]
     pub other_profile: bool,
+    /// The packets that are lost, while only the API server hears the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<Blocked>,
     /// Whether a network plugin of its host can bypass the refusals.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refuses_partly: bool,

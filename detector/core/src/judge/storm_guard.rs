@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::judge::{Extent, JudgeEvent};
-use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, Profile, STORM_DIVISOR};
+use crate::profile::{DENSE_REST, HEARTBEAT_INTERVAL, MAJORITY_WINDOW, Profile, STORM_DIVISOR};
 use crate::time::Instant;
 use crate::verdict::Hold;
 
@@ -250,6 +250,15 @@ impl StormGuard {
     fn fault_lately(&self, now: Instant) -> Option<Hold> {
         let lately = self.fault.filter(|(_, at)| now.since(*at) < self.linger);
         lately.map(|(fault, _)| fault)
+    }
+
+    /// Whether less than half of the members are heard, although few are silent for their observers. The fault then lies with
+    /// this steward, and its verdicts grow old.
+    #[must_use]
+    pub(super) fn is_cut_off(&self, now: Instant) -> bool {
+        self.heard * 2 < self.known
+            && !self.all.is_beyond_a_third()
+            && now.since(self.listens_since) >= MAJORITY_WINDOW
     }
 
     /// Whether less than half of the members are heard. A new steward also counts as a minority until one

@@ -31,6 +31,7 @@ struct SentVerdict {
     verdict: Verdict,
     /// The reasons for `Degraded`. Empty with every other verdict.
     causes: Causes,
+    lasting: Causes,
     /// The reason in the goodbye, if the host or its agent has said goodbye.
     goodbye_reason: Option<GoodbyeReason>,
 }
@@ -325,7 +326,8 @@ impl Subject {
         let is_excused = self.health.excuses_silence(&self.records, now);
         self.awaited_since
             .take_if(|since| weighed.last_sign >= Some(*since));
-        self.dead.drop_old_annotation(weighed.last_sign, profile.window);
+        self.dead
+            .drop_old_annotation(self.records.last_echo(), profile.window);
         let is_gone = self.is_gone(weighed);
         if let Some(silence) = self.dead.update(weighed, is_excused, is_gone, hold, now) {
             self.recovery.note_survived_silence(silence, now);
@@ -486,6 +488,7 @@ impl Subject {
             incident: self.incident,
             verdict: current.verdict,
             causes: current.causes,
+            lasting: current.lasting,
             evidence: self
                 .dead
                 .evidence()
@@ -533,14 +536,16 @@ impl Subject {
             verdict if self.shares_identity && !verdict.needs_remediation() => Verdict::Degraded,
             verdict => verdict,
         };
+        let causes = match verdict {
+            Verdict::Degraded if self.shares_identity => Causes::NONE.with(Cause::SharedIdentity),
+            Verdict::Degraded => self.health.causes(&self.records, now),
+            _ => Causes::NONE,
+        };
         SentVerdict {
             boot: self.boot,
             verdict,
-            causes: match verdict {
-                Verdict::Degraded if self.shares_identity => Causes::NONE.with(Cause::SharedIdentity),
-                Verdict::Degraded => self.health.causes(&self.records, now),
-                _ => Causes::NONE,
-            },
+            causes,
+            lasting: self.health.lasting(causes, &self.records),
             goodbye_reason,
         }
     }
@@ -591,6 +596,7 @@ impl Subject {
             observers: self.records.len(),
             message_ms: peer.heard_at.map(|at| nanos(now.since(at)) / 1_000_000),
             other_profile: peer.has_other_profile,
+            blocked: self.dead.blocked(now),
             refuses_partly: self.health.refuses_partly(&self.records),
         }
     }

@@ -42,6 +42,7 @@ fn mesh(count: u64) -> (StewardStatus, Roster) {
         long_window: None,
         suspected: false,
         silent: false,
+        blocked: None,
         hold: None,
         incident: None,
         heard_by: 8,

@@ -155,6 +155,7 @@ mod tests {
             incident: None,
             verdict,
             causes: Causes::default(),
+            lasting: Causes::default(),
             evidence: Evidence::default(),
             heard_by: None,
             reports: Vec::new(),

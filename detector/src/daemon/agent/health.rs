@@ -61,7 +61,8 @@ pub(super) struct HealthUpdate {
 
 impl HealthUpdate {
     /// The bits that this task sets. Other parts of the agent set the rest.
-    pub(super) const BITS: u32 = health::KUBELET_DOWN | HostPart::BITS;
+    pub(super) const BITS: u32 =
+        health::KUBELET_DOWN | HostPart::BITS | health::RUNTIME_LASTS | health::NETWORK_LASTS;
 }
 
 /// Handle of the health task. The task ends when the handle is dropped.

@@ -252,7 +252,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
                     Err(error) => return Err(mesh_thread.explain_end(error)),
                 };
                 match &message {
-                    FromAgent::AnnounceAlive(boot) => node.write_alive(*boot),
+                    FromAgent::AnnounceAlive(announcement) => node.write_alive(*announcement),
                     FromAgent::Roster(copy) => node.rosters.handle_copy(copy),
                     FromAgent::RosterRevision(revision) => node.rosters.handle_revision(*revision),
                     FromAgent::Gate(command) => gate.execute(command.clone()),

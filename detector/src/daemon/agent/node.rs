@@ -17,7 +17,7 @@ use detector::kube::agent::AgentApi;
 use detector::kube::client::Servers;
 use detector::kube::conditions::ConditionNames;
 use detector::kube::roster_watch::RosterWatch;
-use detector_core::identity::BootId;
+use detector_core::agent::alive::Announcement;
 use detector_core::limit::Limit;
 use detector_core::roster::{PublicKey, Roster};
 use detector_core::time::Instant;
@@ -50,7 +50,7 @@ pub(super) struct HostNode {
     /// None with a static roster.
     pub(super) api: Option<AgentApi>,
     /// The announcements for the task that writes the annotation `alive`. The first one starts it.
-    announcements: Option<watch::Sender<BootId>>,
+    announcements: Option<watch::Sender<Announcement>>,
     /// Since when no API server has answered.
     unreachable_since: Option<Instant>,
 }
@@ -152,17 +152,17 @@ impl HostNode {
     }
 
     /// Starts to write the annotation `alive` to the Node. It says that this boot is alive.
-    pub(super) fn write_alive(&mut self, boot: BootId) {
+    pub(super) fn write_alive(&mut self, announcement: Announcement) {
         let Some(api) = &self.api else {
             return;
         };
         let announcements = self.announcements.get_or_insert_with(|| {
             let (api, uid) = (api.clone(), self.uid.clone());
-            let (sender, receiver) = watch::channel(boot);
+            let (sender, receiver) = watch::channel(announcement);
             tokio::spawn(async move { api.write_announcements(&uid, receiver).await });
             sender
         });
-        announcements.send_replace(boot);
+        announcements.send_replace(announcement);
     }
 
     /// Starts to report the health of the host's parts, as conditions and Events of the Node. If `names` is

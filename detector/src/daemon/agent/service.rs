@@ -254,8 +254,9 @@ impl AgentService {
             FromAgent::Departed { acknowledged } => return Some(acknowledged),
             // The source of the rosters gets these, and the gate's service the last.
             FromAgent::Roster(_) | FromAgent::RosterRevision(_) | FromAgent::Gate(_) => {}
-            FromAgent::AnnounceAlive(boot) => {
-                tracing::warn!(%boot, "no probes arrive; writing the `alive` annotation to the Node");
+            FromAgent::AnnounceAlive(announcement) => {
+                let (boot, blocked) = (announcement.boot, announcement.blocked.name());
+                tracing::warn!(%boot, blocked, "no probes arrive, or no echoes; writing the `alive` annotation to the Node");
             }
             FromAgent::SocketFault(error) => tracing::error!(
                 %error,

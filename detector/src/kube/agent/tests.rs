@@ -3,6 +3,7 @@
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
+use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::limit::Limit;
 use detector_core::profile::ALIVE_REPEAT;
 
@@ -17,16 +18,21 @@ async fn agent(scenarios: Vec<Scenario>) -> (FakeApiServer, AgentApi) {
     (server, api)
 }
 
+const ALIVE: Announcement = Announcement {
+    boot: BootId(1),
+    blocked: Blocked::Inbound,
+};
+
 /// Starts the task that writes the annotation `alive`.
-fn announcements(api: AgentApi) -> watch::Sender<BootId> {
-    let (sender, receiver) = watch::channel(BootId(1));
+fn announcements(api: AgentApi) -> watch::Sender<Announcement> {
+    let (sender, receiver) = watch::channel(ALIVE);
     tokio::spawn(async move { api.write_announcements("u", receiver).await });
     sender
 }
 
 async fn write_alive(scenarios: Vec<Scenario>) -> (Result<(), String>, usize) {
     let (server, api) = agent(scenarios).await;
-    let result = api.write_alive("u", BootId(1), 7).await;
+    let result = api.write_alive("u", ALIVE, 7).await;
     let requests = server.requests();
     assert!(
         requests.iter().all(|request| request == "PATCH /api/v1/nodes/n"),
@@ -143,7 +149,7 @@ async fn refused_annotation_is_not_written_again() {
 async fn tries_back_off_and_end_with_the_announcements() {
     let (server, api) = agent(vec![Scenario::Answer(503, String::from("away"))]).await;
     let announcements = announcements(api);
-    announcements.send_replace(BootId(1));
+    announcements.send_replace(ALIVE);
     tokio::time::sleep(alive::GIVE_UP_AFTER + WRITE_TIMEOUT).await;
     let tries = server.requests().len();
     assert!((4..=9).contains(&tries), "{tries} tries");
@@ -156,7 +162,7 @@ async fn announcements_do_not_pile_up_at_a_silent_server() {
     let (server, api) = agent(vec![Scenario::Silence]).await;
     let announcements = announcements(api);
     for _ in 0..20 {
-        announcements.send_replace(BootId(1));
+        announcements.send_replace(ALIVE);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     server.await_requests(2).await;
@@ -185,7 +191,7 @@ async fn alive_annotation_and_gate_pass_other_requests_that_hang() {
         tokio::spawn(async move { server.send_within(&list, Duration::from_secs(60)).await });
     }
     server.await_requests(places).await;
-    assert_eq!(api.write_alive("u", BootId(1), 7).await, Ok(()));
+    assert_eq!(api.write_alive("u", ALIVE, 7).await, Ok(()));
     api.read_gate().await.unwrap();
     let requests = server.requests();
     let lists = requests.iter().filter(|request| request.ends_with("configmaps"));

@@ -432,3 +432,15 @@ fn write_names_the_version_that_it_changes() {
     assert_eq!(http.body.pointer("/metadata/resourceVersion"), Some(&json!("7")));
     assert_eq!(http.body.pointer("/data/stewards"), Some(&json!("x")));
 }
+
+#[test]
+fn steward_that_is_cut_off_finds_nobody_silent() {
+    let mut publisher = publisher(2, &[steward(1), steward(2), steward(3)]);
+    let mut now = T;
+    while now < T + NEVER_HEARD * 2 {
+        now = now + Duration::from_secs(1);
+        publisher.handle_cut_off(now);
+        assert_eq!(publisher.poll(now), None);
+    }
+    assert_eq!(listed(&publisher.poll(now + NEVER_HEARD * 2).unwrap()), [2]);
+}

@@ -30,6 +30,7 @@ fn changed(verdict: Verdict) -> JudgeEvent {
         incident: None,
         verdict,
         causes: Causes::NONE,
+        lasting: Causes::NONE,
         evidence: Evidence::default(),
         heard_by: None,
         reports: Vec::new(),

@@ -88,7 +88,7 @@ pub(super) fn written() -> String {
             names::ALIVE,
             "Annotation",
             "Node",
-            "Its agent gets no probes, but the node lives.",
+            "The node lives, but probes or echoes are lost. The last word says which: `inbound` or `outbound`.",
         ],
         [
             names::GATE,

@@ -9,7 +9,7 @@ use detector_core::message::GoodbyeReason;
 
 use super::{Cluster, MS, PodReach, Program, ScheduledAction};
 use crate::members;
-use crate::network::{Bursts, ProcessId, Rule};
+use crate::network::{Bursts, Firewall, ProcessId, Rule};
 use crate::wake_delays::WakeDelays;
 use crate::world::Lateness;
 
@@ -54,6 +54,8 @@ pub enum Fault {
     /// A firewall drops the packets to the sockets on the mesh port of the host. Its kernel program still
     /// answers.
     InputClosed(u32, bool),
+    /// The host gets this firewall.
+    Firewall(u32, Firewall),
     /// These hosts move to this side of a partition. The API server is on side 0, and [`crate::network::FIREWALLED`] reaches it too.
     Partition(Vec<u32>, u32),
     /// A rule for the packets from the first host to the second.
@@ -162,6 +164,7 @@ impl Cluster {
             }
             Fault::MeshClosed(host, closed) => self.world.network.set_mesh_closed(host, closed),
             Fault::InputClosed(host, closed) => self.world.network.set_input_closed(host, closed),
+            Fault::Firewall(host, firewall) => self.world.network.set_firewall(host, firewall),
             Fault::Partition(hosts, side) => {
                 for host in hosts {
                     self.world.network.set_side(host, side);

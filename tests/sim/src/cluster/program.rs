@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use detector_core::agent::alive::Announcement;
 use detector_core::agent::{Agent, AgentCommand};
-use detector_core::identity::{BootId, MemberId};
+use detector_core::identity::MemberId;
 use detector_core::judge::JudgeEvent;
 use detector_core::message::RefusalList;
 use detector_core::steward::{Steward, StewardCommand};
@@ -20,8 +21,8 @@ pub enum ProgramEvent {
     TcpPing(MemberId),
     /// An agent pings a pod, to check the pods of this subject.
     PingPod(MemberId, SocketAddr),
-    /// An agent that gets no probes tells the API server that its host is alive.
-    AnnounceAlive(BootId),
+    /// An isolated agent tells the API server that its host is alive.
+    AnnounceAlive(Announcement),
     /// An agent gets the addresses of dead pods.
     RefuseConnections {
         /// The steward that sent them.
@@ -87,8 +88,8 @@ impl Process for Program {
                     AgentCommand::PingPod { subject, to } => {
                         return Some(Output::Event(ProgramEvent::PingPod(subject, to)));
                     }
-                    AgentCommand::AnnounceAlive { boot } => {
-                        return Some(Output::Event(ProgramEvent::AnnounceAlive(boot)));
+                    AgentCommand::AnnounceAlive(announcement) => {
+                        return Some(Output::Event(ProgramEvent::AnnounceAlive(announcement)));
                     }
                     AgentCommand::RefuseConnections {
                         steward,

@@ -27,6 +27,7 @@ impl Cluster {
         let network = &mut self.world.network;
         let has_path = network.is_open(from, to)
             && network.is_open(to, from)
+            && network.accepts_pings(to)
             && !network.is_in_outage(from, now)
             && !network.is_in_outage(to, now);
         if has_path && self.world.host(to).receives(now) {

@@ -72,7 +72,7 @@ impl<P: Process> World<P> {
 
     pub(super) fn deliver(&mut self, datagram: Datagram) {
         let process = datagram.to;
-        if !self.network.accepts(process) {
+        if !self.network.accepts(datagram.from, process) {
             return;
         }
         let local = self.hosts[process.host as usize].clock.at(self.now);

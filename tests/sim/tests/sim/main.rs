@@ -6,6 +6,7 @@ mod congestion;
 mod control_path;
 mod crash;
 mod degraded;
+mod firewalls;
 mod force;
 mod gaps;
 mod gate;

@@ -7,6 +7,7 @@ use super::finding::Finding;
 use super::nodes::platform_without_agent;
 use crate::cluster::installation::Workload;
 use crate::cluster::status::{age, is_stale, partial_refusals};
+use detector_core::agent::alive::Blocked;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
@@ -208,6 +209,13 @@ fn ports(mesh: &MeshStatus) -> Finding {
         .filter(|(_, node)| !matches!(node.verdict, Verdict::Dead | Verdict::Leaving | Verdict::Away));
     let mut closed: Vec<String> = living
         .flat_map(|(subject, node)| {
+            if let Some(blocked) = node.blocked {
+                return vec![match blocked {
+                    Blocked::Inbound => format!("its observers to {subject} (inbound)"),
+                    Blocked::Outbound => format!("{subject} to its observers (outbound)"),
+                    Blocked::Unknown => format!("{subject}, or to it (only the API server hears it)"),
+                }];
+            }
             let bad = node.links.iter().filter(|(_, link)| {
                 !node.is_assumed(**link) && (link.rtt_us.is_none() || link.loss >= CLOSED)
             });

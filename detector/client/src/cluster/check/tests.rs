@@ -19,6 +19,7 @@ use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::installation::{Installation, Workload};
 use crate::cluster::manual::assert_shown;
 use detector_controller::rehearsal::report::{Fault, Write};
+use detector_core::agent::alive::Blocked;
 use detector_core::mesh_status::LinkStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
@@ -235,6 +236,20 @@ fn lost_paths_are_closed_ports_unless_the_host_is_dead() {
         mesh.nodes.get_mut("n2").unwrap().heard_by = 1;
     });
     assert_eq!(problems(|facts| close(facts, Verdict::Dead)), []);
+}
+
+#[test]
+fn host_that_only_the_api_server_hears_is_named_with_the_direction() {
+    for (blocked, path) in [
+        (Blocked::Inbound, "from its observers to n1 (inbound)"),
+        (Blocked::Outbound, "from n1 to its observers (outbound)"),
+        (Blocked::Unknown, "from n1, or to it"),
+    ] {
+        assert_problem("UDP ports 273 and 274", Level::Degraded, path, |facts| {
+            let node = facts.mesh.as_mut().unwrap().nodes.get_mut("n1").unwrap();
+            (node.verdict, node.blocked) = (Verdict::Partial, Some(blocked));
+        });
+    }
 }
 
 /// Earlier stewards publish such links for up to 20 s after an agent has started.

@@ -167,7 +167,8 @@ fn leases_of_a_host_that_is_off_are_released_in_the_named_namespaces() {
 fn only_a_renewal_after_the_taint_disproves_it() {
     for renews_after_taint in [false, true] {
         let mut harness = cluster(SHARES);
-        harness.kill_for(ms(10_000));
+        // One period after the last renewal, this one would end the verdict itself.
+        harness.kill_for(ms(8_000));
         harness.beat();
         harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
         harness.run(ms(10_000));

@@ -155,7 +155,10 @@ fn renewal_by_the_kubelet_stops_the_commit() {
     }
     assert_eq!(harness.forcing(), [""; 0]);
     assert!(harness.missing().contains("renewed its Lease"));
-    harness.run(ms(25_000));
+    // The second renewal has ended the verdict. The judge gives it again once the Lease is overdue.
+    harness.run(ms(18_000));
+    assert!(harness.has_pod("db"));
+    harness.kill_for(ms(25_000));
     assert!(!harness.has_pod("db"));
 }
 

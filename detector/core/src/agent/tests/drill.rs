@@ -32,7 +32,7 @@ fn agent_is_silent_during_a_drill() {
     let is_sent = |command: &AgentCommand| {
         matches!(
             command,
-            AgentCommand::Probe { .. } | AgentCommand::AnnounceAlive { .. }
+            AgentCommand::Probe { .. } | AgentCommand::AnnounceAlive(_)
         )
     };
     assert!(!harness.commands.iter().any(is_sent));

@@ -197,7 +197,7 @@ impl AgentHarness {
     pub(super) fn alive_announcements(&self) -> usize {
         self.commands
             .iter()
-            .filter(|command| **command == AgentCommand::AnnounceAlive { boot: BOOT })
+            .filter(|command| matches!(command, AgentCommand::AnnounceAlive(alive) if alive.boot == BOOT))
             .count()
     }
 }

@@ -180,7 +180,7 @@ fn revoked_dead_is_not_confirmed() {
     let mut harness = with_dead_member();
     harness.request(JudgeRequest::AliveByApi {
         subject: member(0),
-        boot: boot(0),
+        announcement: super::inbound(boot(0)),
     });
     ask_for_confirmation(&mut harness);
     answer(&mut harness, &[1, 2, 3, 4, 5, 6, 7, 8], NONCE);

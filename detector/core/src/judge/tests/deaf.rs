@@ -84,7 +84,7 @@ fn host_that_is_reached_in_another_way_is_not_deaf() {
     harness.seen.remove(&0);
     harness.request(JudgeRequest::AliveByApi {
         subject: member(0),
-        boot: super::boot(0),
+        announcement: super::inbound(super::boot(0)),
     });
     unanswered(&mut harness, &OTHERS, 0..0, 4_000);
     assert_eq!(

@@ -330,12 +330,12 @@ fn annotation_alive_makes_a_dead_host_partial_for_a_while() {
     assert!(harness.died(0));
     harness.request(JudgeRequest::AliveByApi {
         subject: member(0),
-        boot: boot(500),
+        announcement: super::inbound(boot(500)),
     });
     assert_eq!(harness.verdict(0), Verdict::Dead, "another boot");
     harness.request(JudgeRequest::AliveByApi {
         subject: member(0),
-        boot: boot(0),
+        announcement: super::inbound(boot(0)),
     });
     assert_eq!(harness.verdict(0), Verdict::Partial);
     let observers = harness.observers(0);

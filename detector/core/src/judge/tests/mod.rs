@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Command, Judge, SubjectStatus};
+use crate::agent::alive::{Announcement, Blocked};
 use crate::clock_offset::{ClockOffset, PeerTime};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::judge::{JudgeEvent, JudgeRequest};
@@ -418,4 +419,10 @@ impl JudgeHarness {
         });
         found.unwrap()
     }
+}
+
+/// What the agent of this boot says if no probe arrives.
+const fn inbound(boot: BootId) -> Announcement {
+    let blocked = Blocked::Inbound;
+    Announcement { boot, blocked }
 }

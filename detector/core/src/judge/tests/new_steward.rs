@@ -74,7 +74,7 @@ fn dead_that_stays_on_hold_becomes_partial_after_the_wait() {
         observe(&mut harness, &OTHERS, START + second * 1_000 - 500);
         harness.request(JudgeRequest::AliveByApi {
             subject: member(0),
-            boot: boot(0),
+            announcement: super::inbound(boot(0)),
         });
     }
     assert_eq!(harness.verdicts(0), [Verdict::Partial]);
