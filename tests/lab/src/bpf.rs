@@ -81,8 +81,10 @@ struct Update {
     value: u64,
 }
 
+/// `BPF_TCX_INGRESS`.
+pub(crate) const ATTACH_INGRESS: u32 = 46;
 /// `BPF_TCX_EGRESS`.
-const ATTACH_EGRESS: u32 = 47;
+pub(crate) const ATTACH_EGRESS: u32 = 47;
 /// `BPF_XDP`.
 const ATTACH_XDP: u32 = 37;
 /// `XDP_FLAGS_SKB_MODE`.
@@ -209,13 +211,7 @@ impl LinkRules {
 
     /// Attaches the program to the egress of an interface in the calling thread's network, until the link is dropped.
     pub(crate) fn attach(&self, interface: u32) -> Result<OwnedFd> {
-        let link = Link {
-            program: u32::try_from(self.program.as_raw_fd())?,
-            interface,
-            attach_type: ATTACH_EGRESS,
-            flags: 0,
-        };
-        descriptor(bpf(LINK_CREATE, &link)).context("attaching by tcx, which needs Linux 6.6")
+        attach_last(&self.program, interface, ATTACH_EGRESS)
     }
 
     /// Sets the rule for the packets from the first interface to the second.
@@ -228,6 +224,45 @@ impl LinkRules {
         bpf(MAP_UPDATE, &update).context("setting a link rule")?;
         Ok(())
     }
+}
+
+/// Loads a TC program that drops the IPv4 packets of this protocol to this port, and passes all others on.
+pub(crate) fn load_port_filter(protocol: u8, port: u16) -> Result<OwnedFd> {
+    let (ipv4, port) = (0x0800_u16.to_be().into(), port.to_be().into());
+    let code = [
+        instruction(0x61, 2, 1, 16, 0),              // r2 = skb->protocol
+        instruction(0x55, 2, 0, 16, ipv4),           // if r2 != IPv4 goto pass
+        instruction(0x61, 2, 1, 76, 0),              // r2 = skb->data
+        instruction(0x61, 3, 1, 80, 0),              // r3 = skb->data_end
+        instruction(0xbf, 4, 2, 0, 0),               // r4 = r2
+        instruction(0x07, 4, 0, 0, 38),              // r4 = the end of the destination port
+        instruction(0x2d, 4, 3, 11, 0),              // if r4 > r3 goto pass
+        instruction(0x71, 4, 2, 14, 0),              // r4 = version and length of the header
+        instruction(0x55, 4, 0, 9, 0x45),            // if it has options goto pass
+        instruction(0x69, 4, 2, 20, 0),              // r4 = flags and offset of the fragment
+        instruction(0xdc, 4, 0, 0, 16),              // in the CPU's byte order
+        instruction(0x45, 4, 0, 6, 0x1fff),          // if it is a later fragment goto pass
+        instruction(0x71, 4, 2, 23, 0),              // r4 = protocol
+        instruction(0x55, 4, 0, 4, protocol.into()), // if r4 != protocol goto pass
+        instruction(0x69, 4, 2, 36, 0),              // r4 = destination port
+        instruction(0x55, 4, 0, 2, port),            // if r4 != port goto pass
+        set(0, 2),                                   // r0 = TC_ACT_SHOT
+        EXIT,                                        // return r0
+        set(0, -1),                                  // pass: r0 = TC_ACT_UNSPEC
+        EXIT,                                        // return r0
+    ];
+    load_program(Hook::Tc, "host_firewall", &code)
+}
+
+/// Attaches a program by tcx behind all others, to an interface in the calling thread's network, until the link is dropped.
+pub(crate) fn attach_last(program: &OwnedFd, interface: u32, attach_type: u32) -> Result<OwnedFd> {
+    let link = Link {
+        program: u32::try_from(program.as_raw_fd())?,
+        interface,
+        attach_type,
+        flags: 0,
+    };
+    descriptor(bpf(LINK_CREATE, &link)).context("attaching by tcx, which needs Linux 6.6")
 }
 
 /// The part of `struct bpf_prog_info` up to the instructions, as the verifier has changed them.

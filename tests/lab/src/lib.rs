@@ -76,6 +76,7 @@ pub mod command;
 pub mod control;
 pub mod database;
 pub mod failover;
+pub mod firewall;
 pub mod lab;
 pub mod storage;
 mod supervisor;

@@ -17,6 +17,7 @@ mod gaps;
 mod kubeconfigs;
 mod lab;
 mod laptop;
+mod networks;
 mod no_api_server;
 mod oldest;
 mod plan;
