@@ -19,23 +19,46 @@ const EXPECTED: [Duration; 2] = [Duration::from_secs(90), Duration::from_secs(5)
 /// Builds the kernel programs for this architecture, and copies them to the folder from which the detector's build
 /// includes them.
 pub(crate) fn build(workspace: &Workspace, steps: &Steps, arch: Arch) -> Result<()> {
+    with_build(workspace, steps, arch, |build| {
+        let [first, again] = EXPECTED;
+        let expected = if build.target.is_dir() { again } else { first };
+        steps.run("kernel programs", expected, |log| log.run(&mut build.command()?))?;
+        let published = workspace.kernel_programs().join(arch.rust());
+        OBJECTS
+            .iter()
+            .try_for_each(|name| publish(&build.object(name), &published.join(format!("{name}.o"))))
+    })
+}
+
+/// Builds `tests/bypass` for labs. The detector's build does not see this object.
+pub(crate) fn build_double(workspace: &Workspace, steps: &Steps) -> Result<()> {
+    const NAME: &str = "lab-bypass";
+    with_build(workspace, steps, Arch::HOST, |build| {
+        let [_, expected] = EXPECTED;
+        steps.run("double of Cilium and Calico", expected, |log| {
+            log.run(&mut build.command_for(NAME)?)
+        })?;
+        publish(
+            &build.object(NAME),
+            &workspace.root.join(format!("target/{NAME}.o")),
+        )
+    })
+}
+
+fn with_build(
+    workspace: &Workspace,
+    steps: &Steps,
+    arch: Arch,
+    body: impl FnOnce(&Build<'_>) -> Result<()>,
+) -> Result<()> {
     let compiler = Compiler::choose()?;
-    let linker = find_or_build(workspace, steps, &compiler)?;
-    let target = workspace.target.join("ebpf").join(arch.rust());
-    let build = Build {
+    body(&Build {
         compiler: &compiler,
-        linker: &linker,
+        linker: &find_or_build(workspace, steps, &compiler)?,
         root: &workspace.root,
-        target: &target,
+        target: &workspace.target.join("ebpf").join(arch.rust()),
         arch: arch.rust(),
-    };
-    let [first, again] = EXPECTED;
-    let expected = if target.is_dir() { again } else { first };
-    steps.run("kernel programs", expected, |log| log.run(&mut build.command()?))?;
-    let published = workspace.kernel_programs().join(arch.rust());
-    OBJECTS
-        .iter()
-        .try_for_each(|name| publish(&build.object(name), &published.join(format!("{name}.o"))))
+    })
 }
 
 /// Copies an object file only if it differs. After a new time stamp, cargo would build the detector again.

@@ -139,12 +139,12 @@ pub(crate) fn lab(workspace: &Workspace, options: &LabOptions) -> Result<()> {
         Some(version) => &[Need::KernelPrograms, Need::Release(version)],
         None => &[Need::KernelPrograms, Need::Cluster, Need::Helm],
     };
-    let has_add_ons = matches!(&options.verb, LabVerb::Up(up) if !up.with.is_empty());
-    setup::install(
-        workspace,
-        &steps,
-        &[needs, has_add_ons.then_some(Need::AddOns).as_slice()].concat(),
-    )?;
+    let mut needs = needs.to_vec();
+    if let LabVerb::Up(up) = &options.verb {
+        needs.extend((!up.with.is_empty()).then_some(Need::AddOns));
+        needs.push(Need::Network(up.network));
+    }
+    setup::install(workspace, &steps, &needs)?;
     let lab = build_demo(workspace, &steps)?;
     drop(steps);
     start(&lab, &[])
@@ -165,6 +165,10 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     match &options.bench {
         Bench::Failover(failover) if failover.addons.is_some() => {
             needs.extend([Need::AnyCluster, Need::AddOns]);
+        }
+        Bench::Failover(failover) if failover.networks.is_some() => {
+            needs.push(Need::AnyCluster);
+            needs.extend(Need::NETWORKS);
         }
         Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),

@@ -27,6 +27,7 @@ mod kubernetes;
 mod labs;
 mod linker;
 mod lint;
+mod networks;
 mod pages;
 mod previous;
 mod queries;

@@ -2,11 +2,14 @@
 
 use anyhow::{Result, bail};
 use xtask_ebpf::compiler::Compiler;
+use xtask_options::Network;
 
 use crate::command::{cargo, succeeds, tool};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint};
+use crate::{
+    add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint, networks,
+};
 
 /// A purpose that needs tools.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub(crate) enum Need<'a> {
     Proxies,
     /// Real add-ons in clusters. Only slow tests need them, so `setup` leaves them out.
     AddOns,
+    /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
+    Network(Network),
     /// Guests with other kernels.
     Guests,
     /// `cargo xtask lint`.
@@ -48,6 +53,9 @@ impl Need<'_> {
         Self::Guests,
         Self::Lint,
     ];
+
+    /// The programs of all pod networks.
+    pub(crate) const NETWORKS: [Self; 2] = [Self::Network(Network::Flannel), Self::Network(Network::Bypass)];
 
     /// Names of the packages in Debian 12.
     fn packages(self) -> &'static [&'static str] {
@@ -91,7 +99,7 @@ impl Need<'_> {
                 "qemu-utils",
             ],
             Self::Peers => &["corosync", "frr", "keepalived", "serf"],
-            Self::Helm | Self::AddOns | Self::Lint => &[],
+            Self::Helm | Self::AddOns | Self::Network(_) | Self::Lint => &[],
         }
     }
 }
@@ -121,6 +129,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))
             }
             Need::AddOns => add_ons::install(workspace, steps),
+            Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
             Need::Mesh | Need::Proxies | Need::Guests => Ok(()),
         });

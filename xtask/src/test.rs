@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use xtask_options::{GuestOptions, OLDEST_KUBERNETES};
+use xtask_options::{GuestOptions, Network, OLDEST_KUBERNETES};
 
 use crate::arch::Arch;
 use crate::artifacts::{Artifacts, Program};
@@ -170,6 +170,7 @@ impl<'a> Tests<'a> {
                 };
                 if self.options.all {
                     crate::add_ons::install(workspace, &steps)?;
+                    crate::networks::install(workspace, &steps, Network::Flannel)?;
                 }
                 csi_driver::program().build(workspace, &steps).map(|()| note)
             };
@@ -226,6 +227,9 @@ impl<'a> Tests<'a> {
         }
         if self.options.all {
             table.run_stage("client for Windows", || self.build_windows_client(steps));
+            table.run_stage("double of Cilium", || {
+                crate::networks::install(workspace, steps, Network::Bypass).map(|()| String::new())
+            });
         }
         if self.options.required {
             let lint = self.options.lint.then(|| lint::Background::start(workspace));

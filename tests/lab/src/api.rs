@@ -74,6 +74,11 @@ impl Cluster {
             .map_err(Into::into)
     }
 
+    /// Runs calls that need not end, such as watches.
+    pub(crate) fn run_without_limit<T>(&self, calls: impl Future<Output = T>) -> T {
+        self.runtime.block_on(calls)
+    }
+
     /// Whether the API server reports that it is ready.
     #[must_use]
     pub fn is_ready(&self) -> bool {

@@ -2,11 +2,20 @@
 
 use std::fs;
 use std::io::Read as _;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixDatagram;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rustix::cmsg_space;
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socket_with,
+};
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// The cpu controller of version 1.
@@ -25,12 +34,7 @@ impl Group {
     /// # Errors
     /// Fails if the kernel refuses, or if version 2 is not mounted.
     pub fn new(name: String) -> Result<Self> {
-        let root = Path::new(ROOT);
-        let first = if is_v2() {
-            root.to_owned()
-        } else {
-            root.join("unified")
-        };
+        let first = root_of_v2();
         let folder = first.join(&name);
         fs::create_dir(&folder).with_context(|| format!("making cgroup {}", folder.display()))?;
         Ok(Self { first, name })
@@ -159,6 +163,67 @@ fn hierarchies() -> Vec<PathBuf> {
         .into_iter()
         .filter(|path| path.join("cgroup.procs").exists())
         .collect()
+}
+
+/// The root of the tree of version 2, also on a machine whose controllers have version 1.
+pub(crate) fn root_of_v2() -> PathBuf {
+    let root = Path::new(ROOT);
+    if is_v2() {
+        root.to_owned()
+    } else {
+        root.join("unified")
+    }
+}
+
+/// The group of version 2 that a process is in.
+pub(crate) fn of_process(pid: u32) -> Result<PathBuf> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let group = groups.lines().find_map(|line| line.strip_prefix("0::/"));
+    Ok(root_of_v2().join(group.context("the machine has no cgroups of version 2")?))
+}
+
+/// Creates a TCP socket in the calling thread's network that belongs to a group of version 2, so that the group's eBPF programs
+/// see its calls. A socket belongs to the group of the process that created it, and a thread cannot change its group alone. So a
+/// child creates the socket and passes it back.
+pub(crate) fn tcp_socket_in(group: &Path) -> Result<OwnedFd> {
+    let members = fs::File::options().write(true).open(group.join("cgroup.procs"))?;
+    let (ours, theirs) = UnixDatagram::pair()?;
+    let create = move || {
+        rustix::io::write(&members, b"0")?;
+        let socket = socket_with(
+            AddressFamily::INET,
+            SocketType::STREAM,
+            SocketFlags::NONBLOCK,
+            None,
+        )?;
+        let (mut space, sockets) = (
+            [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))],
+            [socket.as_fd()],
+        );
+        let mut message = SendAncillaryBuffer::new(&mut space);
+        message.push(SendAncillaryMessage::ScmRights(&sockets));
+        sendmsg(&theirs, &[], &mut message, SendFlags::empty())?;
+        Ok(())
+    };
+    let mut child = Command::new("true");
+    // SAFETY: the closure makes only system calls and allocates nothing, which is all that is allowed after a fork.
+    unsafe { child.pre_exec(create) };
+    child
+        .status()
+        .with_context(|| format!("creating a socket in {}", group.display()))?;
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
+    let mut message = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(
+        &ours,
+        &mut [],
+        &mut message,
+        RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC,
+    )?;
+    let socket = message.drain().find_map(|part| match part {
+        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+        _ => None,
+    });
+    socket.context("the child has passed no socket")
 }
 
 fn is_v2() -> bool {

@@ -14,7 +14,7 @@ use crate::lab::{Lab, Launcher};
 use crate::layout::Layout;
 use crate::options::{DetectorOptions, Options};
 use crate::progress::Progress;
-use crate::{add_on, control, images, init, supervisor, sweeper};
+use crate::{add_on, control, images, init, network, supervisor, sweeper};
 
 /// Runs a verb.
 ///
@@ -64,6 +64,7 @@ pub fn run(options: &LabOptions) -> Result<ExitCode> {
         }
         LabVerb::Supervise { name } => supervisor::run(&Layout::new(name)?, &Launcher::this())?,
         LabVerb::Init { spec } => init::run(spec)?,
+        LabVerb::Bypass { spec } => network::bypass::run(spec)?,
         LabVerb::Sweep { name, mesh } => {
             // No process writes to this pipe. The read ends when the other end of the pipe is closed.
             std::io::stdin().read_to_end(&mut Vec::new())?;
@@ -105,6 +106,7 @@ fn up(name: &str, wanted: &UpOptions) -> Result<()> {
         stacked: wanted.stacked,
         api_delay: wanted.api_delay.map(Duration::from_millis),
         detector,
+        network: wanted.network,
         ..Options::new(name)
     };
     let mut progress = Progress::terminal();

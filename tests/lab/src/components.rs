@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::go_program::{self, CSI_DRIVER};
 use crate::lab::Programs;
 use crate::layout::Layout;
+use crate::network::Network;
 use crate::options::{Options, ProxyOptions};
 use crate::service::Service;
 use crate::storage::Driver;
@@ -276,7 +277,10 @@ impl Components<'_> {
         } else {
             "kube-proxy"
         };
-        let times = json!({"minSyncPeriod": format!("{}ms", options.min_sync_ms)});
+        // The double redirects replies to pods past conntrack, so those of kube-proxy's Services must go to the host.
+        let masquerades = matches!(self.options.network, Network::Bypass | Network::BypassPerPacket);
+        let settings =
+            json!({"minSyncPeriod": format!("{}ms", options.min_sync_ms), "masqueradeAll": masquerades});
         json!({
             "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
             "kind": "KubeProxyConfiguration",
@@ -286,8 +290,8 @@ impl Components<'_> {
             "clusterCIDR": POD_SUBNET,
             // These sysctls belong to the machine and not to a namespace.
             "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
-            "nftables": times,
-            "iptables": times,
+            "nftables": settings,
+            "iptables": settings,
         })
     }
 }

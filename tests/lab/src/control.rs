@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::lab::Programs;
 use crate::layout::Layout;
 use crate::machine::Power;
+use crate::network::{self, Network};
 use crate::options::{DetectorOptions, ProxyOptions};
 use crate::progress::Event;
 
@@ -72,6 +73,9 @@ pub struct State {
     pub client: PathBuf,
     /// The programs of Kubernetes.
     pub programs: Programs,
+    /// The network between the pods of different nodes.
+    #[serde(default, with = "network::by_name")]
+    pub network: Network,
 }
 
 /// A machine of the lab.

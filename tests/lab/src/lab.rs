@@ -20,7 +20,7 @@ use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::supervisor::Setup;
 use crate::topology::{API_PORT, HUB};
-use crate::{detector, helm, images, process, requirements, sweeper};
+use crate::{detector, helm, images, network, process, requirements, sweeper};
 
 mod etcd;
 mod favour;
@@ -56,6 +56,7 @@ impl Lab {
     pub fn up(options: &Options, launcher: &Launcher, progress: &mut Progress) -> Result<Self> {
         options.check()?;
         requirements::check()?;
+        network::program(options.network)?;
         let layout = Layout::new(&options.name)?;
         if control::is_up(&layout.socket()) {
             bail!(

@@ -54,6 +54,7 @@ pub mod guest_node;
 pub mod init;
 pub mod layout;
 pub mod machine;
+pub mod network;
 pub mod options;
 pub mod pods;
 pub mod topology;

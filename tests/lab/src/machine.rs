@@ -15,6 +15,7 @@ use crate::lab::Launcher;
 use crate::layout::Layout;
 use crate::link::LinkSwitch;
 use crate::netns::{Bridge, Namespace};
+use crate::network::{Network, cni_plugin};
 pub use crate::power::{Cut, Power};
 use crate::process::Running;
 use crate::service::{Service, last_lines};
@@ -38,8 +39,9 @@ pub(crate) struct MachineContext<'a> {
     pub(crate) hub: &'a Namespace,
     /// Names and archives of all images.
     pub(crate) images: &'a [(String, PathBuf)],
-    /// All hosts. Each gets routes to the pods of the others.
+    /// All hosts. With plain routes, each gets those to the pods of the others.
     pub(crate) peers: &'a [Host],
+    pub(crate) network: Network,
     /// Starts this program as a host's init.
     pub(crate) launcher: &'a Launcher,
 }
@@ -50,7 +52,13 @@ impl Machine {
         let name = host.name();
         let namespace = connect(context, host).with_context(|| format!("the network of {name}"))?;
         let boot_id = init::new_boot_id()?;
-        let path = write_spec(context.layout, context.images, host, Some(boot_id.clone()))?;
+        let path = write_spec(
+            context.layout,
+            context.images,
+            context.network,
+            host,
+            Some(boot_id.clone()),
+        )?;
         let log = context.layout.log(&format!("{name}/init"));
         let init = init::start(context.launcher, &namespace, &path, &log, |_| ())
             .with_context(|| format!("starting {name}"))?;
@@ -72,6 +80,12 @@ impl Machine {
     /// Path of its network namespace, for `nsenter --net=…`.
     pub(crate) fn network(&self) -> PathBuf {
         self.namespace.path()
+    }
+
+    /// Whether it has a route to the pods of each of these hosts, other than itself.
+    pub(crate) fn reaches_pods_of(&self, mut hosts: impl Iterator<Item = Host>) -> Result<bool> {
+        let routes = self.namespace.exec(&["ip", "route"])?;
+        Ok(hosts.all(|host| host == self.host || routes.contains(&host.pods())))
     }
 
     /// Fails if the host has ended without a power cut. One that has asked for a reboot is off until it is healed.
@@ -133,6 +147,7 @@ impl Machine {
 pub(crate) fn write_spec(
     layout: &Layout,
     images: &[(String, PathBuf)],
+    network: Network,
     host: Host,
     boot_id: Option<String>,
 ) -> Result<PathBuf> {
@@ -145,7 +160,7 @@ pub(crate) fn write_spec(
         // On the third node, the agent mounts it.
         has_bpffs: host.0 != 3,
         hides_cpu_groups: false,
-        runtime: Some(runtime(layout, images, host)?),
+        runtime: Some(runtime(layout, images, network, host)?),
     };
     let path = layout.config(&name).join("host.json");
     write_json(&path, &serde_json::to_value(&spec)?)?;
@@ -161,7 +176,11 @@ pub(crate) fn services_file(layout: &Layout, host: Host) -> PathBuf {
 fn connect(context: &MachineContext<'_>, host: Host) -> Result<Namespace> {
     let namespace = Namespace::create(&host.name())?;
     Bridge::existing(context.hub).connect(&namespace, &host.name(), &on_lan(host.address()))?;
-    for (destination, gateway) in host.routes(context.peers.iter().copied()) {
+    let routed = context
+        .peers
+        .iter()
+        .filter(|_| context.network == Network::Routes);
+    for (destination, gateway) in host.routes(routed.copied()) {
         namespace.exec(&["ip", "route", "add", &destination, "via", &gateway.to_string()])?;
     }
     namespace.sysctl("net.ipv4.ip_forward", "1")?;
@@ -169,15 +188,13 @@ fn connect(context: &MachineContext<'_>, host: Host) -> Result<Namespace> {
 }
 
 /// Writes the configuration of containerd and CNI.
-fn runtime(layout: &Layout, images: &[(String, PathBuf)], host: Host) -> Result<Runtime> {
+fn runtime(layout: &Layout, images: &[(String, PathBuf)], network: Network, host: Host) -> Result<Runtime> {
     let name = host.name();
     let config = layout.config(&name);
     let cni = config.join("cni");
     fs::create_dir_all(&cni)?;
-    let conflist = serde_json::json!({"cniVersion": "0.4.0", "name": "lab", "plugins": [{
-        "type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
-        "ipam": {"type": "host-local", "ranges": [[{"subnet": host.pods()}]], "routes": [{"dst": "0.0.0.0/0"}]},
-    }]});
+    let conflist =
+        serde_json::json!({"cniVersion": "0.4.0", "name": "lab", "plugins": [cni_plugin(network, host)]});
     write_json(&cni.join("10-lab.conflist"), &conflist)?;
     // `restrict_oom_score_adj` is needed because root may lack CAP_SYS_RESOURCE, as in a container.
     let containerd = format!(

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use xtask_options::MAX_API_DELAY_MS;
 
 use crate::lab::has_kubernetes;
+use crate::network::{self, Network};
 use crate::progress::Progress;
 use crate::topology::{Host, MAX_HOLLOW, MAX_REAL, STACKED};
 
@@ -37,6 +38,9 @@ pub struct Options {
     pub kubernetes: Option<String>,
     /// Agents and stewards, if the lab runs any.
     pub detector: Option<DetectorOptions>,
+    /// The network between the pods of different nodes.
+    #[serde(with = "network::by_name")]
+    pub network: Network,
     /// Settings of every kube-proxy.
     pub proxy: ProxyOptions,
     /// Whether the nodes can mount the volumes of a [`crate::storage::Storage`].
@@ -145,6 +149,7 @@ impl Options {
             api_delay: None,
             kubernetes: None,
             detector: None,
+            network: Network::Routes,
             proxy: ProxyOptions::default(),
             csi_driver: false,
             quick_node_status: false,
@@ -214,6 +219,12 @@ impl Options {
         }
         if self.stacked && (self.guests > 0 || self.api_servers == 2) {
             bail!("--stacked: it has three API servers, and allows neither --api-servers 2 nor guests");
+        }
+        if self.network != Network::Routes && self.guests > 0 {
+            bail!(
+                "--network {}: a lab with guests has only routes",
+                self.network.name()
+            );
         }
         if let Some(version) = &self.kubernetes {
             if self.hollow > 0 || self.guests > 0 {

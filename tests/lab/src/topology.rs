@@ -65,7 +65,12 @@ impl Host {
     /// The subnet of its pods.
     #[must_use]
     pub fn pods(self) -> String {
-        format!("10.88.{}.0/24", self.0)
+        format!("{}/24", self.pod_network())
+    }
+
+    /// The first address of that subnet.
+    pub(crate) const fn pod_network(self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 88, self.0, 0)
     }
 
     /// Its routes as destination and gateway: out of the cluster, and to the pods of the other hosts.

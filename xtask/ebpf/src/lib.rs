@@ -41,9 +41,17 @@ impl Build<'_> {
     /// # Errors
     /// There are no kernel programs for this architecture.
     pub fn command(&self) -> Result<Command> {
+        self.command_for("detector-ebpf")
+    }
+
+    /// The same for the objects of this package.
+    ///
+    /// # Errors
+    /// There are no kernel programs for this architecture.
+    pub fn command_for(&self, package: &str) -> Result<Command> {
         let mut cargo = self.compiler.cargo();
         cargo
-            .args(["build", "--package=detector-ebpf", "--bins", "--release"])
+            .args(["build", "--package", package, "--bins", "--release"])
             .args((!self.compiler.has_bpf_library()).then_some("-Zbuild-std=core"))
             .arg(format!("--target={TARGET}"))
             .arg("--target-dir")

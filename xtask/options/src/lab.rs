@@ -101,6 +101,12 @@ pub enum LabVerb {
         /// File that describes the host
         spec: PathBuf,
     },
+    /// Runs the agent of the network bypass on a host (internal)
+    #[command(hide = true)]
+    Bypass {
+        /// File with its settings
+        spec: PathBuf,
+    },
     /// Removes the files and cgroups of a lab when standard input ends (internal)
     #[command(hide = true)]
     Sweep {
@@ -148,6 +154,36 @@ pub struct UpOptions {
     /// A real add-on that runs as pods (may be repeated)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub with: Vec<AddOn>,
+    /// The network between the pods of different nodes
+    #[arg(long, value_name = "NAME", default_value = "routes")]
+    pub network: Network,
+}
+
+/// A network between the pods of different nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum Network {
+    /// A bridge on each node, and plain routes
+    #[default]
+    Routes,
+    /// Real flannel with VXLAN
+    Flannel,
+    /// A double of Calico's eBPF mode: its pods bypass nftables, and it translates Services at connect (needs Linux 6.6)
+    Bypass,
+    /// A double of Cilium: the same, but it translates Services in each packet
+    BypassPerPacket,
+}
+
+impl Network {
+    /// Its word on the command line.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Routes => "routes",
+            Self::Flannel => "flannel",
+            Self::Bypass => "bypass",
+            Self::BypassPerPacket => "bypass-per-packet",
+        }
+    }
 }
 
 /// A program that people run beside the detector.

@@ -18,7 +18,7 @@ pub use self::bench::{
 };
 pub use self::demo::DemoOptions;
 pub use self::guests::GuestOptions;
-pub use self::lab::{AddOn, LabOptions, LabVerb, MAX_API_DELAY_MS, UpOptions};
+pub use self::lab::{AddOn, LabOptions, LabVerb, MAX_API_DELAY_MS, Network, UpOptions};
 
 /// Kernels of the guests. `newest` is the newest kernel in Debian's backports.
 pub const KERNELS: [&str; 5] = ["5.10", "6.1", "6.12", "6.18", "newest"];

@@ -60,6 +60,9 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
     if let Some(count) = wanted.addons {
         return super::add_ons::run(wanted, count, detector);
     }
+    if let Some(count) = wanted.networks {
+        return super::networks::run(wanted, count.into(), detector);
+    }
     if let Some(count) = wanted.sick {
         return sick::run(wanted, count, detector);
     }

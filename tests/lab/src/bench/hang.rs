@@ -7,10 +7,9 @@ use anyhow::{Context, Result, ensure};
 use detector_controller::incident::Step;
 
 use super::failover::FailoverLab;
-use crate::failover::callers::{Callers, Calls, REQUEST_LIMIT, Task};
+use crate::failover::callers::{Callers, Calls, REQUEST_LIMIT, Task, first_after};
 use crate::failover::round::heal;
 use crate::failover::timeline::ms;
-use crate::moment::Moment;
 use crate::options::{DetectorOptions, EnvVar};
 use crate::pods::incidents;
 use crate::report::Report;
@@ -90,11 +89,4 @@ fn measure_cuts(bench: &FailoverLab<'_>, name: &str, rounds: usize, report: &mut
         report.add(format!("{name}/ended_after_phase"), ended);
     }
     Ok(())
-}
-
-/// The first of these times after the cut, in ms. The server itself may have refused something just before it died.
-fn first_after(times: &[Moment], cut: Moment) -> Option<f64> {
-    const DYING_MS: f64 = 50.0;
-    let mut times = times.iter().map(|at| at.ms_since(cut));
-    times.find(|at| *at > DYING_MS)
 }

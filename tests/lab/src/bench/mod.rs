@@ -12,6 +12,7 @@ mod gaps;
 pub mod goodbyes;
 mod groups;
 mod hang;
+mod networks;
 mod overhead;
 mod production;
 mod returns;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,14 +15,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
+use crate::cgroup;
 use crate::lab::Lab;
 use crate::machine::Power;
 use crate::moment::Moment;
 use crate::netns::Namespace;
+use crate::network::Network;
 use crate::processes::tree;
 use crate::workload::NGINX_PORT;
 
@@ -43,7 +46,9 @@ const MAX_TRIES: usize = 100;
 pub enum Task {
     /// It uses open connections.
     Hold,
-    /// It also opens new ones all the time.
+    /// It keeps connections open, and only waits for their end.
+    Idle,
+    /// It uses open connections, and opens new ones all the time.
     Connect,
     /// It sends UDP packets.
     SendUdp,
@@ -65,6 +70,10 @@ pub enum Route {
 pub struct Calls {
     /// How the client reaches the pod.
     pub route: Route,
+    /// What the client does.
+    pub task: Task,
+    /// The peer of the open connection's socket. It is a pod if the Service was translated at `connect`.
+    pub peer: Option<SocketAddr>,
     /// Starts of all new connections to the pod's address that were refused.
     pub refused: Vec<Moment>,
     /// Times at which a UDP packet was refused. A living pod refuses it, too, as it has no UDP server.
@@ -76,15 +85,30 @@ pub struct Calls {
 }
 
 impl Calls {
-    const fn new(route: Route) -> Self {
+    const fn new(route: Route, task: Task) -> Self {
         Self {
             route,
+            task,
+            peer: None,
             refused: Vec::new(),
             refused_udp: Vec::new(),
             ended: None,
             gave_up: false,
         }
     }
+
+    /// The time from the cut to the first new connection that was refused, in ms.
+    #[must_use]
+    pub fn first_refused_ms(&self, cut: Moment) -> Option<f64> {
+        first_after(&self.refused, cut)
+    }
+}
+
+/// The first of these times after the cut, in ms. The server itself may have refused something just before it died.
+pub(crate) fn first_after(times: &[Moment], cut: Moment) -> Option<f64> {
+    const DYING_MS: f64 = 50.0;
+    let mut times = times.iter().map(|at| at.ms_since(cut));
+    times.find(|at| *at > DYING_MS)
 }
 
 /// A pod that is called.
@@ -143,11 +167,16 @@ impl Callers {
                 .map(|other| Route::NodePort((other.address, NGINX_PORT).into()));
             let on_host = by_node.get(host.name.as_str()).into_iter().flatten();
             for (client, &task) in on_host.zip(tasks) {
-                let pod = namespace_of_pod(host.init, client.address)?;
+                let (pod, process) = namespace_of_pod(host.init, client.address)?;
+                let group = (state.network == Network::Bypass)
+                    .then(|| cgroup::of_process(process))
+                    .transpose()?;
                 let routes = [Some(service), third].into_iter().flatten();
                 let routes = routes.filter(|_| task != Task::SendUdp).collect::<Vec<_>>();
                 let (servers, stop, connected) = (servers.clone(), Arc::clone(&stop), connected.clone());
-                let call = move || pod.enter(|| call(&servers, &routes, task, connected, &stop))?;
+                let call = move || {
+                    pod.enter(|| call(&servers, &routes, task, group.as_deref(), connected, &stop))?
+                };
                 threads.push((task, std::thread::spawn(call)));
             }
         }
@@ -190,8 +219,24 @@ impl Callers {
     }
 }
 
-/// The network namespace of the pod with this address, on the host with this init.
-fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<Namespace> {
+/// The network namespace and the address of a pod of nginx on this node.
+///
+/// # Errors
+/// Fails if the node has no such pod.
+pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, Ipv4Addr)> {
+    let on_node = format!("--field-selector=spec.nodeName={node}");
+    let path = "jsonpath={.items[0].status.podIP}";
+    let address = lab
+        .kubectl(&["get", "pods", "-l", "app=nginx", &on_node, "-o", path])?
+        .parse()?;
+    Ok((
+        namespace_of_pod(super::gate::host(lab, node)?.init, address)?.0,
+        address,
+    ))
+}
+
+/// The network namespace of the pod with this address, on the host with this init, and one of its processes.
+fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<(Namespace, u32)> {
     let mut seen = BTreeSet::new();
     for pid in tree(init)? {
         let pid = u32::try_from(pid.as_raw_pid())?;
@@ -205,18 +250,19 @@ fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<Namespace> {
         let namespace = Namespace::of_process(pid)?;
         let addresses = namespace.exec(&["ip", "-4", "-o", "addr"])?;
         if addresses.contains(&format!(" {address}/")) {
-            return Ok(namespace);
+            return Ok((namespace, pid));
         }
     }
     Err(anyhow!("no process is in the network of pod {address}"))
 }
 
 /// Calls all servers until each open connection has ended, or until `stop` is set. There is one connection to each server,
-/// and one through each of the `routes`.
+/// and one through each of the `routes`. If the network translates Services at `connect`, their sockets belong to the pod's `group`.
 fn call(
     servers: &[Server],
     routes: &[Route],
     task: Task,
+    group: Option<&Path>,
     connected: Sender<()>,
     stop: &AtomicBool,
 ) -> Result<Vec<Calls>> {
@@ -229,11 +275,12 @@ fn call(
             .iter()
             .map(|server| Route::Pod((server.address, 80).into()));
         for route in direct.chain(routes.iter().copied()) {
-            let calls = Rc::new(RefCell::new(Calls::new(route)));
+            let calls = Rc::new(RefCell::new(Calls::new(route, task)));
             if task != Task::SendUdp {
-                let connection = connect(route, servers)
+                let connection = connect(route, servers, group)
                     .await
                     .with_context(|| format!("{route:?}"))?;
+                calls.borrow_mut().peer = Some(connection.peer_addr()?);
                 spawn_local(hold(connection, Rc::clone(&calls)));
             }
             match (route, task) {
@@ -256,10 +303,16 @@ fn call(
 
 /// Opens a connection that leads to one of the servers. This may need several tries: a Service can choose another pod, and a
 /// kube-proxy that has just started does not answer yet.
-async fn connect(route: Route, servers: &[Server]) -> Result<TcpStream> {
+async fn connect(route: Route, servers: &[Server], group: Option<&Path>) -> Result<TcpStream> {
     let (Route::Pod(address) | Route::Service(address) | Route::NodePort(address)) = route;
     for _ in 0..MAX_TRIES {
-        let Ok(Ok(mut connection)) = timeout(NEW_LIMIT, TcpStream::connect(address)).await else {
+        let socket = match (route, group) {
+            (Route::Service(_), Some(group)) => {
+                TcpSocket::from_std_stream(cgroup::tcp_socket_in(group)?.into())
+            }
+            _ => TcpSocket::new_v4()?,
+        };
+        let Ok(Ok(mut connection)) = timeout(NEW_LIMIT, socket.connect(address)).await else {
             sleep(REQUEST_PERIOD).await;
             continue;
         };
@@ -277,6 +330,10 @@ async fn exchange(connection: &mut TcpStream) -> std::io::Result<String> {
     connection
         .write_all(b"GET / HTTP/1.1\r\nHost: lab\r\n\r\n")
         .await?;
+    receive(connection).await
+}
+
+async fn receive(connection: &mut TcpStream) -> std::io::Result<String> {
     let mut answer = vec![0; 4_096];
     match connection.read(&mut answer).await? {
         0 => Err(ErrorKind::UnexpectedEof.into()),
@@ -284,10 +341,16 @@ async fn exchange(connection: &mut TcpStream) -> std::io::Result<String> {
     }
 }
 
-/// Sends one request after the other on an open connection, until it ends.
+/// Sends one request after the other on an open connection, or none if the client is idle, until it ends.
 async fn hold(mut connection: TcpStream, calls: Rc<RefCell<Calls>>) {
+    let is_idle = calls.borrow().task == Task::Idle;
     let gave_up = loop {
-        match timeout(REQUEST_LIMIT, exchange(&mut connection)).await {
+        let answer = if is_idle {
+            timeout(REQUEST_LIMIT, receive(&mut connection)).await
+        } else {
+            timeout(REQUEST_LIMIT, exchange(&mut connection)).await
+        };
+        match answer {
             Ok(Ok(_)) => sleep(REQUEST_PERIOD).await,
             Ok(Err(_)) => break false,
             Err(_) => break true,

@@ -7,6 +7,7 @@ pub mod callers;
 pub mod gap;
 pub mod gate;
 pub mod group;
+pub mod networks;
 pub mod production;
 pub mod round;
 pub mod sickness;

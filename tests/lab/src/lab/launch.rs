@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::Duration;
 
@@ -34,6 +34,11 @@ impl Launcher {
     #[must_use]
     pub fn program(path: &str) -> Self {
         Self { program: path.into() }
+    }
+
+    /// The path of the program.
+    pub(crate) fn path(&self) -> &Path {
+        &self.program
     }
 
     /// Returns a command that starts `lab lab`. The caller adds the verb.

@@ -15,6 +15,7 @@ use crate::components::{
 };
 use crate::kubeconfig::{self, Credential};
 use crate::machine::Power;
+use crate::network::{Network, PLUGIN};
 use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::topology::{API_PORT, CLUSTER_DNS, HUB, Host, STEWARDS};
@@ -39,6 +40,10 @@ impl Supervisor {
         let count = self.options().booted_by_lab();
         if count > 0 {
             progress.stage(&format!("{count} real nodes Ready"), |_| self.await_nodes(false))?;
+        }
+        if self.options().network != Network::Routes {
+            let stage = format!("network {} runs", self.options().network.name());
+            progress.stage(&stage, |_| self.pod_network())?;
         }
         self.label_control_plane()?;
         if self.options().hollow > 0 {
@@ -81,6 +86,14 @@ impl Supervisor {
             "",
             server.clone(),
         ));
+        if options.network != Network::Routes {
+            users.push((
+                PLUGIN.to_owned(),
+                PLUGIN.to_owned(),
+                "system:masters",
+                server.clone(),
+            ));
+        }
         let node = |name: String, server: &String| {
             let user = format!("system:node:{name}");
             (name, user, "system:nodes", server.clone())
@@ -158,6 +171,31 @@ impl Supervisor {
         )
     }
 
+    /// Gives each Node its subnet, starts the network plugin, and waits for its routes.
+    fn pod_network(&mut self) -> Result<()> {
+        for host in self.options().nodes() {
+            let path = format!("/api/v1/nodes/{}", host.name());
+            let patch = json!({"spec": {"podCIDR": host.pods()}});
+            self.cluster()?
+                .request("PATCH", &path, "application/merge-patch+json", &patch)?;
+        }
+        self.reload()?;
+        for (place, host) in self.options().nodes().enumerate() {
+            let has_routes = |supervisor: &mut Self| {
+                let machine = supervisor.machines.get(place).context("no such host")?;
+                machine.reaches_pods_of(supervisor.options().nodes())
+            };
+            let problem = format!("{} has no routes to the pods of the others", host.name());
+            self.wait(
+                &problem,
+                &format!("{}/{PLUGIN}", host.name()),
+                PODS_LIMIT,
+                has_routes,
+            )?;
+        }
+        Ok(())
+    }
+
     /// The log of a component of the control plane. Of several, it is that of the first node.
     fn log_of(&self, component: &str) -> String {
         let first = self.options().stacked_nodes().next();
@@ -193,7 +231,13 @@ impl Supervisor {
             ])?;
             self.write_services(host)?;
             if host.0 > self.options().booted_by_lab() {
-                machine::write_spec(&self.layout, &self.setup.images, host, None)?;
+                machine::write_spec(
+                    &self.layout,
+                    &self.setup.images,
+                    self.options().network,
+                    host,
+                    None,
+                )?;
             } else {
                 let machine = self.boot(host)?;
                 self.machines.push(machine);

@@ -37,8 +37,8 @@ use crate::options::Options;
 use crate::progress::Progress;
 use crate::service::{Service, last_lines};
 use crate::signals::Signals;
-use crate::sweeper;
 use crate::topology::{API_PORT, CLIENT, HUB, Host, on_lan};
+use crate::{network, sweeper};
 
 /// Interval of checks while waiting.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -168,6 +168,7 @@ impl Supervisor {
             hub: &self.hub,
             images: &self.setup.images,
             peers: &peers,
+            network: self.options().network,
             launcher: &self.launcher,
         };
         Machine::boot(&context, host)
@@ -183,6 +184,14 @@ impl Supervisor {
         write_json(&components.proxy_config_file(host, &options.proxy), &config)?;
         let mut services = vec![components.kubelet(host), components.proxy(host, &options.proxy)];
         services.extend(self.control_plane_on(host));
+        if self.cluster.is_some() {
+            services.extend(network::service(
+                options.network,
+                &self.layout,
+                &self.launcher,
+                (host, options.real),
+            )?);
+        }
         if options.csi_driver {
             services.push(components.csi_driver(host)?);
         }

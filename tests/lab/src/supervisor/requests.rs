@@ -202,6 +202,7 @@ impl Supervisor {
             ended,
             client: self.client.path(),
             programs: self.setup.programs.clone(),
+            network: self.options().network,
         }
     }
 }

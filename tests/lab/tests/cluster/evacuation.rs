@@ -43,7 +43,7 @@ spec:
 ";
 
 /// Waits until this number of these pods serves, and none of them on the victim.
-fn await_elsewhere(lab: &Lab, prefix: &str, pods: usize, victim: &str) -> Result<()> {
+pub(crate) fn await_elsewhere(lab: &Lab, prefix: &str, pods: usize, victim: &str) -> Result<()> {
     until("its pods run elsewhere", LIMIT, || {
         let nodes = serving(lab, prefix)?;
         Ok(nodes.len() == pods && nodes.iter().all(|node| node != victim))

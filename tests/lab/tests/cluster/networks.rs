@@ -1,12 +1,31 @@
 //! Other pod networks than the lab's plain routes: real flannel, and a double of the plugins that use eBPF.
 
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
+use detector_core::gate::GateState;
+use detector_lab::failover::await_alive;
+use detector_lab::failover::callers::network_of_nginx_on;
+use detector_lab::failover::callers::{Route, Task};
+use detector_lab::failover::gate::{await_state, await_status, opt_in, while_dropping};
+use detector_lab::failover::networks::{cut_under_calls, options};
+use detector_lab::failover::round::heal;
+use detector_lab::failover::sickness::{Sickness, diagnoses, evacuating};
 use detector_lab::firewall::{Direction, Firewall, Port};
+use detector_lab::lab::Lab;
+use detector_lab::moment::Moment;
 use detector_lab::netns::{Bridge, Namespace, udp_socket};
+use detector_lab::network::{self, Network, VXLAN_PORT};
+use detector_lab::options::{EnvVar, Options};
+use detector_lab::skip::skipped;
+use detector_lab::wait::until;
+use detector_lab::workload::{NGINX_PODS, crowd_nginx, deploy_nginx, spread_nginx};
 
-use crate::LIMIT;
+use crate::evacuation::await_elsewhere;
+use crate::{LIMIT, agents_and_stewards, detector, up};
+
+const VICTIM: &str = "node-2";
 
 /// Whether a packet from one socket reaches the other. A second packet, between ports that are always open, ends the wait.
 fn arrives([from, open_from]: [&UdpSocket; 2], [to, open_to]: [&UdpSocket; 2]) -> Result<bool> {
@@ -14,7 +33,7 @@ fn arrives([from, open_from]: [&UdpSocket; 2], [to, open_to]: [&UdpSocket; 2]) -
     open_from.send_to(b"?", open_to.local_addr()?)?;
     open_to.set_read_timeout(Some(LIMIT))?;
     open_to.recv(&mut [0])?;
-    to.set_read_timeout(Some(std::time::Duration::from_millis(100)))?;
+    to.set_read_timeout(Some(Duration::from_millis(100)))?;
     Ok(to.recv(&mut [0]).is_ok())
 }
 
@@ -41,4 +60,150 @@ fn firewall_closes_only_its_direction_and_port() -> Result<()> {
         assert_eq!(found, in_and_out, "{rule:?}");
     }
     Ok(())
+}
+
+/// Runs a test in a lab with nginx, if the program of its network is built.
+fn in_lab(test: &str, options: &Options, body: impl FnOnce(&Lab) -> Result<()>) -> Result<()> {
+    if let Err(error) = network::program(options.network) {
+        return skipped(&format!("networks::{test}"), "a pod network", &error.to_string());
+    }
+    let lab = up(options)?;
+    deploy_nginx(&lab, LIMIT)?;
+    await_alive(&lab, LIMIT)?;
+    body(&lab)?;
+    lab.down()
+}
+
+/// A node dies. New connections to its pods are rejected, open ones end, and the pods are replaced. After its boot, all nodes
+/// reach its new pods.
+fn connections_end(test: &str, network: Network) -> Result<()> {
+    in_lab(test, &options(network, &detector(), "lan"), |lab| {
+        let death = cut_under_calls(lab, VICTIM, Duration::ZERO)?;
+        let (cut, mut faults) = (death.cut.started, Vec::new());
+        eprintln!(
+            "verdict after {:.0} ms, end ordered after {:.0?} ms",
+            death.verdict, death.end_ordered
+        );
+        for calls in &death.calls {
+            let (task, route) = (calls.task, calls.route);
+            let (rejected, ended) = (
+                calls.first_refused_ms(cut),
+                calls.ended.map(|at| at.ms_since(cut)),
+            );
+            eprintln!(
+                "{task:?} {route:?}: rejected after {rejected:.0?} ms, ended after {ended:.0?} ms, gave up: {}",
+                calls.gave_up
+            );
+            if let Route::Service(service) = route {
+                let is_translated = calls.peer != Some(service);
+                ensure!(is_translated == (network == Network::Bypass), "{calls:?}");
+            }
+            if matches!((task, route), (Task::Connect, Route::Pod(_))) && rejected.is_none() {
+                faults.push(format!("{route:?}: no new connection was rejected"));
+            }
+            if calls.gave_up {
+                faults.push(format!("{task:?} {route:?}: the open connection hung"));
+            } else if ended < Some(death.verdict) {
+                faults.push(format!(
+                    "{task:?} {route:?}: the open connection ended before the verdict"
+                ));
+            }
+        }
+        ensure!(
+            death.calls.iter().any(|calls| calls.task == Task::Idle),
+            "no client was idle"
+        );
+        assert_eq!(death.false_verdicts, 0);
+        await_elsewhere(lab, "nginx-", NGINX_PODS, VICTIM)?;
+        heal(lab, VICTIM, LIMIT)?;
+        spread_nginx(lab, LIMIT)?;
+        ensure!(faults.is_empty(), "{faults:#?}");
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn connections_end_under_bypass() -> Result<()> {
+    connections_end("connections_end_under_bypass", Network::Bypass)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn connections_end_under_translation_of_each_packet() -> Result<()> {
+    connections_end(
+        "connections_end_under_translation_of_each_packet",
+        Network::BypassPerPacket,
+    )
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn connections_end_under_flannel() -> Result<()> {
+    connections_end("connections_end_under_flannel", Network::Flannel)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn gate_stops_pods_in_the_overlay_of_flannel() -> Result<()> {
+    let mut options = options(Network::Flannel, &detector(), "lan");
+    let stewards = &mut options.detector.as_mut().context("no detector")?.steward_env;
+    stewards.push(EnvVar::new("DETECTOR_FORCE", "on"));
+    in_lab("gate_stops_pods_in_the_overlay_of_flannel", &options, |lab| {
+        let (from, _) = network_of_nginx_on(lab, VICTIM)?;
+        let (to, address) = network_of_nginx_on(lab, "node-1")?;
+        let server = SocketAddr::from((address, 9));
+        let (sender, receiver) = (
+            udp_socket(&from, "0.0.0.0:0")?,
+            udp_socket(&to, &server.to_string())?,
+        );
+        receiver.set_read_timeout(Some(Duration::from_millis(100)))?;
+        let mut number = 0_u64;
+        let mut passes = || {
+            number += 1;
+            sender.send_to(&number.to_ne_bytes(), server)?;
+            let mut packet = [0; 8];
+            while receiver.recv(&mut packet).is_ok() {
+                if packet == number.to_ne_bytes() {
+                    return Ok(true);
+                }
+            }
+            anyhow::Ok(false)
+        };
+        opt_in(lab)?;
+        await_state(lab, VICTIM, GateState::Armed)?;
+        // Nothing but the gate stops the overlay.
+        let hook = format!("ingress device \"{VICTIM}\"");
+        let all_but_vxlan = format!("ether type ip th dport != {VXLAN_PORT}");
+        while_dropping(lab, ("netdev", &hook), &all_but_vxlan, || {
+            until("a packet passes the open gate", LIMIT, &mut passes)?;
+            await_status(lab, VICTIM, |gate| gate.state == GateState::Shut)?;
+            (0..10).try_for_each(|_| {
+                ensure!(!passes()?, "a packet has passed the shut gate");
+                Ok(())
+            })
+        })
+    })
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn node_with_a_broken_overlay_loses_its_pods() -> Result<()> {
+    let options = Options {
+        real: 4,
+        network: Network::Flannel,
+        detector: Some(evacuating(agents_and_stewards("enforce"))),
+        ..Options::new(&format!("overlay-{}", std::process::id()))
+    };
+    in_lab("node_with_a_broken_overlay_loses_its_pods", &options, |lab| {
+        crowd_nginx(lab, VICTIM, 2, LIMIT)?;
+        Sickness::Pods.settle();
+        let began = Moment::now();
+        let _firewall = Firewall::close(lab, VICTIM, &[(Direction::Ingress, Port::Udp(VXLAN_PORT))])?;
+        await_elsewhere(lab, "nginx-", NGINX_PODS, VICTIM)?;
+        let found = diagnoses(lab, began)?;
+        let is_right = |(cause, evidence): &(&str, String)| *cause == "pods" && evidence.starts_with(VICTIM);
+        ensure!(!found.is_empty() && found.iter().all(is_right), "{found:?}");
+        Ok(())
+    })
 }

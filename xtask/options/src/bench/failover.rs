@@ -41,6 +41,11 @@ pub struct FailoverOptions {
     /// Measures the series addons/* instead of the others: a node dies beside Jobs, Traefik and CoreDNS, this often [default: 10]
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", conflicts_with_all = ["production", "gaps", "groups", "sick"])]
     pub addons: Option<usize>,
+    /// Measures the series networks/* instead of the others: clients in pods call a node that dies, this often under each pod
+    /// network [default: 10]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", value_parser = clap::value_parser!(u16).range(1..),
+        conflicts_with_all = ["production", "gaps", "groups", "sick", "addons"])]
+    pub networks: Option<u16>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,

@@ -1,0 +1,79 @@
+//! Clients in pods call the pods of a node that dies, in a lab with any pod network. The bench repeats this, and the tests check it.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use detector_controller::incident::Step;
+
+use super::callers::{Callers, Calls, REQUEST_LIMIT, Task};
+use super::timeline::ms;
+use crate::lab::Lab;
+use crate::network::Network;
+use crate::options::{DetectorOptions, EnvVar, Options};
+use crate::pods::incidents;
+use crate::power::Cut;
+use crate::wait::until;
+
+/// The option `end-connections-after`. Its default of 10 s would only make each cut longer.
+pub const END_AFTER: Duration = Duration::from_secs(2);
+
+/// A lab of three nodes with this network, and stewards in mode `enforce`.
+#[must_use]
+pub fn options(network: Network, detector: &Path, profile: &str) -> Options {
+    let mut detector = DetectorOptions::new(detector, profile, "enforce");
+    let end_after = END_AFTER.as_secs().to_string();
+    detector
+        .steward_env
+        .push(EnvVar::new("DETECTOR_END_CONNECTIONS_AFTER", &end_after));
+    Options {
+        network,
+        detector: Some(detector),
+        ..Options::new(&format!("networks-{}", std::process::id()))
+    }
+}
+
+/// What followed a cut. Times are in ms from the cut.
+#[derive(Debug)]
+pub struct Death {
+    /// The cut.
+    pub cut: Cut,
+    /// The first verdict about the victim.
+    pub verdict: f64,
+    /// When a steward ordered the end of open connections, if one did.
+    pub end_ordered: Option<f64>,
+    /// Verdicts that called for the remediation of another node.
+    pub false_verdicts: usize,
+    /// One entry for each open connection.
+    pub calls: Vec<Calls>,
+}
+
+/// Opens busy and idle connections to the victim's pods of nginx, and cuts its power after `delay`. Returns when each connection
+/// has ended, or its client has given up. The victim stays off.
+///
+/// # Errors
+/// Fails if the victim has no such pod, if one does not answer before the cut, or if there is no verdict.
+pub fn cut_under_calls(lab: &Lab, victim: &str, delay: Duration) -> Result<Death> {
+    let callers = Callers::start(lab, victim, &[Task::Connect, Task::Idle])?;
+    std::thread::sleep(delay);
+    let cut = lab.cut(victim)?;
+    until("all clients know of the death", REQUEST_LIMIT * 2, || {
+        Ok(callers.have_ended())
+    })?;
+    let calls = callers.stop()?.0;
+    let records = incidents(lab, &lab.state()?, cut.started)?;
+    let (own, others): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.node == victim);
+    let first = |is: fn(&Step) -> bool| {
+        let found = own.iter().filter(|record| is(&record.step));
+        found.map(|record| ms(cut.started, record)).reduce(f64::min)
+    };
+    let is_verdict =
+        |step: &Step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation());
+    Ok(Death {
+        cut,
+        verdict: first(is_verdict).context("no verdict")?,
+        end_ordered: first(|step| matches!(step, Step::Connections { ended: 1.., .. })),
+        false_verdicts: others.iter().filter(|record| is_verdict(&record.step)).count(),
+        calls,
+    })
+}
