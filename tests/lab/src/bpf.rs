@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
 use aya::maps::MapInfo;
+use aya::util::KernelVersion;
 use zerocopy::{Immutable, IntoBytes};
 
 const MAP_CREATE: libc::c_long = 0;
@@ -252,6 +253,19 @@ pub(crate) fn load_port_filter(protocol: u8, port: u16) -> Result<OwnedFd> {
         EXIT,                                        // return r0
     ];
     load_program(Hook::Tc, "host_firewall", &code)
+}
+
+/// Checks that the kernel has tcx.
+///
+/// # Errors
+/// Fails if it is older than 6.6.
+pub fn require_tcx() -> Result<()> {
+    let version = KernelVersion::current()?;
+    ensure!(
+        version >= KernelVersion::new(6, 6, 0),
+        "tcx needs Linux 6.6, and this is {version}"
+    );
+    Ok(())
 }
 
 /// Attaches a program by tcx behind all others, to an interface in the calling thread's network, until the link is dropped.

@@ -9,6 +9,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 pub use xtask_options::Network;
 
+use crate::bpf::require_tcx;
 use crate::go_program;
 use crate::kubeconfig::write_json;
 use crate::lab::Launcher;
@@ -26,12 +27,12 @@ const VXLAN_MTU: u16 = 1_450;
 /// The file that xtask builds for a network: flannel, or the eBPF object of the double. Plain routes need none.
 ///
 /// # Errors
-/// Fails if it is not built.
+/// Fails if it is not built, or if the kernel is too old for it.
 pub fn program(network: Network) -> Result<Option<PathBuf>> {
     let name = match network {
         Network::Routes => return Ok(None),
         Network::Flannel => "flannel",
-        Network::Bypass | Network::BypassPerPacket => "lab-bypass.o",
+        Network::Bypass | Network::BypassPerPacket => require_tcx().map(|()| "lab-bypass.o")?,
     };
     go_program::find(name).map(Some).ok().with_context(|| {
         format!(

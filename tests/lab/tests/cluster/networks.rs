@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use detector_core::gate::GateState;
+use detector_lab::bpf::require_tcx;
 use detector_lab::failover::await_alive;
 use detector_lab::failover::callers::network_of_nginx_on;
 use detector_lab::failover::callers::{Route, Task};
+use detector_lab::failover::gap::single_pod;
 use detector_lab::failover::gate::{await_state, await_status, opt_in, while_dropping};
 use detector_lab::failover::networks::{cut_under_calls, options};
 use detector_lab::failover::round::heal;
@@ -19,6 +21,7 @@ use detector_lab::netns::{Bridge, Namespace, udp_socket};
 use detector_lab::network::{self, Network, VXLAN_PORT};
 use detector_lab::options::{EnvVar, Options};
 use detector_lab::skip::skipped;
+use detector_lab::topology::Host;
 use detector_lab::wait::until;
 use detector_lab::workload::{NGINX_PODS, crowd_nginx, deploy_nginx, spread_nginx};
 
@@ -40,6 +43,13 @@ fn arrives([from, open_from]: [&UdpSocket; 2], [to, open_to]: [&UdpSocket; 2]) -
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn firewall_closes_only_its_direction_and_port() -> Result<()> {
+    if let Err(error) = require_tcx() {
+        return skipped(
+            "networks::firewall_closes_only_its_direction_and_port",
+            "tcx",
+            &error.to_string(),
+        );
+    }
     let (hub, host) = (Namespace::create("hub")?, Namespace::create("host")?);
     Bridge::create(&hub, "10.0.0.1/24")?.connect(&host, "host", "10.0.0.2/24")?;
     let outside = [
@@ -62,9 +72,9 @@ fn firewall_closes_only_its_direction_and_port() -> Result<()> {
     Ok(())
 }
 
-/// Runs a test in a lab with nginx, if the program of its network is built.
+/// Runs a test in a lab with nginx, if the program of its network is built and the kernel has tcx.
 fn in_lab(test: &str, options: &Options, body: impl FnOnce(&Lab) -> Result<()>) -> Result<()> {
-    if let Err(error) = network::program(options.network) {
+    if let Err(error) = network::program(options.network).and_then(|_| require_tcx()) {
         return skipped(&format!("networks::{test}"), "a pod network", &error.to_string());
     }
     let lab = up(options)?;
@@ -170,6 +180,8 @@ fn gate_stops_pods_in_the_overlay_of_flannel() -> Result<()> {
             }
             anyhow::Ok(false)
         };
+        // A node gets a gate only for a pod that would wait for a proof.
+        lab.apply(&single_pod("default", "db", &Host(2).zone()))?;
         opt_in(lab)?;
         await_state(lab, VICTIM, GateState::Armed)?;
         // Nothing but the gate stops the overlay.
