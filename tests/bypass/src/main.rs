@@ -14,6 +14,10 @@
     clippy::cast_possible_truncation,
     reason = "sizes, ports and results of helpers fit"
 )]
+#![expect(
+    clippy::needless_pass_by_value,
+    reason = "aya gives a program its context by value"
+)]
 
 // As in `detector-ebpf`, clippy checks these modules on the host, but they are never linked there.
 #[cfg(any(target_arch = "bpf", clippy, doc))]

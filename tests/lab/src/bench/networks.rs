@@ -71,7 +71,7 @@ fn measure(
     for round in 0.. {
         let (began, victim) = (Instant::now(), format!("node-{}", round % 3 + 1));
         await_alive(lab, LIMIT)?;
-        // No period here is longer than the 200 ms that this leaves.
+        // This spreads the cuts over 200 ms, which is longer than the periods of probes and clients.
         let death = cut_under_calls(lab, &victim, phase(round) / 25)?;
         *false_verdicts += death.false_verdicts;
         if cuts.note(death.cut.started, death.cut.ended, &mut Progress::terminal())? {
@@ -81,8 +81,11 @@ fn measure(
             break;
         }
         heal(lab, &victim, LIMIT)?;
-        // Stewards remember deaths, and the recovery time of a node doubles with each one.
-        lab.restart_stewards()?;
+        // Stewards remember deaths, and the recovery time of a node doubles with each one. So none dies twice under the
+        // same stewards.
+        if round % 3 == 2 {
+            lab.restart_stewards()?;
+        }
         spread_nginx(lab, LIMIT)?;
         eprintln!(
             "{}: cut {} took {:.0?} with its repair",
