@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes};
 pub type ProcessName = [u8; 16];
 
 /// Maximum number of process names whose exit is reported.
-pub const MAX_WATCHED: u32 = 16;
+pub const MAX_WATCHED: u32 = 17;
 
 /// The kind of event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

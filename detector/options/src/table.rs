@@ -267,7 +267,7 @@ pub const TABLE: &[OptionSpec] = &[
         Role::Agent,
         Kind::ProcessNames,
         "containerd,crio",
-        "Container runtimes, of which at least one must run: up to 7 names of processes, of systemd units such as \
+        "Container runtimes, of which at least one must run: up to 8 names of processes, of systemd units such as \
          containerd.service, or of cgroups such as /podruntime/runtime. With cri-dockerd, set dockerd. \
          A runtime that never ran on this host is not missed.",
     ),
@@ -275,7 +275,7 @@ pub const TABLE: &[OptionSpec] = &[
         "network-agents",
         Role::Agent,
         Kind::ProcessNames,
-        "calico-node,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube",
+        "calico-node,calico,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube",
         "Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes.",
     ),
     option(

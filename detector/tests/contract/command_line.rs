@@ -230,6 +230,7 @@ fn agent_keeps_its_defaults() {
     assert_eq!(config.health.container_runtimes, ["containerd", "crio"]);
     let network_agents = [
         "calico-node",
+        "calico",
         "cilium-agent",
         "flanneld",
         "aws-k8s-agent",

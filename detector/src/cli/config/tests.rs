@@ -57,7 +57,7 @@ fn agent_reports_invalid_values_with_allowed_ones() {
             "such as /podruntime/runtime",
         ),
         ("container-runtimes", "/", "such as /podruntime/runtime"),
-        ("network-agents", "a,b,c,d,e,f,g,h", "allowed: up to 7"),
+        ("network-agents", "a,b,c,d,e,f,g,h,i", "allowed: up to 8"),
         (
             "problem-rules",
             "Everything.lasts=1",
