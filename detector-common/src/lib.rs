@@ -22,6 +22,7 @@ pub mod count;
 pub mod echo_route;
 pub mod gate;
 pub mod packet;
+pub mod reject;
 pub mod signal;
 pub mod siphash;
 pub mod state;

@@ -9,7 +9,8 @@
 //! - The real-time thread owns [`Datapath`]. Its methods make system calls on maps and never wait.
 //! - [`Hooks`] attaches the program to interfaces and repairs it. It runs on its own thread.
 //! - The [gate](detector_core::gate) is a second program, at egress. [`Hooks`] attaches it on request.
-//! - Program, links and maps are pinned and outlive the agent. The next agent takes them over, or detaches
+//! - [`RejectPrograms`] answer for dead pods. They belong to [`crate::refusals`], and end with the agent.
+//! - All other programs, links and maps are pinned and outlive the agent. The next agent takes them over, or detaches
 //!   what it cannot use. Only `detector cleanup` removes them.
 //! - The agent's socket answers what the kernel leaves, with the same order of checks. Examples are a lost
 //!   hook, and a member that the maps do not hold. So a lost hook never makes a living host look dead.
@@ -64,6 +65,7 @@ mod kernel_support;
 mod maps;
 mod pins;
 mod programs;
+mod reject;
 mod socket;
 mod tc;
 mod xdp;
@@ -96,6 +98,8 @@ pub use self::kernel_support::{
 pub use self::maps::pinned_keys;
 pub use self::programs::has_kernel_programs;
 pub(crate) use self::programs::load;
+pub use self::reject::RejectPrograms;
+pub(crate) use self::reject::foreign_programs;
 pub use self::socket::DatagramResult;
 
 use self::cleanup::StaleHooks;
@@ -150,6 +154,9 @@ pub enum Error {
     /// Without its hooks, the guards of the gate could vote for a host that still writes.
     #[error("the gate is on; start the agent again, or run `detector gate open`")]
     GateIsOn,
+    /// The programs that reject connections attach only by tcx.
+    #[error("the eBPF programs need tcx, which came with Linux 6.6")]
+    NoTcx,
     /// The program does not know the link-layer header of this interface.
     #[error("{name} is no Ethernet, WireGuard or tun interface (hardware type {hardware})")]
     UnsupportedInterface {

@@ -26,8 +26,8 @@ pub const fn has_kernel_programs() -> bool {
 
 /// The programs for TC: the echo for kernels without tcx, the echo that also obeys guards, and the gate.
 pub(super) const ECHO: &str = "echo";
-const ECHO_GATED: &str = "echo_gated";
-const GATE: &str = "gate";
+pub(super) const ECHO_GATED: &str = "echo_gated";
+pub(super) const GATE: &str = "gate";
 const PORT: &str = "PORT";
 const HAS_IPSEC: &str = "HAS_IPSEC";
 const HAS_ETHERNET: &str = "HAS_ETHERNET";
@@ -209,7 +209,10 @@ fn load_echo_object(pins: &Pins, port: u16, has_ethernet: bool) -> Result<Ebpf, 
     load_pinned(OBJECT, Some(pins), &globals)
 }
 
-fn tc_program<'a>(object: &'a mut Ebpf, name: &'static str) -> Result<&'a mut SchedClassifier, Error> {
+pub(super) fn tc_program<'a>(
+    object: &'a mut Ebpf,
+    name: &'static str,
+) -> Result<&'a mut SchedClassifier, Error> {
     match object.program_mut(name) {
         Some(Program::SchedClassifier(program)) => Ok(program),
         _ => Err(Error::Missing(name)),

@@ -217,7 +217,7 @@ pub(super) struct IngressProgram {
     /// The kernel's ID of the program. `None`: this filter is no BPF program.
     pub(super) id: Option<u32>,
     /// The program's name.
-    name: String,
+    pub(super) name: String,
 }
 
 impl fmt::Display for IngressProgram {

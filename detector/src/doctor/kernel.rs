@@ -248,7 +248,8 @@ fn packet_filter(facts: &Facts) -> Finding {
         Ok(Some(plugin)) => Finding::fine(
             "packet filter",
             format!(
-                "connections to dead pods are only partly rejected: {plugin} can forward the packets of pods past nftables"
+                "{plugin} can forward the packets of pods past nftables; `refusals` in `detector status` says whether \
+                 eBPF programs reject their connections to dead pods"
             ),
         ),
         Err(why) => Finding::degraded(

@@ -367,7 +367,7 @@ fn plugin_that_bypasses_nftables_is_named() {
     let mut facts = healthy();
     facts.packet_filter = Ok(Some("Open vSwitch".to_owned()));
     let text = render(&diagnose(&config(), &facts));
-    assert!(text.contains("only partly rejected: Open vSwitch"), "{text}");
+    assert!(text.contains("Open vSwitch can forward the packets"), "{text}");
 }
 
 /// These names are as in real clusters.

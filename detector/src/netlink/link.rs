@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::namespace::NamespaceId;
 use super::{Netlink, attribute, invalid_answer, push_attribute, text_of, u32_of, write_at};
 
 const RTM_NEWLINK: u16 = 16;
@@ -15,6 +16,7 @@ const IFLA_LINKINFO: u16 = 18;
 const IFLA_INFO_KIND: u16 = 1;
 const IFLA_STATS64: u16 = 23;
 const IFLA_EXT_MASK: u16 = 29;
+const IFLA_LINK_NETNSID: u16 = 37;
 const IFLA_XDP: u16 = 43;
 const IFLA_XDP_ATTACHED: u16 = 2;
 const IFLA_XDP_PROG_ID: u16 = 4;
@@ -48,6 +50,8 @@ const ETHERNET: [u16; 2] = [1, LOOPBACK];
 const LOOPBACK: u16 = 772;
 /// `ARPHRD_NONE`: packets of these interfaces begin with their IP header.
 const IP_TUNNEL: u16 = 0xfffe;
+/// `ARPHRD_TUNNEL`.
+const IP_IN_IP: u16 = 768;
 /// `ARPHRD_INFINIBAND`.
 const INFINIBAND: u16 = 32;
 /// Kinds of interfaces that wrap Ethernet frames in other packets, or hand them to a process that may do so.
@@ -86,6 +90,8 @@ pub(crate) struct Link {
     pub(crate) is_bridge: bool,
     /// Whether its packets leave the host inside of other packets.
     pub(crate) is_tunnel: bool,
+    /// If it is a veth or netkit device whose peer is in another network namespace: that namespace.
+    pub(crate) peer_namespace: Option<NamespaceId>,
     /// Length of its transmit queue, in packets.
     pub(crate) queue_length: u32,
     /// The attached XDP program.
@@ -103,6 +109,11 @@ impl Link {
     /// Whether it carries IP packets without any link-layer header, as WireGuard and tun devices do.
     pub(crate) fn is_ip_tunnel(&self) -> bool {
         self.hardware == IP_TUNNEL
+    }
+
+    /// Whether it is an IP-in-IP tunnel.
+    pub(crate) fn is_ip_in_ip(&self) -> bool {
+        self.hardware == IP_IN_IP
     }
 
     /// Whether the eBPF program understands its frames.
@@ -221,6 +232,9 @@ fn link(message: &[u8]) -> Option<Link> {
         is_bridge: kind == Some("bridge"),
         is_tunnel: kind
             .is_some_and(|kind| ETHERNET_TUNNELS.contains(&kind) || ![1, INFINIBAND].contains(&hardware)),
+        peer_namespace: attribute(attributes, IFLA_LINK_NETNSID)
+            .filter(|_| matches!(kind, Some("veth" | "netkit")))
+            .and_then(NamespaceId::read),
         queue_length: attribute(attributes, IFLA_TXQLEN).and_then(u32_of).unwrap_or(0),
         xdp: attribute(attributes, IFLA_XDP).and_then(attached_xdp),
         received: received.map_or(0, u64::from_ne_bytes),

@@ -8,6 +8,7 @@ mod address;
 pub(crate) mod conntrack;
 pub(crate) mod link;
 pub mod monitor;
+pub(crate) mod namespace;
 pub(crate) mod nftables;
 pub mod plugin;
 mod qdisc;
@@ -218,6 +219,16 @@ pub(crate) fn subscribe(groups: u32) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
+/// Reads the events that wait in a socket of [`subscribe`]. Returns whether there were any, or the kernel has dropped some.
+pub(crate) fn discard_events(socket: &OwnedFd) -> bool {
+    let mut message = [0_u8; 4_096];
+    let reads = (0..BACKLOG).map(|_| recv(socket, message.as_mut_slice(), RecvFlags::DONTWAIT));
+    reads
+        .take_while(|read| !matches!(read, Err(Errno::AGAIN)))
+        .count()
+        > 0
+}
+
 /// A subscription to events of rtnetlink.
 pub(crate) struct NetlinkEvents(AsyncFd<OwnedFd>);
 
@@ -241,13 +252,7 @@ impl NetlinkEvents {
     /// The runtime is shutting down.
     pub(crate) async fn next(&mut self) -> io::Result<()> {
         let mut ready = self.0.readable().await?;
-        let mut message = [0_u8; 4_096];
-        for _ in 0..BACKLOG {
-            let read = recv(ready.get_inner(), message.as_mut_slice(), RecvFlags::DONTWAIT);
-            if matches!(read, Err(Errno::AGAIN)) {
-                break;
-            }
-        }
+        discard_events(ready.get_inner());
         ready.clear_ready();
         Ok(())
     }

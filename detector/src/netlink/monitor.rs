@@ -10,10 +10,10 @@ use super::{LINKS, Netlink, NetlinkEvents, ROUTES};
 use crate::host::interfaces::{HostInterface, InterfaceSnapshot};
 
 /// Number of members whose routes are read. Members share a few interfaces.
-const SAMPLE: usize = 16;
+pub(crate) const SAMPLE: usize = 16;
 
 /// Two addresses in the public internet. The route to them is the default route. Nothing is sent to them.
-const FAR: [IpAddr; 2] = [
+pub(crate) const FAR: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(198, 41, 0, 4)),
     IpAddr::V6(Ipv6Addr::new(0x2001, 0x503, 0xba3e, 0, 0, 0, 2, 0x30)),
 ];

@@ -1,14 +1,13 @@
-//! Recognises network plugins by the interfaces that they create.
+//! Recognises network plugins by the interfaces that they create, and by the names of their eBPF programs.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Netlink;
 use super::link::Link;
 
 /// A network plugin that changes what the agent can do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkPlugin {
     /// Cilium, in any mode.
@@ -17,6 +16,8 @@ pub enum NetworkPlugin {
     Calico,
     /// Open vSwitch, which OVN-Kubernetes, Antrea and Kube-OVN use.
     OpenVswitch,
+    /// Any other software with eBPF programs on the interfaces of pods or on tunnels. It may only watch them.
+    Ebpf,
 }
 
 /// Interfaces of plugins that can forward the packets of pods past nftables. Calico does so only in its eBPF mode.
@@ -27,6 +28,23 @@ const BYPASSES: [(&str, NetworkPlugin); 3] = [
 ];
 
 impl NetworkPlugin {
+    /// The plugin among these interfaces that can forward the packets of pods past nftables.
+    pub(crate) fn bypassing(links: &[Link]) -> Option<Self> {
+        let mut plugins = BYPASSES.into_iter();
+        plugins.find_map(|(name, plugin)| links.iter().any(|link| link.name == name).then_some(plugin))
+    }
+
+    /// The owner of a TC program with this name.
+    pub(crate) fn of_program(name: &str) -> Self {
+        if name.starts_with("cil_") {
+            Self::Cilium
+        } else if name.starts_with("cali") {
+            Self::Calico
+        } else {
+            Self::Ebpf
+        }
+    }
+
     /// The plugin among these interfaces that may attach XDP programs of its own.
     pub(crate) fn using_xdp(links: &[Link]) -> Option<Self> {
         links.iter().find_map(|link| match link.name.as_str() {
@@ -44,14 +62,7 @@ impl fmt::Display for NetworkPlugin {
             Self::Cilium => "Cilium",
             Self::Calico => "Calico",
             Self::OpenVswitch => "Open vSwitch",
+            Self::Ebpf => "an eBPF program",
         })
-    }
-}
-
-impl Netlink {
-    /// The plugin of this host that can forward the packets of pods past nftables.
-    pub(crate) fn bypassing_plugin(&self) -> Option<NetworkPlugin> {
-        let mut plugins = BYPASSES.into_iter();
-        plugins.find_map(|(interface, plugin)| self.index(interface).is_ok().then_some(plugin))
     }
 }

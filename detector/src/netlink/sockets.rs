@@ -2,15 +2,24 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use rustix::net::netlink::SOCK_DIAG;
 
 use super::nftables::address_of;
-use super::{NLM_F_ACK, Netlink};
+use super::{NLM_F_ACK, Netlink, attribute, u32_of};
 
-/// `SOCK_DIAG_BY_FAMILY` and `SOCK_DESTROY`.
-const LIST: u16 = 20;
+/// `TCPDIAG_GETSOCK`. Each list walks through the TCP sockets of all namespaces, and only this older request gives both
+/// families in one walk.
+const LIST: u16 = 18;
+/// `SOCK_DESTROY`.
 const DESTROY: u16 = 21;
+
+/// Length of `inet_diag_msg`.
+const SOCKET_HEADER: usize = 72;
+/// The attribute with a `tcp_info`, and the offsets of `tcpi_last_data_recv` and `tcpi_last_ack_recv` in it.
+const INET_DIAG_INFO: u16 = 2;
+const LAST_RECEIVED: [usize; 2] = [52, 56];
 
 /// `AF_INET`, `AF_INET6` and `IPPROTO_TCP`.
 pub(super) const IPV4: u8 = 2;
@@ -24,12 +33,23 @@ const OPEN: u32 = (1 << 1) | (1 << 2);
 /// later socket with the same addresses is safe.
 type SocketId = [u8; 48];
 
+/// What a list tells about each socket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Detail {
+    /// Its addresses.
+    Addresses,
+    /// Also [`Socket::silent_for`].
+    Silence,
+}
+
 /// A TCP socket that has a peer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Socket {
     /// Its own address, and that of its peer. IPv4-mapped addresses are given as IPv4.
     pub(crate) local: SocketAddr,
     pub(crate) peer: SocketAddr,
+    /// Time since its peer last sent data or an acknowledgement.
+    pub(crate) silent_for: Option<Duration>,
     family: u8,
     id: SocketId,
 }
@@ -41,13 +61,27 @@ impl Netlink {
     }
 
     /// Lists the wanted sockets that are connected or connecting.
-    pub(crate) fn sockets(&mut self, is_wanted: impl Fn(&Socket) -> bool) -> io::Result<Vec<Socket>> {
-        let mut sockets = Vec::new();
-        for family in [IPV4, IPV6] {
-            let read = |message: &[u8]| socket(message).filter(&is_wanted);
-            sockets.extend(self.request_list((LIST, LIST), &request(family, &[0; _]), read)?);
-        }
-        Ok(sockets)
+    pub(crate) fn sockets(
+        &mut self,
+        detail: Detail,
+        is_wanted: impl Fn(&Socket) -> bool,
+    ) -> io::Result<Vec<Socket>> {
+        let extensions = match detail {
+            Detail::Addresses => 0,
+            Detail::Silence => 1 << (INET_DIAG_INFO - 1),
+        };
+        // An `inet_diag_req`.
+        let any: SocketId = [0; _];
+        let request = [
+            [0, 0, 0, extensions].as_slice(),
+            &any,
+            &OPEN.to_ne_bytes(),
+            &[0; 4],
+        ]
+        .concat();
+        self.request_list((LIST, LIST), &request, |message| {
+            socket(message).filter(&is_wanted)
+        })
     }
 
     /// Closes a socket. Its owner wakes up and gets `ECONNABORTED`.
@@ -85,7 +119,14 @@ fn socket(message: &[u8]) -> Option<Socket> {
     Some(Socket {
         local: end(0, 4)?,
         peer: end(2, 20)?,
+        silent_for: silence(message),
         family,
         id,
     })
+}
+
+fn silence(message: &[u8]) -> Option<Duration> {
+    let info = attribute(message.get(SOCKET_HEADER..)?, INET_DIAG_INFO)?;
+    let [data, acknowledgement] = LAST_RECEIVED.map(|at| info.get(at..at + 4).and_then(u32_of));
+    Some(Duration::from_millis(data?.min(acknowledgement?).into()))
 }

@@ -1,4 +1,4 @@
-//! IO: makes the client of a TCP connection send a packet, so that nftables can answer it with a reset.
+//! IO: makes the client of a TCP connection send a packet, so that nftables or eBPF can answer it with a reset.
 //!
 //! A client accepts a reset only with the exact sequence number, which the agent does not know. But it answers any SYN on an
 //! open connection with a *challenge ACK* (RFC 5961, 4.2), and that carries the number. The SYN has the flag ACK too: conntrack
@@ -6,12 +6,16 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::netlink::route::octets;
 use crate::netlink::sockets::TCP;
+
+/// Time after which a client answers another challenge. A Linux socket answers only one in 500 ms (`tcp_invalid_ratelimit`).
+pub(super) const CHALLENGE_AGAIN: Duration = Duration::from_millis(600);
 
 const HOP_LIMIT: u8 = 64;
 /// Lengths of the headers, without options.

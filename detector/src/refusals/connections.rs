@@ -22,26 +22,23 @@ use detector_core::message::refusal_list::RefusalScope;
 use detector_core::refusals::RefusedAddresses;
 use detector_core::time::Instant;
 
-use super::RefusalTable;
-use super::challenge::Challenger;
+use super::challenge::{CHALLENGE_AGAIN, Challenger};
+use super::rejections::Rejections;
 use crate::clock;
 use crate::netlink::Netlink;
 use crate::netlink::conntrack::{Connection, Selection};
-use crate::netlink::sockets::Socket;
+use crate::netlink::sockets::{Detail, Socket};
 
 /// Wait after a failure.
 const RETRY: Duration = Duration::from_secs(10);
-
-/// Each challenge is repeated once after this time. The first may get lost, and a Linux socket answers only one in 500 ms
-/// (`tcp_invalid_ratelimit`).
-const CHALLENGE_AGAIN: Duration = Duration::from_millis(600);
 
 /// The connections to dead pods that must end.
 #[derive(Debug, Default)]
 pub(super) struct DeadConnections {
     /// When to end those to each address. In the scope `New`, the server has not answered yet.
     pending: BTreeMap<IpAddr, (Instant, RefusalScope)>,
-    /// When to challenge a client again, oldest first, with the local and the peer address of its socket.
+    /// When to challenge a client again, as the first challenge may get lost. The oldest is first, with the local and the
+    /// peer address of its socket.
     challenges: VecDeque<(Instant, SocketAddr, SocketAddr)>,
     challenger: Challenger,
     /// The socket to conntrack. It stays open, because closing it waits until nftables has freed its old elements.
@@ -66,7 +63,7 @@ impl DeadConnections {
     }
 
     /// Ends the connections that are due.
-    pub(super) fn handle_timeout(&mut self, table: &mut RefusalTable, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, rejections: &mut Rejections, now: Instant) {
         while let Some((_, client, peer)) = self.challenges.pop_front_if(|(at, ..)| *at <= now) {
             // The first try has reported any error.
             let _ = self.challenger.send(client, peer);
@@ -76,7 +73,7 @@ impl DeadConnections {
         if due.is_empty() {
             return;
         }
-        if let Err(error) = self.end(table, &due) {
+        if let Err(error) = self.end(rejections, &due) {
             tracing::warn!(
                 %error,
                 "cannot end all connections to dead pods, so some end only with their next packet; trying again (it needs \
@@ -87,9 +84,9 @@ impl DeadConnections {
     }
 
     /// Ends all that it can. Returns the first error.
-    fn end(&mut self, table: &mut RefusalTable, due: &RefusedAddresses) -> io::Result<()> {
+    fn end(&mut self, rejections: &mut Rejections, due: &RefusedAddresses) -> io::Result<()> {
         // Pods at the other addresses have sent a packet, so they live.
-        let refused = table.remaining(due.keys().copied())?.unwrap_or_default();
+        let refused = rejections.remaining(due.keys().copied())?.unwrap_or_default();
         let (ended, new): (BTreeSet<_>, BTreeSet<_>) = refused
             .into_iter()
             .partition(|address| due.get(address) == Some(&RefusalScope::All));
@@ -135,7 +132,7 @@ impl DeadConnections {
     /// Closes these TCP sockets of this network namespace. A kernel that cannot do this never can, so it is not repeated.
     fn close_sockets(&mut self, is_wanted: impl Fn(&Socket) -> bool) {
         let closed = Netlink::open_sock_diag().and_then(|mut netlink| {
-            let sockets = netlink.sockets(is_wanted)?;
+            let sockets = netlink.sockets(Detail::Addresses, is_wanted)?;
             let closed = sockets.iter().map(|socket| netlink.close_socket(socket));
             closed.fold(Ok(()), Result::and)
         });

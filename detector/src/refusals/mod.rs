@@ -1,11 +1,19 @@
 //! IO: refuses connections to dead pods on this host. [`table`] explains the answers that clients get.
+//!
+//! Where a network plugin bypasses nftables, eBPF programs give the same answers ([`rejections`]), and the agent ends the open
+//! connections inside of the pods ([`pod_sockets`]).
 
 mod challenge;
 mod connections;
+mod namespaces;
+mod network;
+mod pod_sockets;
+mod rejections;
 mod table;
 
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
@@ -18,8 +26,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use self::connections::DeadConnections;
-use crate::netlink::Netlink;
+use self::network::PodNetwork;
+use self::pod_sockets::PodSockets;
+use self::rejections::Rejections;
+use crate::netlink::monitor::SAMPLE;
 use crate::netlink::plugin::NetworkPlugin;
+use crate::netlink::{LINKS, discard_events, subscribe};
 use crate::{clock, thread};
 
 pub use table::{RefusalTable, check_support, cleanup};
@@ -32,6 +44,12 @@ const RETRY: Duration = Duration::from_secs(1);
 
 /// Interval at which the agent looks for a network plugin, which may start after it.
 const PLUGIN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Interval at which the eBPF programs follow interfaces that come and go.
+const LINK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Interval at which nftables learns of the pods that only the eBPF programs have heard.
+const HEARD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Whether this host refuses connections to dead pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +68,9 @@ pub enum RefusalChoice {
 pub enum Coverage {
     /// Its own processes, its pods, and all others whose packets it forwards.
     Fully,
-    /// Its own processes, but pods only as far as the network plugin lets nftables see their packets.
+    /// Its own processes by nftables. Its pods can bypass that, so eBPF programs at all its tunnels and uplinks answer them.
+    Ebpf,
+    /// Its own processes, but not all connections of pods that bypass nftables.
     Partly,
     /// None.
     Off,
@@ -65,8 +85,12 @@ pub struct RefusalStatus {
     pub reason: String,
     /// Which clients it refuses.
     pub coverage: Coverage,
-    /// The network plugin because of which it refuses them only partly.
+    /// The network plugin that can forward the packets of pods past nftables.
     pub bypassed_by: Option<NetworkPlugin>,
+    /// The interfaces at which eBPF programs answer for dead pods.
+    pub ebpf_interfaces: Vec<String>,
+    /// Why the coverage is only partial.
+    pub gap: Option<String>,
     /// Number of addresses that get no new connections now.
     pub refused: usize,
     /// Number of those at which existing connections end, too.
@@ -80,6 +104,8 @@ impl RefusalStatus {
             reason,
             coverage: Coverage::Off,
             bypassed_by: None,
+            ebpf_interfaces: Vec::new(),
+            gap: None,
             refused: 0,
             ended: 0,
         }
@@ -89,7 +115,7 @@ impl RefusalStatus {
 /// The network plugin that can forward the packets of pods past nftables. None: nftables sees all of them.
 #[must_use]
 pub fn bypass() -> Option<NetworkPlugin> {
-    Netlink::open().ok()?.bypassing_plugin()
+    PodNetwork::read(&[]).ok()?.bypassed_by
 }
 
 enum ToThread {
@@ -124,11 +150,14 @@ impl RefusalThread {
         thread::start("refusals", false, move |_| match open(choice) {
             Ok(table) => {
                 let refusal_loop = RefusalLoop {
-                    table,
+                    rejections: Rejections::new(table),
                     refusals: Refusals::default(),
                     node_addresses: nodes,
                     may_refuse: true,
                     connections: DeadConnections::default(),
+                    pod_sockets: PodSockets::default(),
+                    network_due: clock::now(),
+                    link_events: subscribe(LINKS).ok(),
                     status: sender,
                 };
                 refusal_loop.run(&inbox);
@@ -185,23 +214,31 @@ fn open(choice: RefusalChoice) -> Result<RefusalTable, String> {
 }
 
 struct RefusalLoop {
-    table: RefusalTable,
+    rejections: Rejections,
     refusals: Refusals,
     node_addresses: watch::Receiver<Vec<IpAddr>>,
     /// Whether the table may hold addresses, also those of an earlier agent.
     may_refuse: bool,
     connections: DeadConnections,
+    pod_sockets: PodSockets,
+    /// When to read the pod network again.
+    network_due: Instant,
+    /// Events of interfaces. Without them, new interfaces are found later.
+    link_events: Option<OwnedFd>,
     status: watch::Sender<RefusalStatus>,
 }
 
 impl RefusalLoop {
     fn run(mut self, inbox: &Receiver<ToThread>) {
-        self.update_status(0, 0);
+        self.follow_network();
         // The addresses that an earlier agent has refused have expired by then.
         let mut due = clock::now() + REFUSED_FOR;
         loop {
-            let next = due.min(self.connections.poll_timeout());
-            let wait = next.since(clock::now()).min(PLUGIN_INTERVAL);
+            let next = due
+                .min(self.network_due)
+                .min(self.connections.poll_timeout())
+                .min(self.pod_sockets.poll_timeout());
+            let wait = next.since(clock::now()).min(self.poll_interval());
             let mut has_changed = match inbox.recv_timeout(wait) {
                 Ok(message) => self.handle(message),
                 Err(RecvTimeoutError::Timeout) => clock::now() >= due,
@@ -210,6 +247,7 @@ impl RefusalLoop {
             while let Ok(message) = inbox.try_recv() {
                 has_changed |= self.handle(message);
             }
+            has_changed |= self.note_heard();
             if has_changed {
                 due = match self.apply() {
                     Ok(()) => self.refusals.poll_timeout(),
@@ -218,12 +256,61 @@ impl RefusalLoop {
                         clock::now() + RETRY
                     }
                 };
-            } else {
-                let RefusalStatus { refused, ended, .. } = *self.status.borrow();
-                self.update_status(refused, ended);
             }
-            self.connections.handle_timeout(&mut self.table, clock::now());
+            self.connections
+                .handle_timeout(&mut self.rejections, clock::now());
+            self.follow_network();
+            self.pod_sockets
+                .handle_timeout(&mut self.rejections, clock::now());
         }
+    }
+
+    /// The longest wait until the loop looks at what sends it no message.
+    fn poll_interval(&self) -> Duration {
+        if self.rejections.has_programs() && self.may_refuse {
+            HEARD_INTERVAL
+        } else if self.rejections.bypassing_pods().is_some() {
+            LINK_INTERVAL
+        } else {
+            PLUGIN_INTERVAL
+        }
+    }
+
+    /// Notes the addresses from which the eBPF programs have seen a packet. Returns whether nftables must learn of any.
+    fn note_heard(&mut self) -> bool {
+        let heard = self.rejections.heard_by_programs();
+        if heard.is_empty() {
+            return false;
+        }
+        let remaining = self.refusals.applied().filter(|address| !heard.contains(address));
+        let remaining = remaining.collect();
+        self.refusals.handle_remaining(&remaining, clock::now());
+        true
+    }
+
+    /// Reads the pod network if that is due, or if the programs may have to follow an interface.
+    fn follow_network(&mut self) {
+        let now = clock::now();
+        let has_events = self.link_events.as_ref().is_some_and(discard_events);
+        if now < self.network_due && !(has_events && self.rejections.bypassing_pods().is_some()) {
+            return;
+        }
+        let nodes: Vec<_> = self
+            .node_addresses
+            .borrow()
+            .iter()
+            .take(SAMPLE)
+            .copied()
+            .collect();
+        self.network_due = match self.rejections.follow_network(&nodes) {
+            Ok(()) => now + PLUGIN_INTERVAL,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the interfaces to find the network plugin; trying again");
+                now + RETRY
+            }
+        };
+        let RefusalStatus { refused, ended, .. } = *self.status.borrow();
+        self.update_status(refused, ended);
     }
 
     /// Handles a message. Returns whether the table may have to change.
@@ -249,38 +336,37 @@ impl RefusalLoop {
             return Ok(());
         }
         if self.may_refuse
-            && let Some(remaining) = self.table.remaining(self.refusals.applied())?
+            && let Some(remaining) = self.rejections.remaining(self.refusals.applied())?
         {
             self.refusals.handle_remaining(&remaining, now);
         }
         let wanted = self.refusals.wanted(now);
         if self.may_refuse || !wanted.is_empty() {
-            self.table.replace(&wanted)?;
+            self.rejections.replace(&wanted, now)?;
         }
         self.may_refuse = !wanted.is_empty();
         let ended = wanted.values().filter(|scope| **scope == RefusalScope::All);
         self.update_status(wanted.len(), ended.count());
-        let new = self.refusals.note_applied(wanted, now);
+        let new = self.refusals.note_applied(wanted.clone(), now);
+        if !new.is_empty() {
+            // A plugin, a tunnel or a pod may have come since the last look.
+            self.network_due = now;
+        }
+        self.pod_sockets.note(&wanted, &new, now);
         self.connections.add(new, now);
         Ok(())
     }
 
     fn update_status(&self, refused: usize, ended: usize) {
-        let bypassed_by = bypass();
-        let status = RefusalStatus {
-            works: true,
-            reason: String::new(),
-            coverage: bypassed_by.map_or(Coverage::Fully, |_| Coverage::Partly),
-            bypassed_by,
-            refused,
-            ended,
-        };
+        let status = self.rejections.status(refused, ended);
         if self.status.send_replace(status.clone()) != status {
             tracing::info!(
                 refused,
                 ended,
                 coverage = ?status.coverage,
-                bypassed_by = bypassed_by.map(tracing::field::display),
+                bypassed_by = status.bypassed_by.map(tracing::field::display),
+                ebpf_interfaces = ?status.ebpf_interfaces,
+                gap = status.gap,
                 "addresses of dead pods at which connections are refused, and end"
             );
         }

@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use detector_common::reject::SIGNATURE;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
 use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
 use detector_core::time::nanos;
@@ -47,6 +48,8 @@ struct Family {
     /// Offsets of both addresses in the header.
     source: u32,
     destination: u32,
+    /// Offset of the [`SIGNATURE`] in an answer of the eBPF programs.
+    signature: u32,
     /// Set of all refused addresses.
     refused: &'static str,
     /// Set of those whose existing connections end.
@@ -65,6 +68,7 @@ static FAMILIES: [Family; 2] = [
         length: 4,
         source: 12,
         destination: 16,
+        signature: 4,
         refused: "refused4",
         ended: "ended4",
     },
@@ -73,6 +77,7 @@ static FAMILIES: [Family; 2] = [
         length: 16,
         source: 8,
         destination: 24,
+        signature: 2,
         refused: "refused6",
         ended: "ended6",
     },
@@ -184,6 +189,9 @@ fn write_rules(transaction: &mut Transaction<'_>) {
             Expression::NotEqual(&LOOPBACK.to_ne_bytes()),
             Expression::Meta(Meta::Family),
             Expression::Equal(family.number),
+            // So do the eBPF programs.
+            Expression::Payload(Header::Network, family.signature, 2),
+            Expression::NotEqual(&SIGNATURE),
             Expression::Payload(Header::Network, family.source, family.length),
             Expression::RemoveFrom(family.refused),
             Expression::RemoveFrom(family.ended),

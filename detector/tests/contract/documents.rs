@@ -253,7 +253,8 @@ fn assert_agent_fields(status: &Value) {
     let refusals = [
         ("boolean", "works"),
         ("string", "reason coverage"),
-        ("string or null", "bypassed_by"),
+        ("string or null", "bypassed_by gap"),
+        ("list", "ebpf_interfaces"),
         ("integer", "refused ended"),
     ];
     assert_fields(status, "/refusals", &refusals);

@@ -16,7 +16,12 @@ use anyhow::{Context, Result, bail};
 use self::compiler::Compiler;
 
 /// Object files that the detector loads separately.
-pub const OBJECTS: [&str; 3] = ["detector-ebpf", "detector-checks", "detector-signals"];
+pub const OBJECTS: [&str; 4] = [
+    "detector-ebpf",
+    "detector-checks",
+    "detector-signals",
+    "detector-reject",
+];
 
 const TARGET: &str = "bpfel-unknown-none";
 

@@ -7,6 +7,7 @@
 
 mod agent;
 mod answers;
+mod bypass;
 mod carrier;
 mod checks;
 mod congestion;

@@ -15,12 +15,13 @@ use detector_lab::wait::until;
 use rustix::net::netlink::NETFILTER;
 
 use crate::interfaces::ip;
+use crate::net::no_tcx;
 use crate::netlink::{Netlink, attributes};
 
 /// A refusal arrives within a round trip. A packet without an answer would take longer than this.
-const PATIENCE: Duration = Duration::from_millis(500);
-const LIMIT: Duration = Duration::from_secs(10);
-const PORT: u16 = 80;
+pub(crate) const PATIENCE: Duration = Duration::from_millis(500);
+pub(crate) const LIMIT: Duration = Duration::from_secs(10);
+pub(crate) const PORT: u16 = 80;
 
 /// Addresses of the server and its router, and of the client and its router.
 const FAMILIES: [[&str; 4]; 2] = [
@@ -111,12 +112,12 @@ impl Hosts {
     }
 }
 
-fn connect(from: &Namespace, to: SocketAddr) -> Result<std::io::Result<TcpStream>> {
+pub(crate) fn connect(from: &Namespace, to: SocketAddr) -> Result<std::io::Result<TcpStream>> {
     from.enter(|| TcpStream::connect_timeout(&to, PATIENCE))
 }
 
 /// The kind of the error that ends the next exchange on this connection.
-fn exchange(connection: &mut TcpStream) -> Result<Option<ErrorKind>> {
+pub(crate) fn exchange(connection: &mut TcpStream) -> Result<Option<ErrorKind>> {
     connection.set_read_timeout(Some(PATIENCE))?;
     let result = connection.write(b"?").and_then(|_| connection.read(&mut [0]));
     Ok(result.err().map(|error| error.kind()))
@@ -289,11 +290,16 @@ fn full_sets_can_be_replaced() -> Result<()> {
 #[test]
 fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Result<()> {
     let [[dead, ..], _] = FAMILIES;
-    for (interface, coverage, plugin) in [
-        ("cni0", "fully", None),
-        ("cilium_host", "partly", Some("cilium")),
-        ("bpfin.cali", "partly", Some("calico")),
-        ("ovs-system", "partly", Some("open_vswitch")),
+    let no_programs = Some(match no_tcx() {
+        None => "the host has no tunnel or uplink for the eBPF programs",
+        Some(_) => "the eBPF programs need tcx, which came with Linux 6.6",
+    });
+    let no_switch = Some("new connections through Open vSwitch are not rejected");
+    for (interface, coverage, plugin, gap) in [
+        ("cni0", "fully", None, None),
+        ("cilium_host", "partly", Some("cilium"), no_programs),
+        ("bpfin.cali", "partly", Some("calico"), no_programs),
+        ("ovs-system", "partly", Some("open_vswitch"), no_switch),
     ] {
         let hosts = Hosts::create()?;
         ip(&hosts.router, &format!("link add {interface} type bridge"))?;
@@ -310,6 +316,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
         let status = serde_json::to_value(agent.status())?;
         let expected = serde_json::json!({
             "works": true, "reason": "", "coverage": coverage, "bypassed_by": plugin, "refused": 1, "ended": 0,
+            "ebpf_interfaces": [], "gap": gap,
         });
         ensure!(status == expected, "{status}");
         let refused = connect(&hosts.client, SocketAddr::new(dead.parse()?, PORT))?;
@@ -397,7 +404,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
 }
 
 /// Fails if the kernel cannot close sockets. It asks `ss`, so that a defect of the agent cannot skip a test.
-fn check_socket_destroy() -> Result<()> {
+pub(crate) fn check_socket_destroy() -> Result<()> {
     let host = Namespace::create("destroy")?;
     let listener = host.enter(|| TcpListener::bind(("127.0.0.1", PORT)))??;
     let connection = connect(&host, listener.local_addr()?)??;
@@ -413,7 +420,7 @@ fn check_socket_destroy() -> Result<()> {
 }
 
 /// Sends a steward's list to the agent's thread.
-fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)]) -> Result<()> {
+pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)]) -> Result<()> {
     let addresses = addresses.iter().map(|&(address, scope)| {
         let address = address.parse()?;
         Ok(RefusedAddress { address, scope })
@@ -426,14 +433,14 @@ fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)]) -> Resul
 }
 
 /// Opens a connection. Returns the ends of the client and of the server.
-fn open(from: &Namespace, to: &str, listener: &TcpListener) -> Result<(TcpStream, TcpStream)> {
+pub(crate) fn open(from: &Namespace, to: &str, listener: &TcpListener) -> Result<(TcpStream, TcpStream)> {
     let to = SocketAddr::new(to.parse()?, PORT);
     let client = from.enter(|| TcpStream::connect_timeout(&to, LIMIT))??;
     Ok((client, listener.accept()?.0))
 }
 
 /// Waits for data without sending a packet. Returns the kind of the error that ends the wait.
-fn await_error(mut connection: &TcpStream) -> Result<Option<ErrorKind>> {
+pub(crate) fn await_error(mut connection: &TcpStream) -> Result<Option<ErrorKind>> {
     connection.set_read_timeout(Some(LIMIT))?;
     Ok(connection.read(&mut [0]).err().map(|error| error.kind()))
 }

@@ -1,0 +1,226 @@
+//! IO: ends the connections of this host's pods to dead pods, where conntrack does not know them.
+//!
+//! **A socket whose peer is a dead pod** is closed. That includes Services that the plugin translates at `connect`.
+//!
+//! **If the plugin translates each packet**, the socket's peer is the Service, and only the plugin knows the pod. So each client
+//! that has heard nothing since the death gets a [challenge](super::challenge). It answers with one ACK, which a living pod
+//! ignores, and which the eBPF program answers with a reset for a dead one.
+//!
+//! To list the sockets of one namespace, the kernel walks through those of all namespaces. A *sweep* over all pods can therefore
+//! take seconds, and no filter of the request shortens it. It runs in short rounds, and each round leaves out the pods that
+//! were heard meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+use std::{fs, io, mem};
+
+use detector_core::message::refusal_list::{RefusalScope, is_private};
+use detector_core::refusals::RefusedAddresses;
+use detector_core::time::Instant;
+
+use super::challenge::{CHALLENGE_AGAIN, Challenger};
+use super::namespaces::PodNamespaces;
+use super::rejections::Rejections;
+use crate::clock;
+use crate::netlink::Netlink;
+use crate::netlink::sockets::{Detail, Socket};
+
+/// A sweep waits this long for the other parts of a list.
+const GATHER: Duration = Duration::from_millis(20);
+
+/// A round enters no further pod after this time.
+const ROUND: Duration = Duration::from_millis(20);
+
+/// Maximum number of challenges in one sweep, for one pod and for all. Each makes a client send one packet.
+const POD_CHALLENGES: usize = 1_000;
+const HOST_CHALLENGES: usize = 20_000;
+
+/// Wait after a failure.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// The sweeps of this host.
+#[derive(Debug, Default)]
+pub(super) struct PodSockets {
+    /// Since when each address is refused.
+    refused_since: BTreeMap<IpAddr, Instant>,
+    /// The addresses for the next sweep, and its earliest start.
+    waiting: BTreeSet<IpAddr>,
+    not_before: Instant,
+    running: Option<(PodNamespaces, Sweep)>,
+}
+
+/// What a sweep does in each pod, and what it has done.
+#[derive(Debug, Default)]
+struct Sweep {
+    began: Instant,
+    dead: BTreeSet<IpAddr>,
+    /// All these pods were dead at this time.
+    dead_at: Instant,
+    /// Whether an eBPF program would answer a challenged client.
+    can_reset: bool,
+    pods: usize,
+    closed: usize,
+    challenged: usize,
+    /// Number of clients over the limits.
+    left_out: usize,
+    /// The first error. The other pods are still visited.
+    error: Option<io::Error>,
+}
+
+impl PodSockets {
+    /// Notes which addresses are refused now. `new` are those that were not before, or had another scope.
+    pub(super) fn note(&mut self, refused: &RefusedAddresses, new: &RefusedAddresses, now: Instant) {
+        self.refused_since
+            .retain(|address, _| refused.contains_key(address));
+        self.waiting
+            .retain(|address| refused.get(address) == Some(&RefusalScope::All));
+        if let Some((_, sweep)) = &mut self.running {
+            sweep
+                .dead
+                .retain(|address| refused.get(address) == Some(&RefusalScope::All));
+        }
+        if self.waiting.is_empty() {
+            self.not_before = self.not_before.max(now + GATHER);
+        }
+        for (address, scope) in new {
+            self.refused_since.entry(*address).or_insert(now);
+            if *scope == RefusalScope::All {
+                self.waiting.insert(*address);
+            }
+        }
+    }
+
+    /// When to call [`Self::handle_timeout`].
+    #[must_use]
+    pub(super) fn poll_timeout(&self) -> Instant {
+        match &self.running {
+            Some((_, sweep)) => sweep.began,
+            None if self.waiting.is_empty() => Instant::NEVER,
+            None => self.not_before,
+        }
+    }
+
+    /// Runs one round, if one is due.
+    pub(super) fn handle_timeout(&mut self, rejections: &mut Rejections, now: Instant) {
+        if now < self.poll_timeout() {
+            return;
+        }
+        let dead = match &self.running {
+            Some((_, sweep)) => sweep.dead.clone(),
+            None => mem::take(&mut self.waiting),
+        };
+        if let Err(error) = self.round(rejections, &dead, now) {
+            tracing::warn!(
+                %error,
+                "cannot end all connections of this host's pods to dead pods, so some end only with their next packet; trying \
+                 again (it needs hostPID, CAP_SYS_PTRACE, CAP_SYS_ADMIN, CAP_NET_RAW and the kernel module tcp_diag)"
+            );
+            self.running = None;
+            self.waiting.extend(dead);
+            self.not_before = now + RETRY;
+        }
+    }
+
+    fn round(
+        &mut self,
+        rejections: &mut Rejections,
+        dead: &BTreeSet<IpAddr>,
+        now: Instant,
+    ) -> io::Result<()> {
+        let running = self.running.take();
+        let Some(pods) = rejections.bypassing_pods() else {
+            return Ok(());
+        };
+        let (mut namespaces, mut sweep) = match running {
+            Some(running) => running,
+            None => {
+                let times = dead.iter().filter_map(|address| self.refused_since.get(address));
+                let sweep = Sweep {
+                    began: now,
+                    dead_at: times.max().copied().unwrap_or(now),
+                    ..Sweep::default()
+                };
+                (PodNamespaces::find(pods.clone())?.busiest_first(), sweep)
+            }
+        };
+        sweep.dead = rejections.remaining(dead.iter().copied())?.unwrap_or_default();
+        sweep.can_reset = rejections.has_programs();
+        if !sweep.dead.is_empty() {
+            let end = clock::now() + ROUND;
+            let visits;
+            (sweep, visits) = namespaces.visit(sweep, move |sweep| {
+                let ended = sweep.end_in_this_pod();
+                sweep.error = sweep.error.take().or(ended.err());
+                clock::now() < end
+            })?;
+            sweep.pods += visits;
+            if !namespaces.is_empty() {
+                self.running = Some((namespaces, sweep));
+                return Ok(());
+            }
+        }
+        let ended = clock::now();
+        tracing::info!(
+            pods = sweep.pods,
+            closed = sweep.closed,
+            challenged = sweep.challenged,
+            left_out = sweep.left_out,
+            ms = ended.since(sweep.began).as_millis(),
+            "ended the connections of this host's pods to dead pods"
+        );
+        // An earlier challenge would get no answer.
+        self.not_before = ended + CHALLENGE_AGAIN;
+        sweep.error.map_or(Ok(()), Err)
+    }
+}
+
+impl Sweep {
+    /// Ends the connections in the network namespace of the calling thread.
+    fn end_in_this_pod(&mut self) -> io::Result<()> {
+        let silence = clock::now().since(self.dead_at);
+        let client_ports = client_ports();
+        let is_dead = |socket: &Socket| self.dead.contains(&socket.peer.ip());
+        let may_be_dead = |socket: &Socket| {
+            socket.silent_for.is_some_and(|silent| silent >= silence)
+                && is_private(socket.peer.ip())
+                && client_ports.contains(&socket.local.port())
+        };
+        let detail = if self.can_reset {
+            Detail::Silence
+        } else {
+            Detail::Addresses
+        };
+        let mut netlink = Netlink::open_sock_diag()?;
+        let sockets = netlink.sockets(detail, |socket| is_dead(socket) || may_be_dead(socket))?;
+        let (dead, others): (Vec<_>, Vec<_>) = sockets.into_iter().partition(is_dead);
+
+        // A kernel without CONFIG_INET_DIAG_DESTROY closes none, but a challenge still ends them.
+        let mut clients = Vec::new();
+        for socket in dead {
+            match netlink.close_socket(&socket) {
+                Ok(()) => self.closed += 1,
+                Err(_) if self.can_reset => clients.push(socket),
+                Err(error) => return Err(error),
+            }
+        }
+        clients.extend(others);
+        let room = POD_CHALLENGES.min(HOST_CHALLENGES.saturating_sub(self.challenged));
+        self.left_out += clients.len().saturating_sub(room);
+        let mut challenger = Challenger::default();
+        for socket in clients.iter().take(room) {
+            self.challenged += 1;
+            challenger.send(socket.local, socket.peer)?;
+        }
+        Ok(())
+    }
+}
+
+/// The ports that the kernel gives to clients in the network namespace of the calling thread. A server's socket needs no
+/// challenge, because it sees the real address of its peer.
+fn client_ports() -> RangeInclusive<u16> {
+    let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
+    let mut ports = setting.split_whitespace().filter_map(|port| port.parse().ok());
+    ports.next().unwrap_or(0)..=ports.next().unwrap_or(u16::MAX)
+}

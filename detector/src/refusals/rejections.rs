@@ -1,0 +1,174 @@
+//! IO: keeps the same addresses in nftables and, where a network plugin bypasses it, in the eBPF programs.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+
+use detector_core::message::refusal_list::REFUSED_FOR;
+use detector_core::refusals::RefusedAddresses;
+use detector_core::time::Instant;
+
+use super::namespaces::check_access;
+use super::network::PodNetwork;
+use super::{Coverage, RefusalStatus, RefusalTable};
+use crate::datapath::RejectPrograms;
+use crate::netlink::namespace::NamespaceId;
+use crate::netlink::plugin::NetworkPlugin;
+
+/// All that rejects packets on this host.
+pub(super) struct Rejections {
+    table: RefusalTable,
+    network: PodNetwork,
+    /// None: no plugin needs them. An error says why they cannot be loaded, which no further try would change.
+    programs: Option<Result<RejectPrograms, String>>,
+    /// The addresses of the last change, and when they expire.
+    refused: RefusedAddresses,
+    until: Instant,
+    /// Names of the interfaces that have the programs.
+    interfaces: Vec<String>,
+    /// Whether the agent has entered the namespace of a pod.
+    has_access: bool,
+    /// Why some pods are not covered.
+    gap: Option<String>,
+}
+
+impl Rejections {
+    pub(super) fn new(table: RefusalTable) -> Self {
+        Self {
+            table,
+            network: PodNetwork::default(),
+            programs: None,
+            refused: RefusedAddresses::new(),
+            until: Instant::default(),
+            interfaces: Vec::new(),
+            has_access: false,
+            gap: None,
+        }
+    }
+
+    /// Reads the pod network again, and attaches or removes the programs. `nodes` are the addresses of the Nodes.
+    pub(super) fn follow_network(&mut self, nodes: &[IpAddr]) -> io::Result<()> {
+        self.network = PodNetwork::read(nodes)?;
+        self.interfaces.clear();
+        self.gap = match self.network.bypassed_by {
+            None => {
+                self.programs = None;
+                None
+            }
+            // Its tunnels need Geneve options, which an answer would lack.
+            Some(NetworkPlugin::OpenVswitch) => {
+                self.programs = None;
+                Some("new connections through Open vSwitch are not rejected".to_owned())
+            }
+            Some(_) => self.attach().and(self.check_access()).err(),
+        };
+        Ok(())
+    }
+
+    /// Attaches the programs to all exits. Returns the first problem, but tries all.
+    fn attach(&mut self) -> Result<(), String> {
+        if self.programs.is_none() {
+            self.programs = Some(RejectPrograms::load().map_err(|error| error.reason()));
+            self.store_in_programs();
+        }
+        let programs = match &mut self.programs {
+            Some(Ok(programs)) => programs,
+            Some(Err(reason)) => return Err(reason.clone()),
+            None => return Err(NO_MEMORY.to_owned()),
+        };
+        programs.keep_only(&self.network.exits);
+        let mut result = Ok(());
+        for link in &self.network.exits {
+            match programs.attach(link) {
+                Ok(()) => self.interfaces.push(link.name.clone()),
+                Err(error) => result = result.and(Err(format!("{}: {}", link.name, error.reason()))),
+            }
+        }
+        if self.network.exits.is_empty() {
+            return Err("the host has no tunnel or uplink for the eBPF programs".to_owned());
+        }
+        result
+    }
+
+    fn check_access(&mut self) -> Result<(), String> {
+        if !self.has_access && !self.network.pods.is_empty() {
+            check_access(self.network.pods.clone()).map_err(|error| {
+                format!(
+                    "cannot enter the network namespaces of pods, so their idle connections stay (it needs hostPID, \
+                     CAP_SYS_PTRACE and CAP_SYS_ADMIN): {error}"
+                )
+            })?;
+            self.has_access = true;
+        }
+        Ok(())
+    }
+
+    /// Rejects exactly these addresses from now on. After an error, nftables is as before.
+    pub(super) fn replace(&mut self, refused: &RefusedAddresses, now: Instant) -> io::Result<()> {
+        self.refused.clone_from(refused);
+        self.until = now + REFUSED_FOR;
+        // The programs go first, because a transaction of nftables takes milliseconds.
+        self.store_in_programs();
+        self.table.replace(refused)
+    }
+
+    /// Removes programs that cannot take the addresses, because they could reject a living pod.
+    fn store_in_programs(&mut self) {
+        if let Some(Ok(programs)) = &mut self.programs
+            && let Err(error) = programs.replace(&self.refused, self.until)
+        {
+            tracing::warn!(error = error.reason(), "{NO_MEMORY}; loading them again");
+            self.programs = None;
+            self.interfaces.clear();
+            self.gap = Some(NO_MEMORY.to_owned());
+        }
+    }
+
+    /// Those of these addresses from which neither nftables nor a program has seen a packet. None: there is no table.
+    pub(super) fn remaining(
+        &mut self,
+        addresses: impl IntoIterator<Item = IpAddr>,
+    ) -> io::Result<Option<BTreeSet<IpAddr>>> {
+        let heard = self.heard_by_programs();
+        self.table
+            .remaining(addresses.into_iter().filter(|address| !heard.contains(address)))
+    }
+
+    /// The addresses from which a program has seen a packet. nftables may still reject them.
+    pub(super) fn heard_by_programs(&self) -> BTreeSet<IpAddr> {
+        match &self.programs {
+            Some(Ok(programs)) => programs.heard(),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    /// Whether the programs are attached to any interface.
+    pub(super) fn has_programs(&self) -> bool {
+        !self.interfaces.is_empty()
+    }
+
+    /// The namespaces of the pods, if their packets can bypass nftables.
+    pub(super) fn bypassing_pods(&self) -> Option<&BTreeSet<NamespaceId>> {
+        self.network.bypassed_by.map(|_| &self.network.pods)
+    }
+
+    /// The status, with these numbers of addresses.
+    pub(super) fn status(&self, refused: usize, ended: usize) -> RefusalStatus {
+        RefusalStatus {
+            works: true,
+            reason: String::new(),
+            coverage: match (self.network.bypassed_by, &self.gap) {
+                (None, _) => Coverage::Fully,
+                (Some(_), None) => Coverage::Ebpf,
+                (Some(_), Some(_)) => Coverage::Partly,
+            },
+            bypassed_by: self.network.bypassed_by,
+            ebpf_interfaces: self.interfaces.clone(),
+            gap: self.gap.clone(),
+            refused,
+            ended,
+        }
+    }
+}
+
+const NO_MEMORY: &str = "the eBPF programs cannot store the addresses";
