@@ -1,4 +1,4 @@
-//! Results of the bench: a document with every round, and two tables with the medians of the rounds.
+//! Results of the bench: a document with every round, and tables with the medians of the rounds.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::Value;
 use xtask_options::Echo;
 
+use super::idle::PROGRAMS;
 use super::packet::PacketKind;
 use crate::mesh::Echoes;
 use crate::report::{Report, list, median, percentile};
@@ -50,6 +51,11 @@ impl Figures {
     /// Adds what a packet cost in a round.
     pub(super) fn add_cost(&mut self, echo: Echo, kind: PacketKind, ns: f64) {
         self.add(format!("{}/{}_ns", echo.word(), kind.word()), ns);
+    }
+
+    /// Adds what a program cost a packet in a round, while no host was dead.
+    pub(super) fn add_idle_cost(&mut self, program: &str, ns: f64) {
+        self.add(format!("none_dead/{program}_ns"), ns);
     }
 
     /// Adds the echoes of a round.
@@ -105,6 +111,10 @@ impl fmt::Display for Figures {
             let costs = kinds.map(|kind| shown(&format!("{echo}/{kind}_ns")));
             writeln!(formatter, "| {echo} | {} |", costs.join(" | "))?;
         }
+        let idle = PROGRAMS.map(|program| shown(&format!("none_dead/{program}_ns")));
+        writeln!(formatter, "\n| ns a packet | {} |", PROGRAMS.join(" | "))?;
+        writeln!(formatter, "|---|{}", "---|".repeat(PROGRAMS.len()))?;
+        writeln!(formatter, "| no host is dead | {} |", idle.join(" | "))?;
         writeln!(
             formatter,
             "\n| µs a round trip, p50 / p99 / max | idle | 32 busy loops |\n|---|---|---|"

@@ -3,6 +3,7 @@
 
 mod cost;
 mod figures;
+mod idle;
 mod packet;
 mod subject;
 
@@ -73,6 +74,9 @@ fn run_programs(rounds: usize, subjects: &[Subject], figures: &mut Figures) -> R
                 figures.add_cost(program.echo, kind, ns);
             }
         }
+    }
+    for (program, ns) in idle::measure(rounds)? {
+        figures.add_idle_cost(program, ns);
     }
     Ok(())
 }
