@@ -156,6 +156,7 @@ impl RefusalThread {
                     may_refuse: true,
                     connections: DeadConnections::default(),
                     pod_sockets: PodSockets::default(),
+                    some_nodes: Vec::new(),
                     network_due: clock::now(),
                     link_events: subscribe(LINKS).ok(),
                     status: sender,
@@ -221,6 +222,8 @@ struct RefusalLoop {
     may_refuse: bool,
     connections: DeadConnections,
     pod_sockets: PodSockets,
+    /// The addresses of a few Nodes, whose routes show the uplinks.
+    some_nodes: Vec<IpAddr>,
     /// When to read the pod network again.
     network_due: Instant,
     /// Events of interfaces. Without them, new interfaces are found later.
@@ -295,14 +298,7 @@ impl RefusalLoop {
         if now < self.network_due && !(has_events && self.rejections.bypassing_pods().is_some()) {
             return;
         }
-        let nodes: Vec<_> = self
-            .node_addresses
-            .borrow()
-            .iter()
-            .take(SAMPLE)
-            .copied()
-            .collect();
-        self.network_due = match self.rejections.follow_network(&nodes) {
+        self.network_due = match self.rejections.follow_network(&self.some_nodes) {
             Ok(()) => now + PLUGIN_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "cannot read the interfaces to find the network plugin; trying again");
@@ -324,6 +320,10 @@ impl RefusalLoop {
             ToThread::CheckNodes => {
                 let addresses = self.node_addresses.borrow_and_update();
                 self.refusals.set_node_addresses(addresses.iter().copied());
+                let some_nodes: Vec<_> = addresses.iter().take(SAMPLE).copied().collect();
+                if some_nodes != self.some_nodes {
+                    (self.some_nodes, self.network_due) = (some_nodes, clock::now());
+                }
                 true
             }
         }

@@ -45,7 +45,12 @@ impl PodNetwork {
             .into_iter()
             .filter(|link| link.is_up && link.master.is_none_or(|master| !bonds.contains(&master)))
             .partition(|link| link.is_uplink() || link.is_tunnel || routed.contains(&link.index));
-        to_pods.retain(|link| link.peer_namespace.is_some());
+        let outside: BTreeSet<_> = exits.iter().filter_map(|link| link.peer_namespace).collect();
+        to_pods.retain(|link| {
+            // Any port of a bridge that leads to other nodes may be its uplink.
+            link.peer_namespace.is_some_and(|peer| !outside.contains(&peer))
+                && link.master.is_none_or(|master| !routed.contains(&master))
+        });
         let bypassed_by = by_name.or_else(|| {
             let tunnels = exits.iter().filter(|link| link.is_tunnel).take(INSPECTED);
             let inspected = to_pods.iter().take(INSPECTED).chain(tunnels);

@@ -45,9 +45,11 @@ const RETRY: Duration = Duration::from_secs(10);
 pub(super) struct PodSockets {
     /// Since when each address is refused.
     refused_since: BTreeMap<IpAddr, Instant>,
-    /// The addresses for the next sweep, and its earliest start.
+    /// The addresses for the next sweep, and its start.
     waiting: BTreeSet<IpAddr>,
-    not_before: Instant,
+    due: Instant,
+    /// Start of the last sweep that has challenged a client.
+    last_challenges: Option<Instant>,
     running: Option<(PodNamespaces, Sweep)>,
 }
 
@@ -81,15 +83,22 @@ impl PodSockets {
                 .dead
                 .retain(|address| refused.get(address) == Some(&RefusalScope::All));
         }
-        if self.waiting.is_empty() {
-            self.not_before = self.not_before.max(now + GATHER);
-        }
         for (address, scope) in new {
             self.refused_since.entry(*address).or_insert(now);
             if *scope == RefusalScope::All {
-                self.waiting.insert(*address);
+                self.schedule([*address], now + GATHER);
             }
         }
+    }
+
+    /// Adds addresses to the next sweep, which starts at this time or earlier.
+    fn schedule(&mut self, addresses: impl IntoIterator<Item = IpAddr>, at: Instant) {
+        self.due = if self.waiting.is_empty() {
+            at
+        } else {
+            self.due.min(at)
+        };
+        self.waiting.extend(addresses);
     }
 
     /// When to call [`Self::handle_timeout`].
@@ -98,7 +107,7 @@ impl PodSockets {
         match &self.running {
             Some((_, sweep)) => sweep.began,
             None if self.waiting.is_empty() => Instant::NEVER,
-            None => self.not_before,
+            None => self.due,
         }
     }
 
@@ -115,11 +124,10 @@ impl PodSockets {
             tracing::warn!(
                 %error,
                 "cannot end all connections of this host's pods to dead pods, so some end only with their next packet; trying \
-                 again (it needs hostPID, CAP_SYS_PTRACE, CAP_SYS_ADMIN, CAP_NET_RAW and the kernel module tcp_diag)"
+                 again (it needs hostPID, CAP_SYS_PTRACE and CAP_SYS_ADMIN)"
             );
             self.running = None;
-            self.waiting.extend(dead);
-            self.not_before = now + RETRY;
+            self.schedule(dead, now + RETRY);
         }
     }
 
@@ -170,9 +178,22 @@ impl PodSockets {
             ms = ended.since(sweep.began).as_millis(),
             "ended the connections of this host's pods to dead pods"
         );
-        // An earlier challenge would get no answer.
-        self.not_before = ended + CHALLENGE_AGAIN;
-        sweep.error.map_or(Ok(()), Err)
+        if sweep.challenged > 0
+            && let Some(earlier) = self.last_challenges.replace(sweep.began)
+            && sweep.began.since(earlier) < CHALLENGE_AGAIN
+        {
+            // Clients that have answered the earlier sweep have ignored this one.
+            self.schedule(sweep.dead, ended + CHALLENGE_AGAIN);
+        }
+        // A pod's own firewall can refuse a challenge, and would do so in each further sweep.
+        if let Some(error) = sweep.error {
+            tracing::warn!(
+                %error,
+                "cannot end the connections to dead pods in some pods, so they end only with their next packet (it needs \
+                 CAP_NET_RAW, CONFIG_INET_DIAG_DESTROY and the kernel module tcp_diag)"
+            );
+        }
+        Ok(())
     }
 }
 

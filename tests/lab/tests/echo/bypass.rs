@@ -129,7 +129,9 @@ fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
         let mut staying = open_all(&hosts.pod, &hosts.serve(LIVING)?)?;
         staying.extend(open_all(&hosts.pod, &LIVING)?);
         staying.extend(open_all(&hosts.pod, &PAUSED)?);
-        // The peer of the uplink is no pod.
+        // The peer of the uplink is no pod, even behind a second link without a route.
+        let peer = format!("peer name eth1 netns {}", hosts.remote.path().display());
+        ip(&hosts.host, &format!("link add eth1 up type veth {peer}"))?;
         staying.extend(open_all(&hosts.remote, &DEAD)?);
         // Nor is a namespace that only shares the kernel.
         let stranger = Namespace::create("stranger")?;
@@ -159,6 +161,14 @@ fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
                 "{connection:?} must stay for now"
             );
         }
+        // One pod goes first. The other one's client is challenged too, and ignores a second challenge for a while.
+        let mut first = list(New);
+        first[0].1 = All;
+        send_list(&agent, &first)?;
+        let (through_service, _) = translated.first().context("no connection")?;
+        until("the first pod's connection ends", LIMIT, || {
+            Ok(through_service.peer_addr().is_err())
+        })?;
         send_list(&agent, &list(All))?;
         for (connections, expected) in [
             (&direct, ErrorKind::ConnectionAborted),
