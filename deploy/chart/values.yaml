@@ -81,12 +81,12 @@ agent:
     # TCP port of all kubelets, or off. If a host falls silent, agents send a TCP ping to this port. An answer delays
     # the verdict by up to 1 s.
     #   kubelet-port: 10250
-    # Container runtimes, of which at least one must run: up to 7 names of processes, of systemd units such as
+    # Container runtimes, of which at least one must run: up to 8 names of processes, of systemd units such as
     # containerd.service, or of cgroups such as /podruntime/runtime. With cri-dockerd, set dockerd. A runtime that never
     # ran on this host is not missed.
     #   container-runtimes: containerd,crio
     # Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes.
-    #   network-agents: calico-node,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube
+    #   network-agents: calico-node,calico,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube
     # Names of the Node's health conditions: own (with our prefix), shared (without a prefix, such as KernelReady) or
     # off (no conditions). With shared, EKS and Karpenter replace a machine if a condition is False.
     #   conditions: own
