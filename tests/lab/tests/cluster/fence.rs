@@ -12,7 +12,7 @@ use crate::{LIMIT, detector, eventually, up};
 const VICTIM: &str = "node-2";
 
 /// Runs a subcommand, and checks its exit code and parts of what it prints.
-fn expect(lab: &Lab, arguments: &[&str], succeeds: bool, parts: &[&str]) -> Result<()> {
+pub(crate) fn expect(lab: &Lab, arguments: &[&str], succeeds: bool, parts: &[&str]) -> Result<()> {
     let result = lab.detector_cluster(arguments);
     let has_succeeded = result.is_ok();
     let text = result.unwrap_or_else(|error| format!("{error:#}"));

@@ -13,6 +13,7 @@ mod connections;
 mod evacuation;
 mod failover;
 mod fence;
+mod firewall;
 mod gaps;
 mod kubeconfigs;
 mod lab;
