@@ -31,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 pub(super) fn run(wanted: &FailoverOptions, count: usize, detector: &Path) -> Result<ExitCode> {
     let mut report = Report::new(
         "failover",
-        json!({"nodes": 3, "stewards": 3, "pods": 6, "networks": count, "profile": wanted.profile, "cut": cuts::LEGEND,
+        json!({"nodes": 3, "stewards": 3, "pods": 6, "networks": count, "profile": wanted.profile, "cut": format!("until the link is down: {}", cuts::LEGEND),
                "end_connections_after_s": END_AFTER.as_secs(),
                "rejected": "the start of a client's first rejected connection to a dead pod; it starts one every 10 ms",
                "after_order": "from the steward's order to end open connections",
@@ -74,7 +74,8 @@ fn measure(
         // This spreads the cuts over 200 ms, which is longer than the periods of probes and clients.
         let death = cut_under_calls(lab, &victim, phase(round) / 25)?;
         *false_verdicts += death.false_verdicts;
-        if cuts.note(death.cut.started, death.cut.ended, &mut Progress::terminal())? {
+        // Clients and observers see only the link, so it does not matter when the last process stops.
+        if cuts.note(death.cut.started, death.cut.link_down, &mut Progress::terminal())? {
             deaths.push(death);
         }
         if cuts.are_enough() {
