@@ -15,6 +15,9 @@ const LIST: u16 = 18;
 /// `SOCK_DESTROY`.
 const DESTROY: u16 = 21;
 
+/// `TCP_ESTABLISHED`.
+const ESTABLISHED: u8 = 1;
+
 /// Length of `inet_diag_msg`.
 const SOCKET_HEADER: usize = 72;
 /// The attribute with a `tcp_info`, and the offsets of `tcpi_last_data_recv` and `tcpi_last_ack_recv` in it.
@@ -48,7 +51,7 @@ pub(crate) struct Socket {
     /// Its own address, and that of its peer. IPv4-mapped addresses are given as IPv4.
     pub(crate) local: SocketAddr,
     pub(crate) peer: SocketAddr,
-    /// Time since its peer last sent data or an acknowledgement.
+    /// Time since its peer last sent data or an acknowledgement. None while it still connects.
     pub(crate) silent_for: Option<Duration>,
     family: u8,
     id: SocketId,
@@ -126,6 +129,7 @@ fn socket(message: &[u8]) -> Option<Socket> {
 }
 
 fn silence(message: &[u8]) -> Option<Duration> {
+    message.get(1).filter(|state| **state == ESTABLISHED)?;
     let info = attribute(message.get(SOCKET_HEADER..)?, INET_DIAG_INFO)?;
     let [data, acknowledgement] = LAST_RECEIVED.map(|at| info.get(at..at + 4).and_then(u32_of));
     Some(Duration::from_millis(data?.min(acknowledgement?).into()))

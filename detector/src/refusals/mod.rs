@@ -298,7 +298,7 @@ impl RefusalLoop {
         if now < self.network_due && !(has_events && self.rejections.bypassing_pods().is_some()) {
             return;
         }
-        self.network_due = match self.rejections.follow_network(&self.some_nodes) {
+        self.network_due = match self.rejections.follow_network(&self.some_nodes, now) {
             Ok(()) => now + PLUGIN_INTERVAL,
             Err(error) => {
                 tracing::warn!(%error, "cannot read the interfaces to find the network plugin; trying again");

@@ -1,6 +1,7 @@
 //! IO: ends the connections of this host's pods to dead pods, where conntrack does not know them.
 //!
-//! **A socket whose peer is a dead pod** is closed. That includes Services that the plugin translates at `connect`.
+//! **A socket whose peer is a dead pod** is closed, unless a socket has heard that pod since. That includes Services that the
+//! plugin translates at `connect`.
 //!
 //! **If the plugin translates each packet**, the socket's peer is the Service, and only the plugin knows the pod. So each client
 //! that has heard nothing since the death gets a [challenge](super::challenge). It answers with one ACK, which a living pod
@@ -204,18 +205,21 @@ impl Sweep {
         let client_ports = client_ports();
         let is_dead = |socket: &Socket| self.dead.contains(&socket.peer.ip());
         let may_be_dead = |socket: &Socket| {
-            socket.silent_for.is_some_and(|silent| silent >= silence)
+            self.can_reset
+                && socket.silent_for.is_some_and(|silent| silent >= silence)
                 && is_private(socket.peer.ip())
                 && client_ports.contains(&socket.local.port())
         };
-        let detail = if self.can_reset {
-            Detail::Silence
-        } else {
-            Detail::Addresses
-        };
         let mut netlink = Netlink::open_sock_diag()?;
-        let sockets = netlink.sockets(detail, |socket| is_dead(socket) || may_be_dead(socket))?;
-        let (dead, others): (Vec<_>, Vec<_>) = sockets.into_iter().partition(is_dead);
+        let sockets = netlink.sockets(Detail::Silence, |socket| is_dead(socket) || may_be_dead(socket))?;
+        let (mut dead, others): (Vec<_>, Vec<_>) = sockets.into_iter().partition(is_dead);
+        // Without the programs, only the sockets show that a pod has sent a packet.
+        for socket in &dead {
+            if socket.silent_for.is_some_and(|silent| silent < silence) {
+                self.dead.remove(&socket.peer.ip());
+            }
+        }
+        dead.retain(|socket| self.dead.contains(&socket.peer.ip()));
 
         // A kernel without CONFIG_INET_DIAG_DESTROY closes none, but a challenge still ends them.
         let mut clients = Vec::new();

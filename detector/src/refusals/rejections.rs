@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use detector_core::message::refusal_list::REFUSED_FOR;
 use detector_core::refusals::RefusedAddresses;
@@ -15,19 +16,24 @@ use crate::datapath::RejectPrograms;
 use crate::netlink::namespace::NamespaceId;
 use crate::netlink::plugin::NetworkPlugin;
 
+/// Interval between two tries to load the programs, or to enter a pod. Both are costly, and rarely mend by themselves.
+const RETRY: Duration = Duration::from_mins(2);
+
 /// All that rejects packets on this host.
 pub(super) struct Rejections {
     table: RefusalTable,
     network: PodNetwork,
-    /// None: no plugin needs them. An error says why they cannot be loaded, which no further try would change.
+    /// None: no plugin needs them. An error says why they cannot be loaded.
     programs: Option<Result<RejectPrograms, String>>,
     /// The addresses of the last change, and when they expire.
     refused: RefusedAddresses,
     until: Instant,
     /// Names of the interfaces that have the programs.
     interfaces: Vec<String>,
-    /// Whether the agent has entered the namespace of a pod.
-    has_access: bool,
+    /// Whether the agent can enter the namespaces of pods. None: there was no pod to try.
+    access: Option<Result<(), String>>,
+    /// When the loading and the access are tried again, if they have failed.
+    retry_at: Instant,
     /// Why some pods are not covered.
     gap: Option<String>,
 }
@@ -41,14 +47,20 @@ impl Rejections {
             refused: RefusedAddresses::new(),
             until: Instant::default(),
             interfaces: Vec::new(),
-            has_access: false,
+            access: None,
+            retry_at: Instant::default(),
             gap: None,
         }
     }
 
     /// Reads the pod network again, and attaches or removes the programs. `nodes` are the addresses of the Nodes.
-    pub(super) fn follow_network(&mut self, nodes: &[IpAddr]) -> io::Result<()> {
+    pub(super) fn follow_network(&mut self, nodes: &[IpAddr], now: Instant) -> io::Result<()> {
         self.network = PodNetwork::read(nodes)?;
+        if now >= self.retry_at {
+            self.retry_at = now + RETRY;
+            self.programs.take_if(|programs| programs.is_err());
+            self.access.take_if(|access| access.is_err());
+        }
         self.interfaces.clear();
         self.gap = match self.network.bypassed_by {
             None => {
@@ -91,16 +103,15 @@ impl Rejections {
     }
 
     fn check_access(&mut self) -> Result<(), String> {
-        if !self.has_access && !self.network.pods.is_empty() {
-            check_access(self.network.pods.clone()).map_err(|error| {
+        if self.access.is_none() && !self.network.pods.is_empty() {
+            self.access = Some(check_access(self.network.pods.clone()).map_err(|error| {
                 format!(
                     "cannot enter the network namespaces of pods, so their idle connections stay (it needs hostPID, \
                      CAP_SYS_PTRACE and CAP_SYS_ADMIN): {error}"
                 )
-            })?;
-            self.has_access = true;
+            }));
         }
-        Ok(())
+        self.access.clone().unwrap_or(Ok(()))
     }
 
     /// Rejects exactly these addresses from now on. After an error, nftables is as before.

@@ -192,6 +192,42 @@ fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
     })
 }
 
+/// Beside Open vSwitch there are no programs, so nothing else sees the packets of the pod.
+#[test]
+fn connections_stay_if_their_pod_was_heard() -> Result<()> {
+    const TEST: &str = "connections_stay_if_their_pod_was_heard";
+    if let Err(why) = check_socket_destroy() {
+        return skipped(&format!("bypass::{TEST}"), "SOCK_DESTROY", &format!("{why:#}"));
+    }
+    with_hosts(TEST, |hosts| {
+        ip(&hosts.host, "link add ovs-system type bridge")?;
+        hosts.route_answers(false)?;
+        let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
+        let [heard, idle, silent] = [DEAD[0], DEAD[0], DEAD[1]].map(|to| open(&hosts.pod, to, &listener));
+        let ((heard, mut server), (idle, _idle_server), (silent, _silent_server)) = (heard?, idle?, silent?);
+        // Sockets count their silence in ticks of the kernel.
+        std::thread::sleep(PATIENCE);
+        let agent = start(&hosts.host)?;
+        ensure!(
+            agent.status().coverage == Coverage::Partly,
+            "{:?}",
+            agent.status()
+        );
+        send_list(&agent, &DEAD.map(|address| (address, New)))?;
+        until("both are rejected", LIMIT, || Ok(agent.status().refused == 2))?;
+        std::thread::sleep(PATIENCE);
+        server.write_all(b"!")?;
+        ensure!(await_error(&heard)?.is_none());
+        send_list(&agent, &DEAD.map(|address| (address, All)))?;
+        ensure!(await_error(&silent)? == Some(ErrorKind::ConnectionAborted));
+        std::thread::sleep(PATIENCE);
+        for connection in [heard, idle] {
+            ensure!(connection.take_error()?.is_none(), "{connection:?} must stay");
+        }
+        Ok(())
+    })
+}
+
 #[test]
 fn programs_follow_a_tunnel_without_ethernet_headers() -> Result<()> {
     with_hosts("programs_follow_a_tunnel_without_ethernet_headers", |hosts| {
