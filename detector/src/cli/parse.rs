@@ -64,7 +64,7 @@ pub(super) fn log_filter(text: &str) -> Result<Targets, String> {
 }
 
 /// Maximum number of names in one list. The kernel's map has room for two lists and the kubelet.
-const MAX_NAMES: usize = 8;
+pub(super) const MAX_NAMES: usize = 8;
 const _: () = assert!(2 * MAX_NAMES < MAX_WATCHED as usize);
 
 /// Directories in which programs are installed, and the one of cgroups. No process would be found by such a path.

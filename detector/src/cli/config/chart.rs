@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::{StewardConfig, TABLE};
 use crate::cli::parse::MAX_LEASES;
+use crate::cli::parse::MAX_NAMES;
 use crate::cli::raw::{Kind, OptionSpec, RawOptions, Role};
 use crate::host::rules::Problem;
 use detector_controller::Sickness;
@@ -51,7 +52,7 @@ fn allowed(kind: Kind) -> Value {
         Kind::AddressOrOff => or_off(&json!({"pattern": format!("^(off|{ADDRESS})$")})),
         Kind::IpAddress => pattern("^[0-9a-fA-F:.]+$"),
         Kind::Path => pattern("^/"),
-        Kind::ProcessNames => pattern("^([^,]*,){0,6}[^,]*$"),
+        Kind::ProcessNames => pattern(&format!("^([^,]*,){{0,{}}}[^,]*$", MAX_NAMES - 1)),
         Kind::ProblemRules => {
             let reasons: Vec<_> = Problem::reasons().collect();
             let rule = format!(
