@@ -170,13 +170,21 @@ impl Context {
     /// Whether a firewall may keep this steward from the others. It then only ends its own remediations, because its verdicts
     /// are no reason to undo the work of stewards that see more.
     pub(super) fn is_cut_off(&self) -> bool {
-        let is_own = |member| {
-            self.members
-                .get(member)
-                .is_some_and(|member| member.name == self.config.own_node)
+        let vouched_until = |node: &str| {
+            let is_there = |member| self.members.get(member).is_some_and(|member| member.name == node);
+            self.vouched
+                .iter()
+                .find(|(member, _)| is_there(member))
+                .map(|(_, until)| *until)
         };
-        let own = self.vouched.iter().find(|(member, _)| is_own(member));
-        !self.reached(own.map_or(self.deaf_until, |(_, until)| self.deaf_until.max(*until)))
+        // If all stewards are on such hosts, none sees more than this one.
+        let has_better = || {
+            self.stewards
+                .iter()
+                .any(|steward| vouched_until(&steward.node).is_none())
+        };
+        let own = vouched_until(&self.config.own_node).filter(|_| has_better());
+        !self.reached(self.deaf_until.max(own.unwrap_or_default()))
     }
 
     fn suspected_nodes(&self) -> BTreeSet<&str> {

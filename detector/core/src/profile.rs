@@ -152,7 +152,7 @@ pub const TCP_PING_FRESH: Duration = ms(400);
 pub const TCP_PING_HOLD: Duration = ms(1_000);
 
 /// How long stewards believe the annotation `alive` of a host. The host writes it again while it is
-/// isolated. The time ends early if the host answers a probe more than W after the annotation.
+/// isolated. The time ends early if the host answers a probe more than W, or 0.5 s, after the annotation.
 pub const ALIVE_BY_API_VALID: Duration = ms(5_000);
 
 /// A host whose agent answers by its socket is silent for this time if the agent crashes and starts again.

@@ -83,7 +83,7 @@ pub fn render(findings: &[Finding]) -> String {
     let width = width.unwrap_or(0);
     let mut text = String::new();
     for finding in findings {
-        let below = [("instead", finding.instead), ("cure", &finding.cure)];
+        let below = [("instead", finding.instead), ("fix", &finding.cure)];
         let below = below.into_iter().filter(|(_, what)| !what.is_empty());
         let below = below.map(|(word, what)| format!("{word}: {what}"));
         text.push_str(&format_finding(

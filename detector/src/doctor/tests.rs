@@ -484,7 +484,7 @@ fn text_has_one_line_for_each_feature_and_its_cure_below() {
         Finding::fine("kernel", "6.1"),
         Finding::degraded("BPF JIT", "off", "slow", "on"),
     ];
-    let expected = "kernel   ok          6.1\nBPF JIT  DEGRADED    off\n                     instead: slow\n                     cure: on\n";
+    let expected = "kernel   ok          6.1\nBPF JIT  DEGRADED    off\n                     instead: slow\n                     fix: on\n";
     assert_eq!(render(&findings), expected);
     let json = serde_json::to_value(&findings).unwrap_or_default();
     let level = json.pointer("/1/level");

@@ -163,6 +163,7 @@ pub async fn run(
         drills: DrillRequests::default(),
         own_node,
         mode: identity.settings.mode,
+        was_cut_off: false,
     };
     let warm = tokio::spawn(Arc::clone(&servers).keep_warm());
     let watches = watch_all(&servers, &update_sender);
@@ -226,6 +227,8 @@ struct RemediationLoop {
     drills: DrillRequests,
     own_node: String,
     mode: Mode,
+    /// As it was last logged.
+    was_cut_off: bool,
 }
 
 impl RemediationLoop {
@@ -244,7 +247,14 @@ impl RemediationLoop {
                 // This comes first. It changes the verdict that the writer checks before each try.
                 self.remediator.handle_judge_event(&judgement, now);
                 self.rehearsals.rehearser.handle_judge_event(&judgement, now);
-                if self.remediator.is_cut_off() {
+                let is_cut_off = self.remediator.is_cut_off();
+                if std::mem::replace(&mut self.was_cut_off, is_cut_off) != is_cut_off {
+                    tracing::warn!(
+                        is_cut_off,
+                        "a steward that is cut off from the mesh leaves all work to the others"
+                    );
+                }
+                if is_cut_off {
                     self.publisher.handle_cut_off(now);
                 }
                 if let JudgeEvent::Suspected { subject, .. }

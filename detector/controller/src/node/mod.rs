@@ -252,6 +252,11 @@ impl NodeRemediation {
         }
         self.recovery.observe(&self.node.incident, context);
         self.remediate(patches, context);
+        self.note_off_taint(context);
+    }
+
+    /// Follows the taints that say that the host is off. A sign of life must never go unnoticed here.
+    pub(crate) fn note_off_taint(&mut self, context: &Context) {
         if context.config.settings.force.is_some() {
             self.node.off_taint = self.node.off_taint.next(&self.node, context);
         }

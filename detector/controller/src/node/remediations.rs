@@ -97,37 +97,17 @@ impl Remediations {
         self.dirty.is_empty()
     }
 
-    /// Runs the remediation and the rules of each scheduled member. A steward that `is_cut_off` skips those for which the
-    /// ledger does not name it.
+    /// Runs the remediation and the rules of each scheduled member. A steward that `is_cut_off` only watches those for which
+    /// the ledger does not name it.
     pub(crate) fn advance(&mut self, is_cut_off: bool, context: &mut Context) {
         self.find_stragglers(context);
         let mut patches = Patches::default();
         for member in std::mem::take(&mut self.dirty) {
             let entry = context.ledger.get(member);
             if is_cut_off && entry.is_none_or(|entry| entry.steward != context.config.own) {
-                self.timers.remove(&member);
-                continue;
-            }
-            let incident = self.incident_of(member, context);
-            let mut remediation = self.by_member.get_mut(&member);
-            if let Some(remediation) = &mut remediation {
-                remediation.step(&mut patches, context);
-                if std::mem::take(&mut remediation.node.has_restarted) {
-                    self.rules.end_failure(&incident, context);
-                }
-            }
-            let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
-            let mut subject = Subject { incident, failure };
-            let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
-            if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
-                self.by_member.remove(&member);
-                context.stop(&incident);
-                // Another steward may have removed the taint, at which this one failed.
-                context
-                    .queue
-                    .stalls
-                    .forget(member, |write| write == WriteKind::Untaint);
-                self.rules.end_failure(&incident, context);
+                self.watch(member, context);
+            } else {
+                self.step(member, &mut patches, context);
             }
             match context.take_timer() {
                 Instant::NEVER => self.timers.remove(&member),
@@ -136,6 +116,41 @@ impl Remediations {
         }
         patches.send(context);
         self.find_stragglers(context);
+    }
+
+    /// Keeps up with a member, and writes nothing.
+    fn watch(&mut self, member: MemberId, context: &mut Context) {
+        let incident = self.incident_of(member, context);
+        let failure = self.by_member.get_mut(&member).map(|remediation| {
+            remediation.note_off_taint(context);
+            &mut remediation.node
+        });
+        self.rules
+            .step_readers(&mut Subject { incident, failure }, context);
+    }
+
+    fn step(&mut self, member: MemberId, patches: &mut Patches, context: &mut Context) {
+        let incident = self.incident_of(member, context);
+        let mut remediation = self.by_member.get_mut(&member);
+        if let Some(remediation) = &mut remediation {
+            remediation.step(patches, context);
+            if std::mem::take(&mut remediation.node.has_restarted) {
+                self.rules.end_failure(&incident, context);
+            }
+        }
+        let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
+        let mut subject = Subject { incident, failure };
+        let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
+        if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
+            self.by_member.remove(&member);
+            context.stop(&incident);
+            // Another steward may have removed the taint, at which this one failed.
+            context
+                .queue
+                .stalls
+                .forget(member, |write| write == WriteKind::Untaint);
+            self.rules.end_failure(&incident, context);
+        }
     }
 
     /// Finds out until when the nodes that have just failed wait for each other.

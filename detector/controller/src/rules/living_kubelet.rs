@@ -16,6 +16,7 @@ use crate::rule::{Rule, Subject};
 use crate::task::Incident;
 use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::identity::{BootId, MemberId};
+use detector_core::judge::JudgeEvent;
 use detector_core::message::MAX_DRILL;
 use detector_core::profile::ALIVE_REPEAT;
 use detector_core::time::Instant;
@@ -116,6 +117,11 @@ impl Rule for LivingKubelet {
         let Some((boot, verdict @ (Verdict::Dead | Verdict::Partial))) = verdict else {
             return false;
         };
+        // One observer alone can keep the verdict `Partial`, although a quorum hears the host again.
+        if matches!(context.judge_event, Some(JudgeEvent::HealthyRounds { subject, .. }) if subject == member && verdict == Verdict::Partial)
+        {
+            return false;
+        }
         self.0.take_if(|silence| silence.boot != boot);
         let silence = self.0.get_or_insert_with(|| Silence::new(boot, subject, context));
         let lives = silence.step(&subject.incident, context);

@@ -54,6 +54,9 @@ const TABLE: &[(When, Start)] = &[
     ),
 ];
 
+/// The number of rows at the start of the table that write nothing.
+const READERS: usize = 1;
+
 fn start<R: Rule + Default + 'static>() -> Box<dyn Rule> {
     Box::<R>::default()
 }
@@ -70,8 +73,17 @@ impl Rules {
 
     /// Starts, runs and ends the rules of a member. Returns whether one of them delays the end of its remediation.
     pub(crate) fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+        self.step_first(TABLE.len(), subject, context)
+    }
+
+    /// The same for the rules that write nothing.
+    pub(crate) fn step_readers(&mut self, subject: &mut Subject<'_>, context: &mut Context) {
+        self.step_first(READERS, subject, context);
+    }
+
+    fn step_first(&mut self, rows: usize, subject: &mut Subject<'_>, context: &mut Context) -> bool {
         let (member, mut delays) = (subject.incident.subject, false);
-        for (row, (when, start)) in TABLE.iter().enumerate() {
+        for (row, (when, start)) in TABLE.iter().enumerate().take(rows) {
             let applies = match when {
                 When::Member(holds) => holds(member, context),
                 When::Failed(holds) => subject

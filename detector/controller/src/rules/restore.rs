@@ -37,9 +37,9 @@ fn heard_boot(member: MemberId, context: &Context) -> Option<BootId> {
     // While the entry stands, another steward finds the node dead, and this one may only lag behind.
     let entry = context.ledger.get(member);
     let is_revoked = entry.is_none_or(|entry| entry.progress == Progress::Revoked);
-    // Only its observers can show that a fenced host is back.
+    // Only its observers can show that a fenced host is back. Without them, a gate shuts.
     let heard = match context.nodes.get(member) {
-        Some(node) if node.is_fenced() => context.verdicts.heard_boot(member),
+        Some(node) if node.is_fenced() || node.gate.is_some() => context.verdicts.heard_boot(member),
         _ => context.verdicts.living_boot(member, context.now),
     };
     heard.filter(|_| is_ready && is_revoked && !context.is_dry_run_on(member))

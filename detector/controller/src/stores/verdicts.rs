@@ -130,10 +130,10 @@ impl Verdicts {
                 hold: Some(Hold::Answered),
                 ..
             } => {
-                _ = table
+                table
                     .by_member
                     .entry(subject)
-                    .and_modify(|row| row.is_doubted = true)
+                    .and_modify(|row| row.is_doubted = true);
             }
             _ => {}
         }

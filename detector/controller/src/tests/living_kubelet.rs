@@ -88,7 +88,8 @@ fn renewal_stops_the_writes_about_a_fenced_node_but_restores_nothing() {
 
 #[test]
 fn deletes_wait_for_the_kubelet_only_if_the_host_may_be_unable_to_speak() {
-    let reasons: [(fn(&mut RemediationHarness), usize); 4] = [
+    type Reason = fn(&mut RemediationHarness);
+    let reasons: [(Reason, usize); 4] = [
         (|_| {}, 2),
         (|harness| harness.degrade("n0", &[Cause::Agent]), 0),
         (|harness| harness.verdict("n0", Verdict::Away, None), 0),

@@ -17,7 +17,7 @@ pub enum Blocked {
     Inbound,
     /// Probes arrive, but the echoes do not.
     Outbound,
-    /// Only its kubelet, or an earlier agent, says that the host lives.
+    /// Nobody can tell, as when only its kubelet says that the host lives.
     #[serde(other)]
     Unknown,
 }

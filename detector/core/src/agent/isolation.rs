@@ -110,7 +110,22 @@ impl IsolationDetector {
         if heard < quorum(self.own_observers.len()) {
             return None;
         }
-        self.announce(Blocked::Inbound, now)
+        // An observer that has restarted behind a firewall does not know this boot, so its probes arrive as replays.
+        let mut states = self
+            .own_observers
+            .iter()
+            .filter_map(|observer| arrivals.state(*observer));
+        let is_reached = states.any(|state| {
+            Instant(state.seen_at.get()) > now.before(self.silence_limit).max(newest + self.silence_limit)
+        });
+        self.announce(
+            if is_reached {
+                Blocked::Unknown
+            } else {
+                Blocked::Inbound
+            },
+            now,
+        )
     }
 
     /// The rest of a check that has found a recent probe of this observer.

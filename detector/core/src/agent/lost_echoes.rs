@@ -36,7 +36,7 @@ pub(super) struct LostEchoes {
 
 impl LostEchoes {
     /// Reads the probe of `newest`, and those of all `observers` if that one has losses. An echo has `patience` to be
-    /// acknowledged. An observer that has sent no probe since `active_since` says nothing.
+    /// acknowledged. An observer whose probes have not arrived since `active_since` gets no echo either.
     pub(super) fn check(
         &mut self,
         (newest, observers): (MemberId, &[MemberId]),
@@ -51,12 +51,13 @@ impl LostEchoes {
         {
             return Echoes::Arrive;
         }
-        let is_active = |observer: &&MemberId| {
-            let state = arrivals.state(**observer);
-            state.is_some_and(|state| Instant(state.heard_at.get()) >= active_since)
-        };
-        let (mut missing, mut is_heard) = (0, false);
-        for &observer in observers.iter().filter(is_active) {
+        let (mut missing, mut unseen, mut is_heard) = (0, 0, false);
+        for &observer in observers {
+            let state = arrivals.state(observer);
+            if state.is_none_or(|state| Instant(state.heard_at.get()) < active_since) {
+                unseen += 1;
+                continue;
+            }
             let Some(probe) = arrivals.last_probe(observer).filter(follows_losses) else {
                 is_heard = true;
                 continue;
@@ -69,7 +70,10 @@ impl LostEchoes {
             self.answered.insert(observer, (answered, since));
             missing += usize::from(sequence > answered && now.since(since) >= patience);
         }
-        match (is_heard, missing >= quorum(observers.len())) {
+        match (
+            is_heard,
+            missing > 0 && missing + unseen >= quorum(observers.len()),
+        ) {
             (true, _) => Echoes::Arrive,
             (false, false) => Echoes::Doubtful,
             (false, true) => Echoes::Lost,

@@ -165,11 +165,11 @@ impl DeadState {
         self.alive_by_api = Some((now, known.unwrap_or(blocked)));
     }
 
-    /// Drops the annotation `alive` if the host has answered a probe more than one window after it. The annotation is
+    /// Drops the annotation `alive` if the host has answered a probe more than `margin` after it. The annotation is
     /// then no longer needed, and must not hide a death. Other packets prove less, as some may pass a firewall.
-    pub(super) fn drop_old_annotation(&mut self, last_echo: Option<Instant>, window: Duration) {
+    pub(super) fn drop_old_annotation(&mut self, last_echo: Option<Instant>, margin: Duration) {
         self.alive_by_api
-            .take_if(|(at, _)| last_echo > Some(*at + window));
+            .take_if(|(at, _)| last_echo > Some(*at + margin));
     }
 
     /// When the newest answered TCP ping was sent, at the latest.

@@ -16,7 +16,7 @@ use crate::judge::thresholds::Threshold;
 use crate::judge::weigh::WeighedEvidence;
 use crate::long_window::LongWindow;
 use crate::message::GoodbyeReason;
-use crate::profile::{MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile};
+use crate::profile::{ALIVE_REPEAT, MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile};
 use crate::time::{Instant, nanos};
 use crate::verdict::{Cause, Causes, Hold, Verdict, VerdictInputs};
 
@@ -327,7 +327,7 @@ impl Subject {
         self.awaited_since
             .take_if(|since| weighed.last_sign >= Some(*since));
         self.dead
-            .drop_old_annotation(self.records.last_echo(), profile.window);
+            .drop_old_annotation(self.records.last_echo(), profile.window.min(ALIVE_REPEAT / 4));
         let is_gone = self.is_gone(weighed);
         if let Some(silence) = self.dead.update(weighed, is_excused, is_gone, hold, now) {
             self.recovery.note_survived_silence(silence, now);

@@ -3,11 +3,12 @@
 
 use detector_controller::incident::Step;
 use detector_core::agent::alive::{Announcement, Blocked};
+use detector_core::profile::Profile;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{OwnTaint, PodRef};
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
-use detector_sim::network::{Firewall, Ingress, Port};
+use detector_sim::network::{Firewall, Ingress, Port, Rule};
 use detector_sim::scenario::{SETTLED, assert_keeps_pods, run_until_undone, settled};
 use detector_sim::seeds;
 
@@ -158,6 +159,84 @@ fn host_keeps_its_pods_if_its_agent_ends_behind_the_firewall() {
         run_until_undone(&mut cluster, SETTLED + 150 * SECOND, |_| {});
         assert_eq!(cluster.results().last_verdict(1, VICTIM), Some(Verdict::Alive));
     });
+}
+
+#[test]
+fn host_is_alive_again_once_a_quorum_hears_it() {
+    let mut cluster = settled(
+        Setup {
+            replicas: Some(6),
+            profile: Profile::WAN,
+            ..Setup::new(1, 6)
+        },
+        0.0,
+    );
+    cluster.at(15 * SECOND, Fault::KillAgent(5));
+    cluster.at(20 * SECOND, Fault::Firewall(5, CALICO));
+    cluster.run(40 * SECOND);
+    assert!(cluster.results().dead_count() > 0);
+    assert_eq!(cluster.results().last_verdict(0, 5), Some(Verdict::Partial));
+    cluster.at(40 * SECOND, Fault::Firewall(5, Firewall::default()));
+    cluster.at(40 * SECOND, Fault::StartAgent(5));
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.results().last_verdict(0, 5), Some(Verdict::Alive));
+}
+
+#[test]
+fn host_announces_if_few_probes_arrive_and_no_echo() {
+    let mut cluster = settled(
+        Setup {
+            replicas: Some(9),
+            ..Setup::new(1, 9)
+        },
+        0.0,
+    );
+    for observer in 0..5 {
+        cluster.at(
+            SETTLED,
+            Fault::LinkRule(observer, 8, Rule { loss: 1.0, delay: 0 }),
+        );
+    }
+    cluster.at(
+        SETTLED,
+        Fault::Firewall(
+            8,
+            Firewall {
+                drops_pings: true,
+                ..CALICO
+            },
+        ),
+    );
+    cluster.run(SETTLED + 2 * SECOND);
+    assert_eq!(cluster.results().last_verdict(0, 8), Some(Verdict::Partial));
+}
+
+/// Their judges still get all reports.
+#[test]
+fn stewards_work_if_all_their_hosts_have_the_firewall() {
+    let mut cluster = settled(
+        Setup {
+            replicas: Some(15),
+            ..Setup::new(1, 15)
+        },
+        0.0,
+    );
+    let firewall = Firewall {
+        ingress: Ingress::BeforeHook,
+        only: Some(Port::Agent),
+        ..Firewall::default()
+    };
+    for host in 0..3 {
+        cluster.at(SETTLED, Fault::Firewall(host, firewall));
+    }
+    cluster.at(SETTLED + 5 * SECOND, Fault::Crash(9));
+    cluster.run(SETTLED + 9 * SECOND);
+    assert!(
+        cluster
+            .api()
+            .node("n9")
+            .is_some_and(|node| node.own_taint(OwnTaint::Dead).is_some())
+    );
 }
 
 #[test]
