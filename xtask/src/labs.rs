@@ -166,6 +166,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Failover(failover) if failover.addons.is_some() => {
             needs.extend([Need::AnyCluster, Need::AddOns]);
         }
+        Bench::Failover(failover) if failover.sick.is_some() => needs.push(Need::AnyCluster),
         Bench::Failover(failover) if failover.networks.is_some() => {
             needs.push(Need::AnyCluster);
             needs.extend(Need::NETWORKS);

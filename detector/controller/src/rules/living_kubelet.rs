@@ -118,8 +118,8 @@ impl Rule for LivingKubelet {
             return false;
         };
         // One observer alone can keep the verdict `Partial`, although a quorum hears the host again.
-        if matches!(context.judge_event, Some(JudgeEvent::HealthyRounds { subject, .. }) if subject == member && verdict == Verdict::Partial)
-        {
+        let is_back = matches!(context.judge_event, Some(JudgeEvent::HealthyRounds { subject, .. }) if subject == member);
+        if is_back && verdict == Verdict::Partial {
             return false;
         }
         self.0.take_if(|silence| silence.boot != boot);

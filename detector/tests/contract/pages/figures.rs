@@ -20,6 +20,7 @@ pub(super) const PARTS: &[Part] = &[
     ("add-ons", add_ons),
     ("late-requests", late_requests),
     ("connections", connections),
+    ("networks", networks),
     ("returns", returns),
     ("gaps", gaps),
     ("databases", databases),
@@ -355,6 +356,32 @@ fn groups() -> Result<String> {
         "max",
         "n",
     ];
+    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
+}
+
+fn networks() -> Result<String> {
+    let run = Run::load(Source("failover-networks", "failover --networks 10"))?;
+    let steps = [
+        ("Verdict", "verdict"),
+        ("A new connection is rejected", "rejected"),
+        ("A busy connection to the pod ends", "busy_direct"),
+        ("An idle one", "idle_direct"),
+        ("A busy connection through a Service ends", "busy_service"),
+        ("An idle one", "idle_service"),
+        ("A busy connection through a NodePort ends", "busy_node_port"),
+        ("An idle one", "idle_node_port"),
+    ];
+    let header = ["p50 (max)", "routes", "flannel", "bypass", "bypass-per-packet"];
+    let rows = steps.into_iter().map(|(label, step)| {
+        let cells = header.iter().skip(1).map(|network| {
+            let figure = |key| {
+                run.figure(&format!("networks/{network}/{step}"), key)
+                    .map(whole_number)
+            };
+            Ok(format!("{} ({})", figure("p50_ms")?, figure("max_ms")?))
+        });
+        std::iter::once(Ok(label.to_owned())).chain(cells).collect()
+    });
     Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }
 
