@@ -48,6 +48,8 @@ pub(crate) struct FailedNode {
     pub(crate) failed_ms: u64,
     /// When this steward first saw our taint for this death on the Node.
     pub(crate) tainted_at: Option<Instant>,
+    /// Whether it has seen the Node without our taint since the verdict.
+    was_untainted: bool,
     /// Since when no confirmation has found the node dead. None: the last one did, or there was none.
     pub(crate) unconfirmed_since: Option<Instant>,
     /// Goodbye of this boot, and when this steward learned of it.
@@ -75,6 +77,7 @@ impl FailedNode {
             failed_at: at,
             failed_ms: 0,
             tainted_at: None,
+            was_untainted: false,
             unconfirmed_since: None,
             goodbye: None,
             longest_silence: Duration::ZERO,
@@ -159,7 +162,7 @@ impl FailedNode {
     /// Forgets what this steward has done for the node. The verdict stays. `at` counts as its time.
     pub(crate) fn restart(&mut self, at: Instant) {
         if at != self.failed_at {
-            (self.tainted_at, self.unconfirmed_since) = (None, None);
+            (self.tainted_at, self.was_untainted, self.unconfirmed_since) = (None, false, None);
             if self.phase == Phase::Confirmed {
                 self.phase = Phase::Unconfirmed;
             }
@@ -185,6 +188,13 @@ impl FailedNode {
         )
     }
 
+    /// Whether the Node has got our taint for this death since the verdict. No earlier removal can take that one away.
+    pub(crate) fn has_new_taint(&self, context: &Context) -> bool {
+        self.was_untainted
+            && self.tainted_at.is_some()
+            && context.nodes.has_taint(self.incident.subject, OwnTaint::Dead)
+    }
+
     /// Notes when this steward first sees the taint of this death, whichever steward wrote it. The API server
     /// has answered since then at the latest.
     pub(crate) fn note_taint(&mut self, context: &Context) {
@@ -201,6 +211,7 @@ impl FailedNode {
             OwnTaint::Dead.is(taint) && incident.is_some() && incidents.contains(&incident)
         };
         let node = context.nodes.get(subject);
+        self.was_untainted |= node.is_some_and(|node| node.own_taint(OwnTaint::Dead).is_none());
         if node.is_some_and(|node| node.taints.iter().any(is_of_this_death)) {
             self.tainted_at = Some(context.now);
         }

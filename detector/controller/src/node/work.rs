@@ -61,6 +61,9 @@ impl Work {
         if let Some(taint) = taint.filter(|taint| taint.end == End::Done && !self.is_taint_written) {
             (self.is_taint_written, node.tainted_at) = (true, Some(taint.moment.at));
         }
+        // The first steward may have set the taint, and lost the race for the ledger.
+        self.is_taint_written |=
+            node.has_new_taint(context) && !taints::is_busy(OwnTaint::Dead, incident, context);
         let confirmation = self.confirmation.as_mut().filter(|_| node.is_dead());
         match confirmation.and_then(|confirmation| confirmation.observe(incident, context)) {
             Some(true) => node.unconfirmed_since = None,

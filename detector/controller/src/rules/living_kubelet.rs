@@ -21,6 +21,7 @@ use detector_core::message::MAX_DRILL;
 use detector_core::profile::ALIVE_REPEAT;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
+use detector_k8s::objects::OwnTaint;
 
 /// The first read comes so long after the suspicion. It does not delay the first writes, and shows a renewal that was in flight.
 const IN_FLIGHT: Duration = Duration::from_secs(1);
@@ -31,9 +32,12 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The same once it has come, or has not.
 const IDLE_PAUSE: Duration = Duration::from_millis(2_500);
 
-/// Whether a member is `Dead` for us, but not for Kubernetes.
+/// Whether a member is `Dead` for us, but not for Kubernetes. Before its taint, there is nothing to undo, and reads would only
+/// add to the load of a slow API server.
 pub(super) fn is_needed(member: MemberId, context: &Context) -> bool {
-    matches!(context.verdicts.get(member), Some((_, Verdict::Dead))) && is_followed(member, context)
+    matches!(context.verdicts.get(member), Some((_, Verdict::Dead)))
+        && is_followed(member, context)
+        && context.nodes.has_taint(member, OwnTaint::Dead)
 }
 
 fn is_followed(member: MemberId, context: &Context) -> bool {
@@ -73,9 +77,9 @@ impl Silence {
             .is_some_and(|node| node.is_drill(context));
         let first_read = began_at + if is_drill { MAX_DRILL } else { IN_FLIGHT };
         // Nodes that die together take turns from the start.
-        let place = followed(context)
-            .filter(|other| *other < subject.incident.subject)
-            .count();
+        let order = |member| (context.suspected_at.get(&member), member);
+        let own = order(subject.incident.subject);
+        let place = followed(context).filter(|other| order(*other) < own).count();
         Self {
             boot,
             began_ms: context.wall_ms(began_at),

@@ -53,9 +53,10 @@ impl LostEchoes {
         }
         let (mut missing, mut unseen, mut is_heard) = (0, 0, false);
         for &observer in observers {
-            let state = arrivals.state(observer);
-            if state.is_none_or(|state| Instant(state.heard_at.get()) < active_since) {
-                unseen += 1;
+            let heard_at = arrivals.state(observer).map_or(0, |state| state.heard_at.get());
+            if Instant(heard_at) < active_since || heard_at == 0 {
+                // One that was never heard may not have started yet.
+                unseen += usize::from(heard_at != 0);
                 continue;
             }
             let Some(probe) = arrivals.last_probe(observer).filter(follows_losses) else {
