@@ -4,6 +4,9 @@
 //! Each service has a task of its own, so a poll that hangs does not delay a goodbye. All polls of a service use one
 //! connection. If the connection-tracking table is full, the kernel drops the packets of new connections, also on this
 //! host. A connection that is open still works.
+//!
+//! On a host with too little CPU time, a healthy kubelet answers late. It differs from a frozen one by its threads,
+//! which are runnable.
 #![expect(
     clippy::disallowed_methods,
     reason = "an IO file: tasks poll at fixed times, and a poll has a time limit"
@@ -20,8 +23,10 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
+use super::processes::is_runnable;
 use crate::clock;
 
 /// Process name of the kubelet.
@@ -40,7 +45,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two polls of a host that seems to have no kube-proxy.
 const ABSENT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A poll that takes longer has failed.
+/// Time limit of a poll.
 const PATIENCE: Duration = Duration::from_millis(900);
 
 /// Longest answer of a health check, in bytes. The kubelet answers `ok`.
@@ -48,6 +53,10 @@ const MAX_ANSWER: usize = 64 * 1024;
 
 /// A kubelet is down after so many failed polls in a row. A restart takes about two seconds and is no problem.
 const FAILURES: u32 = 3;
+
+/// So many polls (a minute) that a busy kubelet does not answer are no failures. Further ones are, as it may be in an
+/// endless loop.
+const BUSY_POLLS: u32 = 60;
 
 /// After so many failed polls (20 minutes), kube-proxy counts as removed. Another program may have replaced it.
 const REMOVED: u32 = 1_200;
@@ -57,7 +66,13 @@ const REMOVED: u32 = 1_200;
 /// ended. The next poll is then sent at once.
 #[must_use]
 pub fn watch_kubelet(address: Option<SocketAddr>, exited: Arc<Notify>) -> watch::Receiver<bool> {
-    start_polls(address, KUBELET_PATH, PollRule::default(), exited)
+    start_polls(
+        address,
+        KUBELET_PATH,
+        Some(PROCESS_NAME),
+        PollRule::default(),
+        exited,
+    )
 }
 
 /// The same as [`watch_kubelet`], for kube-proxy.
@@ -66,14 +81,17 @@ pub fn watch_kube_proxy(address: Option<SocketAddr>) -> watch::Receiver<bool> {
     start_polls(
         address,
         KUBE_PROXY_PATH,
+        None,
         PollRule::of_kube_proxy(),
         Arc::default(),
     )
 }
 
+/// Without the name of the `process`, the service never counts as busy.
 fn start_polls(
     address: Option<SocketAddr>,
     path: &'static str,
+    process: Option<&'static str>,
     mut rule: PollRule,
     exited: Arc<Notify>,
 ) -> watch::Receiver<bool> {
@@ -87,10 +105,11 @@ fn start_polls(
                     _ = polls.tick() => {}
                     () = exited.notified() => rule.handle_exit(),
                 }
-                let Some(healthy) = check.poll().await else {
-                    continue;
+                let is_down = match check.poll().await {
+                    Poll::NoConnection => continue,
+                    Poll::Late if !rule.is_down() && is_busy(process).await => rule.handle_busy(),
+                    poll => rule.handle_poll(poll == Poll::Healthy),
                 };
-                let is_down = rule.handle_poll(healthy);
                 sender.send_if_modified(|last| std::mem::replace(last, is_down) != is_down);
                 if polls.period() != rule.interval() {
                     polls = clock::shared_interval(rule.interval());
@@ -101,12 +120,33 @@ fn start_polls(
     is_down
 }
 
+async fn is_busy(process: Option<&'static str>) -> bool {
+    let check = spawn_blocking(move || process.is_some_and(is_runnable));
+    check.await.unwrap_or(false)
+}
+
+/// Result of one poll.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Poll {
+    /// A response with status 200 came in time.
+    Healthy,
+    /// The connection was refused or closed, or the response was another one.
+    Failed,
+    /// No whole response came in time.
+    Late,
+    /// No connection could be opened. This says nothing about the service. The kernel refuses connections to a
+    /// service that has ended, and accepts those to one that hangs.
+    NoConnection,
+}
+
 /// The rule, which does no IO. A service is down after [`FAILURES`] failed polls in a row, and up after the
 /// first success. A service that was never up is not down, as the host may have none.
 #[derive(Clone, Copy, Debug, Default)]
 struct PollRule {
     was_up: bool,
     failures: u32,
+    /// Polls since the last success in which the service was too busy to answer.
+    busy_polls: u32,
     is_replaceable: bool,
 }
 
@@ -123,12 +163,21 @@ impl PollRule {
     /// Handles the result of one poll. Returns whether the service is down now.
     fn handle_poll(&mut self, healthy: bool) -> bool {
         self.was_up |= healthy;
-        self.failures = if healthy {
-            0
+        if healthy {
+            (self.failures, self.busy_polls) = (0, 0);
         } else {
-            self.failures.saturating_add(1)
-        };
+            self.failures = self.failures.saturating_add(1);
+        }
         self.was_up &= !self.is_replaceable || self.failures < REMOVED;
+        self.is_down()
+    }
+
+    /// Handles a poll that the service did not answer, while it ran or waited for a CPU. Returns whether it is down now.
+    fn handle_busy(&mut self) -> bool {
+        self.busy_polls = self.busy_polls.saturating_add(1);
+        if self.busy_polls > BUSY_POLLS {
+            return self.handle_poll(false);
+        }
         self.is_down()
     }
 
@@ -169,20 +218,21 @@ impl HealthCheck {
         }
     }
 
-    /// Polls once. Only a response with status 200 in time is a success. `None`: no connection could be opened. This
-    /// says nothing about the service. The kernel refuses connections to a service that has ended, and accepts those
-    /// to one that hangs.
-    async fn poll(&mut self) -> Option<bool> {
+    async fn poll(&mut self) -> Poll {
         let deadline = Instant::now() + PATIENCE;
         let mut connection = match timeout_at(deadline, self.connect()).await {
             Ok(Ok(connection)) => connection,
-            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Some(false),
-            Ok(Err(_)) | Err(_) => return None,
+            Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Poll::Failed,
+            Ok(Err(_)) | Err(_) => return Poll::NoConnection,
         };
-        let answer = timeout_at(deadline, self.ask(&mut connection)).await;
-        let healthy = answer.ok().and_then(Result::ok);
-        self.connection = healthy.map(|_| connection);
-        Some(healthy.unwrap_or(false))
+        match timeout_at(deadline, self.ask(&mut connection)).await {
+            Ok(Ok(is_healthy)) => {
+                self.connection = Some(connection);
+                if is_healthy { Poll::Healthy } else { Poll::Failed }
+            }
+            Ok(Err(_)) => Poll::Failed,
+            Err(_) => Poll::Late,
+        }
     }
 
     /// Returns the connection of the last poll, or a new one.
@@ -219,7 +269,10 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::sync::Arc;
 
-    use super::{ABSENT_INTERVAL, HealthCheck, INTERVAL, PATIENCE, PollRule, REMOVED, watch_kubelet};
+    use super::{
+        ABSENT_INTERVAL, BUSY_POLLS, FAILURES, HealthCheck, INTERVAL, PATIENCE, Poll, PollRule, REMOVED,
+        start_polls, watch_kubelet,
+    };
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
@@ -234,6 +287,24 @@ mod tests {
             down,
             [false, false, false, false, false, false, true, true, false]
         );
+    }
+
+    #[test]
+    fn busy_kubelet_is_down_only_after_a_minute_without_an_answer() {
+        let mut health = PollRule::default();
+        for _ in 0..2 {
+            health.handle_poll(true);
+            assert!((1..=70).all(|poll| health.handle_busy() == (poll >= BUSY_POLLS + 3)));
+        }
+    }
+
+    /// A kubelet that waits for its disk is runnable now and then.
+    #[test]
+    fn busy_moments_do_not_hide_a_kubelet_that_hangs() {
+        let mut health = PollRule::default();
+        health.handle_poll(true);
+        let down = [(); 4].map(|()| [health.handle_poll(false), health.handle_busy()]);
+        assert_eq!(down, [[false; 2], [false; 2], [true; 2], [true; 2]]);
     }
 
     #[test]
@@ -271,7 +342,7 @@ mod tests {
     }
 
     /// Polls a server that answers with these bytes. It then closes the connection or leaves it open.
-    async fn answered(bytes: &[u8], close: bool) -> Option<bool> {
+    async fn answered(bytes: &[u8], close: bool) -> Poll {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let serve = async {
@@ -308,11 +379,16 @@ mod tests {
                 ("200 OK, says something that is no HTTP server\r\n\r\n", false),
             ] {
                 let found = answered(answer.as_bytes(), close).await;
-                assert_eq!(found, Some(healthy), "{answer}");
+                let expected = if healthy { Poll::Healthy } else { Poll::Failed };
+                assert_eq!(found, expected, "{answer}");
             }
         }
-        assert_eq!(answered(b"", true).await, Some(false), "closed without an answer");
-        assert_eq!(answered(&[0xff; 600], true).await, Some(false), "garbage");
+        assert_eq!(
+            answered(b"", true).await,
+            Poll::Failed,
+            "closed without an answer"
+        );
+        assert_eq!(answered(&[0xff; 600], true).await, Poll::Failed, "garbage");
     }
 
     #[tokio::test]
@@ -321,7 +397,7 @@ mod tests {
         let closed = listener.local_addr().unwrap();
         drop(listener);
         let mut check = HealthCheck::new(closed, "/healthz");
-        assert_eq!(check.poll().await, Some(false));
+        assert_eq!(check.poll().await, Poll::Failed);
     }
 
     /// The kernel accepts the connection, but no process reads from it. The poll ends before the next one is due.
@@ -331,11 +407,11 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let mut check = HealthCheck::new(address, "/healthz");
         let polled = tokio::time::timeout(10 * PATIENCE, check.poll()).await;
-        assert_eq!(polled, Ok(Some(false)));
+        assert_eq!(polled, Ok(Poll::Late));
         const { assert!(PATIENCE.as_nanos() < INTERVAL.as_nanos()) };
-        // Half an answer is a failure.
+        // Half an answer is no answer.
         let half = answered(b"HTTP/1.1 200 OK\r\ncontent-le", false).await;
-        assert_eq!(half, Some(false));
+        assert_eq!(half, Poll::Late);
     }
 
     /// Answers the next poll on this connection like a healthy kubelet.
@@ -358,15 +434,15 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut check = HealthCheck::new(listener.local_addr().unwrap(), "/healthz");
         let (mut stream, healthy) = tokio::join!(answer_once(&listener), check.poll());
-        assert_eq!(healthy, Some(true));
+        assert_eq!(healthy, Poll::Healthy);
         for _ in 0..3 {
             let ((), healthy) = tokio::join!(answer(&mut stream), check.poll());
-            assert_eq!(healthy, Some(true));
+            assert_eq!(healthy, Poll::Healthy);
         }
         // This poll gets no answer.
-        assert_eq!(check.poll().await, Some(false));
+        assert_eq!(check.poll().await, Poll::Late);
         let (_stream, healthy) = tokio::join!(answer_once(&listener), check.poll());
-        assert_eq!(healthy, Some(true));
+        assert_eq!(healthy, Poll::Healthy);
     }
 
     /// The kernel drops the first packet of each new connection. A full connection-tracking table does the same.
@@ -378,13 +454,42 @@ mod tests {
         let listener = socket.listen(0).unwrap();
         let address = listener.local_addr().unwrap();
         let _first = TcpStream::connect(address).await.unwrap();
-        assert_eq!(HealthCheck::new(address, "/healthz").poll().await, None);
+        assert_eq!(
+            HealthCheck::new(address, "/healthz").poll().await,
+            Poll::NoConnection
+        );
+    }
+
+    /// Polls a service whose process has this name. The real name would find the kubelets of other tests.
+    fn watch(listener: &TcpListener, process: &'static str) -> tokio::sync::watch::Receiver<bool> {
+        let address = listener.local_addr().ok();
+        start_polls(
+            address,
+            "/healthz",
+            Some(process),
+            PollRule::default(),
+            Arc::default(),
+        )
+    }
+
+    /// This process stands for the kubelet. The thread that looks for a runnable thread is one itself.
+    #[tokio::test]
+    async fn busy_kubelet_is_not_reported_as_down() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let name = std::fs::read_to_string("/proc/self/comm").unwrap();
+        let down = watch(&listener, name.leak().trim());
+        let mut streams = vec![answer_once(&listener).await];
+        // Each poll without an answer is followed by a new connection.
+        for _ in 0..=FAILURES {
+            streams.push(listener.accept().await.unwrap().0);
+        }
+        assert!(!*down.borrow());
     }
 
     #[tokio::test]
     async fn hanging_healthz_is_reported_as_down() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut down = watch_kubelet(Some(listener.local_addr().unwrap()), Arc::default());
+        let mut down = watch(&listener, "idle kubelet");
         let _stream = answer_once(&listener).await;
         // From now on, the kernel accepts connections, but no process answers. The test often cancels the
         // wait for a change, as a `select!` does.

@@ -86,19 +86,47 @@ fn has_name(process: &str, within: &str, wanted: &str) -> bool {
 /// Finds threads that wait in the kernel and cannot be interrupted (state D, proc_pid_stat(5)).
 #[must_use]
 pub fn waiting_in_the_kernel() -> Vec<Process> {
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().filter_map(Result::ok);
     let processes = entries("/proc".into());
-    // Entries that are not processes have no such directory.
-    let threads = processes.flat_map(|process| entries(process.path().join("task")));
-    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
-    stats.filter_map(|stat| waiting(&stat)).collect()
+    processes.flat_map(|process| threads_in('D', &process)).collect()
+}
+
+/// Whether a process of the host with this name has a thread that runs, or waits for a CPU (state R).
+#[must_use]
+pub fn is_runnable(name: &str) -> bool {
+    let found = running(&BTreeMap::from([(name.to_owned(), false)])).unwrap_or_default();
+    let mut folders = found.into_values().flatten().map(folder_of_process);
+    folders.any(|process| threads_in('R', &process).next().is_some())
+}
+
+/// Whether one of these processes has ended.
+#[must_use]
+pub fn has_one_ended(processes: &BTreeSet<u32>) -> bool {
+    processes
+        .iter()
+        .any(|process| !folder_of_process(*process).exists())
+}
+
+fn folder_of_process(process: u32) -> PathBuf {
+    format!("/proc/{process}").into()
+}
+
+fn entries(folder: PathBuf) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten();
+    entries.filter_map(|entry| Some(entry.ok()?.path()))
+}
+
+/// Finds the threads that have this state, in an entry of `/proc`. Entries that are not processes have none.
+fn threads_in(state: char, process: &Path) -> impl Iterator<Item = Process> + use<> {
+    let stats =
+        entries(process.join("task")).filter_map(|thread| fs::read_to_string(thread.join("stat")).ok());
+    stats.filter_map(move |stat| thread_in(state, &stat))
 }
 
 /// Reads a line like "71 (a name) D …". A name may contain any characters.
-fn waiting(stat: &str) -> Option<Process> {
+fn thread_in(wanted: char, stat: &str) -> Option<Process> {
     let (head, state) = stat.rsplit_once(") ")?;
     let (process, name) = head.split_once(" (")?;
-    state.starts_with('D').then_some(Process {
+    state.starts_with(wanted).then_some(Process {
         number: number(process)?,
         name: name.to_owned(),
     })
@@ -164,7 +192,7 @@ fn around(first: &Path, own: &str, services: &[String]) -> Vec<PathBuf> {
 /// Measures the room for new processes, on the host and in the groups of this process. `group` is the inode
 /// of the process's cgroup, which still exists after the end of the process.
 #[must_use]
-pub fn room(process: u32, group: u64) -> PidUsage {
+pub fn room(process: u32, group: u64, runtimes: &BTreeSet<u32>) -> PidUsage {
     let mount = groups();
     // This needs version 2, with all groups.
     let by_number = mount
@@ -180,14 +208,13 @@ pub fn room(process: u32, group: u64) -> PidUsage {
     };
     PidUsage {
         groups: groups.map(|groups| limited(mount, &groups)),
-        ..host_room()
+        ..host_room(runtimes)
     }
 }
 
 /// Returns the limits of the groups around all of these processes. A container runtime that runs in a container is in other
 /// groups than that of the host.
-#[must_use]
-pub fn limits_around(processes: &BTreeSet<u32>) -> Vec<PidLimit> {
+fn limits_around(processes: &BTreeSet<u32>) -> Vec<PidLimit> {
     let groups_of = |process| fs::read_to_string(format!("/proc/{process}/cgroup")).ok();
     let found: BTreeSet<String> = processes.iter().filter_map(groups_of).collect();
     let around = found.iter().map(|found| limited(groups(), found));
@@ -198,9 +225,9 @@ pub fn limits_around(processes: &BTreeSet<u32>) -> Vec<PidLimit> {
     around.reduce(in_both).unwrap_or_default()
 }
 
-/// Measures the room for new processes on the host.
+/// Measures the room for new processes on the host, and in the groups around these container runtimes.
 #[must_use]
-pub fn host_room() -> PidUsage {
+pub fn host_room(runtimes: &BTreeSet<u32>) -> PidUsage {
     let limit = |name: &str| read::<u64>(Path::new("/proc/sys/kernel").join(name)).unwrap_or(u64::MAX);
     // In "0.20 0.18 0.12 1/80 11206", "1/80" means running threads and all threads.
     let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
@@ -219,7 +246,7 @@ pub fn host_room() -> PidUsage {
         threads: threads.and_then(|(_, all)| number(all)).unwrap_or_default(),
         max: limit("threads-max").min(limit("pid_max")),
         groups: None,
-        runtime: Vec::new(),
+        runtime: limits_around(runtimes),
     }
 }
 

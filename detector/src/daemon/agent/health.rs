@@ -17,11 +17,11 @@ use detector::host::hung_disk::HungDisks;
 use detector::host::interfaces::Interfaces;
 use detector::host::kernel_log::KernelLog;
 use detector::host::kubelet;
-use detector::host::pids::{PidUsage, check_pid_usage, explain_fork_failure};
+use detector::host::pids::{check_pid_usage, explain_fork_failure};
 use detector::host::pod_checks::PodReachability;
 use detector::host::problems::{HostCondition, HostProblem, Problems};
 use detector::host::processes::{
-    host_room, limits_around, log_reports_hung_tasks, mounts, room, running, waiting_in_the_kernel,
+    has_one_ended, host_room, log_reports_hung_tasks, mounts, room, running, waiting_in_the_kernel,
 };
 use detector::host::rules::{HostPart, Problem};
 use detector::host::services::Services;
@@ -39,8 +39,8 @@ use tokio::task::spawn_blocking;
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval while something is wrong. A short one finds a recovery soon.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two reads of the disks' counters.
-const DISK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval of the cheap checks: the disks' counters, the processes of the runtime, and the room for new processes.
+const QUICK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which these disks are looked up. They hardly ever change, and a host can have thousands of mounts.
 const MOUNTS_INTERVAL: Duration = Duration::from_mins(5);
 /// Delay from a change of the interfaces to their check. Pods start in bursts, and each adds an interface and
@@ -113,7 +113,7 @@ impl HealthMonitor {
             pods: PodReachability::default(),
             pod_problem: None,
             pid_problem: None,
-            has_lost_signals: false,
+            may_have_missed_signal: false,
             has_hung_task: false,
             services: Services::new(&config.health.container_runtimes, &config.health.network_agents),
             problems: Problems::new(config.health.rules.clone()),
@@ -181,8 +181,9 @@ struct HealthTask {
     pod_problem: Option<HostProblem>,
     /// Lack of room for new processes, from the last check.
     pid_problem: Option<HostProblem>,
-    /// Whether signals were lost since the last check. One of them may have reported the end of a process.
-    has_lost_signals: bool,
+    /// Whether a process may have ended or failed since the last check without a signal. Signals can be lost, and
+    /// a kernel without kprobes gives none.
+    may_have_missed_signal: bool,
     /// Whether a task has hung in the kernel since the last check.
     has_hung_task: bool,
     services: Services,
@@ -206,7 +207,7 @@ impl HealthTask {
             .ok();
         // The first check comes at once. The agent only misses services that it has seen.
         let mut checked_at = None;
-        let (mut disks_due, mut mounts_due) = (Instant(0), Instant(0));
+        let (mut quick_due, mut mounts_due) = (Instant(0), Instant(0));
         while !updates.is_closed() {
             let interval = if self.is_process_check_urgent() {
                 RECHECK_INTERVAL
@@ -236,13 +237,14 @@ impl HealthTask {
                     self.check_all().await;
                     checked_at = Some(clock::now());
                 }
-                () = clock::sleep_until(disks_due) => {
+                () = clock::sleep_until(quick_due) => {
                     if clock::now() >= mounts_due {
                         self.disks.handle_mounts(&mounts());
                         mounts_due = clock::now() + MOUNTS_INTERVAL;
                     }
                     self.disk_problems = self.disks.check();
-                    disks_due = clock::now() + DISK_INTERVAL;
+                    self.may_have_missed_signal |= self.has_process_trouble();
+                    quick_due = clock::now() + QUICK_INTERVAL;
                 }
                 Ok(()) = interface_change => self.interfaces_changed_at = clock::now(),
                 event = log_message => match event {
@@ -323,7 +325,7 @@ impl HealthTask {
     }
 
     async fn handle_signal(&mut self, signal: KernelSignal) {
-        self.has_lost_signals |= self.dropped.swap(false, Ordering::Relaxed);
+        self.may_have_missed_signal |= self.dropped.swap(false, Ordering::Relaxed);
         match signal {
             KernelSignal::Exited { who, how } => {
                 let is_kubelet = who.name == kubelet::PROCESS_NAME;
@@ -344,10 +346,7 @@ impl HealthTask {
             } => {
                 let number = who.number;
                 let runtimes = self.services.runtime_processes();
-                let room = spawn_blocking(move || PidUsage {
-                    runtime: limits_around(&runtimes),
-                    ..room(number, group)
-                });
+                let room = spawn_blocking(move || room(number, group, &runtimes));
                 let room = room.await.unwrap_or_default();
                 tracing::debug!(%who, %error, untold = unreported, ?room, "a process could not be started");
                 if let Some(problem) = explain_fork_failure(&who, error, &room) {
@@ -358,23 +357,29 @@ impl HealthTask {
                 self.interfaces_changed_at = self.interfaces_changed_at.min(clock::now());
             }
             KernelSignal::Hung => self.has_hung_task = true,
-            KernelSignal::Lost(_) => self.has_lost_signals = true,
+            KernelSignal::Lost(_) => self.may_have_missed_signal = true,
             KernelSignal::Shutdown { .. } => {}
         }
+    }
+
+    /// Whether a container runtime has ended, or no process can start. This reads only a few files.
+    fn has_process_trouble(&self) -> bool {
+        let runtimes = self.services.runtime_processes();
+        has_one_ended(&runtimes) || check_pid_usage(&host_room(&runtimes)).is_some()
     }
 
     /// Whether the next check may find a process that came back or ended. Other faults last, or the kernel
     /// reports their changes.
     fn is_process_check_urgent(&self) -> bool {
         self.pid_problem.is_some()
-            || self.has_lost_signals
+            || self.may_have_missed_signal
             || self.has_hung_task
             || !self.services.problems().is_empty()
     }
 
     /// Runs the regular checks of processes, interfaces, pods and mounts.
     async fn check_all(&mut self) {
-        self.has_lost_signals = false;
+        self.may_have_missed_signal = false;
         self.check_processes().await;
         if std::mem::take(&mut self.has_hung_task) {
             self.find_hung_task().await;
@@ -393,13 +398,7 @@ impl HealthTask {
         let names = self.services.names();
         let runtimes = self.services.runtime_processes();
         // A host may have thousands of processes, so another thread reads them.
-        let check = spawn_blocking(move || {
-            let room = PidUsage {
-                runtime: limits_around(&runtimes),
-                ..host_room()
-            };
-            Ok::<_, std::io::Error>((running(&names)?, room))
-        });
+        let check = spawn_blocking(move || running(&names).map(|running| (running, host_room(&runtimes))));
         match check.await {
             Ok(Ok((running, room))) => {
                 self.services.handle_running(&running, clock::now());

@@ -1,9 +1,14 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+use std::process::Command;
 
-use super::{around, folder_of, has_name, limited, mount, room, running, waiting};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+
+use super::{
+    around, folder_of, has_name, has_one_ended, is_runnable, limited, mount, room, running, thread_in,
+};
 use crate::host::pids::PidLimit;
 use crate::host::rules::Problem;
 use crate::host::storage::Storage;
@@ -14,10 +19,33 @@ fn this_process_is_found_by_its_name() {
     let names = BTreeMap::from([(own.clone(), true), ("no process has this".to_owned(), true)]);
     let found = running(&names).unwrap();
     assert!(found.keys().eq([&own]) && found.values().flatten().any(|one| *one == std::process::id()));
-    let room = room(std::process::id(), 0);
+    let room = room(std::process::id(), 0, &BTreeSet::new());
     assert!(room.threads > 0 && room.threads < room.max && room.groups.is_some());
     assert!(room.memory_left > 0 && room.memory_left < room.memory, "{room:?}");
-    assert_eq!(super::room(u32::MAX, 0).groups, None);
+    assert_eq!(super::room(u32::MAX, 0, &BTreeSet::new()).groups, None);
+}
+
+#[test]
+fn busy_stopped_and_ended_processes_are_told_apart() {
+    let (folder, name) = (
+        tempfile::tempdir().unwrap(),
+        format!("busy-{}", std::process::id()),
+    );
+    let program = folder.path().join(&name);
+    symlink("/bin/sh", &program).unwrap();
+    let script = "kill -STOP $$; while :; do :; done";
+    let mut child = Command::new(program).args(["-c", script]).spawn().unwrap();
+    let (process, processes) = (Pid::from_child(&child), BTreeSet::from([1, child.id()]));
+    let mut seen = Vec::new();
+    let mut look = || seen.push((is_runnable(&name), has_one_ended(&processes)));
+    waitpid(Some(process), WaitOptions::UNTRACED).unwrap();
+    look();
+    kill_process(process, Signal::CONT).unwrap();
+    look();
+    child.kill().unwrap();
+    child.wait().unwrap();
+    look();
+    assert_eq!(seen, [(false, false), (true, false), (false, true)]);
 }
 
 #[test]
@@ -54,7 +82,7 @@ fn process_is_found_by_its_name_or_its_group() {
 
 #[test]
 fn waiting_thread_is_found_with_any_name() {
-    let who = |stat| waiting(stat).map(|who| who.to_string());
+    let who = |stat| thread_in('D', stat).map(|who| who.to_string());
     assert_eq!(who("71 (nfs) S) D 1 71 0").as_deref(), Some("nfs) S (71)"));
     assert_eq!(who("72 (D) S 1 72 0"), None);
     assert_eq!(who("nonsense"), None);

@@ -89,7 +89,7 @@ pub(super) fn causes() -> Result<String> {
     let rows = Cause::ALL.into_iter().map(|cause| {
         let fix = match cause {
             Cause::Agent => "It crashed, or hangs for 3 s. Check its pod, log and memory limit.",
-            Cause::Kubelet => "Three health checks failed. Read its log, or correct `kubelet-healthz`.",
+            Cause::Kubelet => "Three health checks failed, or it was too busy to answer for a minute. Read its log, or correct `kubelet-healthz`.",
             Cause::Runtime => "Start it, or correct `container-runtimes`.",
             Cause::Kernel | Cause::Network | Cause::Storage => "See its [condition](health.md).",
             Cause::Key => "See [lost key file](../troubleshooting.md#lost-key-file).",

@@ -1,5 +1,6 @@
 //! Tests which events the kernel signals report at once, and which changes they do not report.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -129,7 +130,7 @@ fn fork_problem(
         _ => None,
     });
     let (who, group, error) = failed.context("no failure was reported")?;
-    let room = room(who.number, group);
+    let room = room(who.number, group, &BTreeSet::new());
     let finding =
         explain_fork_failure(&who, error, &room).with_context(|| format!("{who}, {error}: {room:?}"))?;
     Ok(finding.problem)
