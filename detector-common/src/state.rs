@@ -107,8 +107,8 @@ pub const ARRIVALS: usize = 32;
 #[derive(Clone, Debug, Default)]
 #[repr(C)]
 pub struct PeerState {
-    /// Arrival of the newest packet that names this peer as its sender, authentic or not. It helps to explain
-    /// problems, and no decision uses it.
+    /// Arrival of the newest packet that names this peer as its sender, authentic or not. Anybody can move it,
+    /// so it only helps to explain problems, such as the direction in which a firewall drops packets.
     pub seen_at: Word,
     /// Arrival of the newest authentic probe of this peer. The probe must name the current boot, and its
     /// sequence must be higher than all before.

@@ -7,6 +7,8 @@
 use detector_common::echo_route::{ipv4_header_words, ipv6_header_words};
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::ip_headers::{Be16, HOP_LIMIT, Ipv4, Ipv6};
+
 /// `ETH_P_IP`.
 pub(crate) const ETHER_IPV4: u16 = 0x0800;
 /// `ETH_P_IPV6`.
@@ -14,24 +16,6 @@ pub(crate) const ETHER_IPV6: u16 = 0x86dd;
 
 /// `IPPROTO_UDP`.
 pub(crate) const PROTOCOL_UDP: u8 = 17;
-/// Hop limit of an echo. Linux uses the same value for its own packets.
-const HOP_LIMIT: u8 = 64;
-const IPV4_NO_OPTIONS: u8 = 0x45;
-/// The bits that mark a fragment: "more fragments" and the offset. The other two bits are "don't fragment"
-/// and a reserved one.
-const IPV4_FRAGMENT: u16 = 0x3fff;
-
-/// A 16-bit field in network byte order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, Immutable)]
-#[repr(transparent)]
-pub(crate) struct Be16(u16);
-
-impl Be16 {
-    #[inline(always)]
-    pub(crate) const fn get(self) -> u16 {
-        u16::from_be(self.0)
-    }
-}
 
 /// An Ethernet header.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
@@ -40,32 +24,6 @@ pub(crate) struct Ethernet {
     destination: [u16; 3],
     source: [u16; 3],
     ether_type: Be16,
-}
-
-#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct Ipv4 {
-    version_and_length: u8,
-    service: u8,
-    total_length: Be16,
-    identification: Be16,
-    fragment: Be16,
-    hop_limit: u8,
-    protocol: u8,
-    checksum: Be16,
-    source: [u16; 2],
-    destination: [u16; 2],
-}
-
-#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-struct Ipv6 {
-    version_and_flow: [u16; 2],
-    payload_length: Be16,
-    next_header: u8,
-    hop_limit: u8,
-    source: [u16; 8],
-    destination: [u16; 8],
 }
 
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
@@ -142,9 +100,7 @@ impl Ethernet {
 impl Headers for Ipv4Headers {
     #[inline(always)]
     fn is_plain_udp(&self) -> bool {
-        self.ip.version_and_length == IPV4_NO_OPTIONS
-            && self.ip.protocol == PROTOCOL_UDP
-            && self.ip.fragment.get() & IPV4_FRAGMENT == 0
+        self.ip.is_plain(PROTOCOL_UDP)
     }
 
     #[inline(always)]
@@ -172,7 +128,7 @@ impl Headers for Ipv4Headers {
         let sum = u32::from(!self.ip.checksum.get()) + u32::from(!old) + u32::from(new);
         let sum = (sum & 0xffff) + (sum >> 16);
         let sum = (sum & 0xffff) + (sum >> 16);
-        self.ip.checksum = Be16((!(sum as u16)).to_be());
+        self.ip.checksum = Be16::new(!(sum as u16));
         self.ip.hop_limit = HOP_LIMIT;
         self.udp.reverse();
     }

@@ -25,6 +25,8 @@ mod frame;
 #[cfg(any(target_arch = "bpf", clippy, doc, test))]
 mod headers;
 #[cfg(any(target_arch = "bpf", clippy, doc, test))]
+mod ip_headers;
+#[cfg(any(target_arch = "bpf", clippy, doc, test))]
 mod passage;
 #[cfg(any(target_arch = "bpf", clippy, doc, test))]
 mod responder;

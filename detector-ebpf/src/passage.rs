@@ -5,7 +5,8 @@ use detector_common::echo_route::{ipv4_header_words, ipv6_header_words};
 use detector_common::gate::CONTROL_PORTS;
 use zerocopy::FromBytes;
 
-use crate::headers::{Be16, ETHER_IPV4, ETHER_IPV6, PROTOCOL_UDP};
+use crate::headers::{ETHER_IPV4, ETHER_IPV6, PROTOCOL_UDP};
+use crate::ip_headers::Be16;
 
 const ETHER_ARP: u16 = 0x0806;
 /// LACP and 802.1X. Without them, the switch closes the port.

@@ -1,17 +1,15 @@
-//! The IP header of a rejected packet, and that of its answer. All fields are in network byte order.
+//! The IP header of a rejected packet, and that of its answer.
 
 use detector_common::echo_route::{ipv4_header_words, ipv6_header_words};
 use detector_common::reject::SIGNATURE;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use crate::ip_headers::{Be16, HOP_LIMIT, IPV4_NO_OPTIONS, Ipv4, Ipv6};
+
 pub(crate) const TCP: u8 = 6;
 pub(crate) const UDP: u8 = 17;
 
-const HOP_LIMIT: u8 = 64;
-const IPV4_NO_OPTIONS: u8 = 0x45;
 const DONT_FRAGMENT: u16 = 0x4000;
-/// "More fragments" and the offset.
-const FRAGMENT: u16 = 0x3fff;
 
 /// The header of one version of IP.
 pub(crate) trait Ip: FromBytes + IntoBytes + Immutable + Copy {
@@ -37,33 +35,6 @@ pub(crate) trait Ip: FromBytes + IntoBytes + Immutable + Copy {
     fn pseudo_sum(&self) -> u32;
 }
 
-#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-pub(crate) struct Ipv4 {
-    version_and_length: u8,
-    service: u8,
-    total_length: u16,
-    identification: [u8; 2],
-    fragment: u16,
-    hop_limit: u8,
-    protocol: u8,
-    checksum: u16,
-    source: [u16; 2],
-    destination: [u16; 2],
-}
-
-#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
-#[repr(C)]
-pub(crate) struct Ipv6 {
-    version_and_class: [u8; 2],
-    end_of_flow_label: [u8; 2],
-    payload_length: u16,
-    next_header: u8,
-    hop_limit: u8,
-    source: [u16; 8],
-    destination: [u16; 8],
-}
-
 impl Ip for Ipv4 {
     const ICMP: u8 = 1;
     const ICMP_SUMS_ADDRESSES: bool = false;
@@ -82,19 +53,17 @@ impl Ip for Ipv4 {
 
     #[inline(always)]
     fn carries(&self, protocol: u8) -> bool {
-        self.protocol == protocol
-            && self.version_and_length == IPV4_NO_OPTIONS
-            && u16::from_be(self.fragment) & FRAGMENT == 0
+        self.is_plain(protocol)
     }
 
     #[inline(always)]
     fn payload_length(&self) -> u16 {
-        u16::from_be(self.total_length).saturating_sub(size_of::<Self>() as u16)
+        self.total_length.get().saturating_sub(size_of::<Self>() as u16)
     }
 
     #[inline(always)]
     fn is_answer(&self) -> bool {
-        u16::from_ne_bytes(self.identification) == u16::from_ne_bytes(SIGNATURE)
+        self.identification == u16::from_ne_bytes(SIGNATURE)
     }
 
     #[inline(always)]
@@ -102,16 +71,16 @@ impl Ip for Ipv4 {
         let mut header = Self {
             version_and_length: IPV4_NO_OPTIONS,
             service: 0,
-            total_length: (size_of::<Self>() as u16 + length).to_be(),
-            identification: SIGNATURE,
-            fragment: DONT_FRAGMENT.to_be(),
+            total_length: Be16::new(size_of::<Self>() as u16 + length),
+            identification: u16::from_ne_bytes(SIGNATURE),
+            fragment: Be16::new(DONT_FRAGMENT),
             hop_limit: HOP_LIMIT,
             protocol,
-            checksum: 0,
+            checksum: Be16::new(0),
             source: self.destination,
             destination: self.source,
         };
-        header.checksum = checksum(sum(&header));
+        header.checksum = Be16::new(u16::from_be(checksum(sum(&header))));
         header
     }
 
@@ -145,20 +114,19 @@ impl Ip for Ipv6 {
 
     #[inline(always)]
     fn payload_length(&self) -> u16 {
-        u16::from_be(self.payload_length)
+        self.payload_length.get()
     }
 
     #[inline(always)]
     fn is_answer(&self) -> bool {
-        u16::from_ne_bytes(self.end_of_flow_label) == u16::from_ne_bytes(SIGNATURE)
+        self.version_and_flow[1] == u16::from_ne_bytes(SIGNATURE)
     }
 
     #[inline(always)]
     fn answer(&self, protocol: u8, length: u16) -> Self {
         Self {
-            version_and_class: [0x60, 0],
-            end_of_flow_label: SIGNATURE,
-            payload_length: length.to_be(),
+            version_and_flow: [u16::from_ne_bytes([0x60, 0]), u16::from_ne_bytes(SIGNATURE)],
+            payload_length: Be16::new(length),
             next_header: protocol,
             hop_limit: HOP_LIMIT,
             source: self.destination,
@@ -168,7 +136,7 @@ impl Ip for Ipv6 {
 
     #[inline(always)]
     fn pseudo_sum(&self) -> u32 {
-        let rest = [u16::from(self.next_header).to_be(), self.payload_length];
+        let rest = [Be16::new(self.next_header.into()), self.payload_length];
         sum(&self.source) + sum(&self.destination) + sum(&rest)
     }
 }

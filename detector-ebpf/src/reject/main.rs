@@ -22,6 +22,9 @@ mod answer;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
 mod ip;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
+#[path = "../ip_headers.rs"]
+mod ip_headers;
+#[cfg(any(target_arch = "bpf", clippy, doc))]
 mod programs;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
 mod tunnel;

@@ -13,7 +13,8 @@ use aya_ebpf::programs::TcContext;
 use detector_common::reject::{Answer, MAX_REJECTED, Rejection};
 
 use crate::answer::{self, Quote, Tcp};
-use crate::ip::{Ip, Ipv4, Ipv6, TCP, UDP};
+use crate::ip::{Ip, TCP, UDP};
+use crate::ip_headers::{Ipv4, Ipv6};
 use crate::tunnel;
 
 const ETHERNET_HEADER: usize = 14;

@@ -37,10 +37,11 @@ pub mod sealed;
 mod kernel {
     pub(crate) mod frame;
     pub(crate) mod headers;
+    pub(crate) mod ip_headers;
     pub(crate) mod responder;
 }
 // The sources refer to each other by these names.
-use kernel::{frame, headers, responder};
+use kernel::{frame, headers, ip_headers, responder};
 
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
