@@ -51,7 +51,9 @@ pub enum Query {
 pub enum Outcome {
     /// The whole answer came, with status 200.
     Answered,
-    /// No whole answer came within 250 ms.
+    /// That answer came after more than 250 ms, to a client that waits so long.
+    Late,
+    /// No whole answer came within the time limit.
     TimedOut,
     /// The connection was refused or reset, the target was unreachable, or the status was another one.
     Failed,
@@ -246,7 +248,7 @@ async fn send_request(target: SocketAddr, limit: Duration) -> Request {
         Ok(connection) => {
             let outcome = match timeout(limit, get(connection.socket, target)).await {
                 Err(_) => Outcome::TimedOut,
-                Ok(_) if limit > LIMIT && clock.elapsed() > LIMIT => Outcome::TimedOut,
+                Ok(Ok(answer)) if is_ok(&answer) && limit > LIMIT && clock.elapsed() > LIMIT => Outcome::Late,
                 Ok(Ok(answer)) if is_ok(&answer) => Outcome::Answered,
                 Ok(_) => Outcome::Failed,
             };

@@ -15,15 +15,19 @@ use xtask_options::FailoverOptions;
 use super::failover::phase;
 use crate::detector::NAMESPACE;
 use crate::failover::add_ons::{self, CutResults, GangTimes};
+use crate::failover::await_alive;
 use crate::lab::{Lab, Launcher};
 use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::report::Report;
+use crate::workload::while_cordoned;
 
 /// Time limit from the cut until the gangs run again.
 const OURS_LIMIT: Duration = Duration::from_secs(60);
 /// The same with Kubernetes alone, which evicts pods after about 350 s.
 const STOCK_LIMIT: Duration = Duration::from_secs(390);
+/// Time limit of a restart of the stewards.
+const RESTART_LIMIT: Duration = Duration::from_secs(120);
 
 /// The samples of each series.
 #[derive(Default)]
@@ -48,6 +52,10 @@ impl Samples {
         self.add(
             format!("{prefix}/traefik/client_window"),
             cut.ingress.last_ms.or(Some(0.0)),
+        );
+        self.add(
+            format!("{prefix}/traefik/error_window"),
+            cut.ingress_errors.last_ms.or(Some(0.0)),
         );
         self.add(format!("{prefix}/traefik/last_answer"), Some(cut.last_answer_ms));
         self.add(
@@ -84,8 +92,11 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
                 .filter(|record| matches!(record.step, Step::Verdict { verdict, .. } if verdict.needs_remediation()))
                 .count();
             add_ons::heal(&lab)?;
-            // Stewards remember deaths, and the recovery time of a node doubles with each one.
-            lab.restart_stewards()?;
+            // Stewards remember deaths, and the recovery time of a node doubles with each one. None may move to the victim.
+            while_cordoned(&lab, &[&add_ons::victim()], || {
+                lab.restart_stewards()?;
+                await_alive(&lab, RESTART_LIMIT)
+            })?;
         }
         if !wanted.skip_stock {
             let pause = r#"--patch={"data":{"paused":"Kubernetes alone"}}"#;

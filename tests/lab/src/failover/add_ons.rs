@@ -77,6 +77,8 @@ pub struct CutResults {
     pub gangs: BTreeMap<&'static str, GangTimes>,
     /// The requests through Traefik that had no good answer within [`client::LIMIT`].
     pub ingress: ErrorWindow,
+    /// Those of them that got an error or no answer. The others were only answered late.
+    pub ingress_errors: ErrorWindow,
     /// When the last of them had an answer of any kind, in ms from the cut.
     pub last_answer_ms: f64,
     /// The lookups that had no answer within [`client::LIMIT`].
@@ -201,21 +203,22 @@ fn start_gangs(lab: &Lab) -> Result<BTreeMap<String, String>> {
     Ok(lost)
 }
 
-/// Follows the gangs until they run without the `lost` pods, or until the limit.
+/// Follows the gangs until they run without the `lost` pods, or until the limit. It keeps the `times` that are known.
 fn time_gangs(
     lab: &Lab,
+    mut times: BTreeMap<&'static str, GangTimes>,
     lost: &BTreeMap<String, String>,
     fault: Moment,
     limit: Duration,
 ) -> Result<BTreeMap<&'static str, GangTimes>> {
-    let mut times = BTreeMap::from(RUNS.map(|run| (run, GangTimes::default())));
     follow(lab, |pods| {
         let now_ms = Moment::now().ms_since(fault);
-        for (run, times) in &mut times {
+        for run in RUNS {
+            let times = times.entry(run).or_default();
             let (old, others): (Vec<&Rank>, Vec<&Rank>) = pods
                 .iter()
-                .filter(|pod| pod.run == *run)
-                .partition(|pod| lost.get(*run) == Some(&pod.uid));
+                .filter(|pod| pod.run == run)
+                .partition(|pod| lost.get(run) == Some(&pod.uid));
             if old.iter().all(|pod| pod.has_failed) {
                 times.failed_ms.get_or_insert(now_ms);
             }
@@ -236,7 +239,7 @@ pub fn fail_pods(lab: &Lab) -> Result<BTreeMap<&'static str, GangTimes>> {
     let lost = start_gangs(lab)?;
     let fault = Moment::now();
     processes::signal_role(init(lab, &VICTIM.name())?, "sh", "-c", Signal::USR1)?;
-    time_gangs(lab, &lost, fault, LIMIT)
+    time_gangs(lab, BTreeMap::new(), &lost, fault, LIMIT)
 }
 
 /// Gives the victim one of the two pods of CoreDNS.
@@ -289,21 +292,22 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
     );
     std::thread::sleep(phase);
     let at = lab.cut(&victim)?.started;
-    let mut gangs = time_gangs(lab, &lost, at, limit.min(CLIENT_TIME))?;
+    let gangs = time_gangs(lab, BTreeMap::new(), &lost, at, limit.min(CLIENT_TIME))?;
     let passed = Duration::from_secs_f64(Moment::now().ms_since(at) / 1e3);
     std::thread::sleep(SHORTEST_CLIENT_TIME.saturating_sub(passed));
     let (lookups, requests) = (dns.stop()?, web.stop()?);
-    if gangs.values().any(|times| times.running_ms.is_none()) {
-        gangs = time_gangs(lab, &lost, at, limit)?;
-    }
+    let gangs = time_gangs(lab, gangs, &lost, at, limit)?;
     let failed = requests
         .iter()
         .filter(|request| request.outcome != client::Outcome::Answered);
     let ends = failed.map(|request| request.started.ms_since(at) + request.took_ms);
+    let mut errors = requests.clone();
+    errors.retain(|request| request.outcome != client::Outcome::Late);
     Ok(CutResults {
         at,
         gangs,
         ingress: ErrorWindow::since(at, &requests),
+        ingress_errors: ErrorWindow::since(at, &errors),
         last_answer_ms: ends.fold(0.0, f64::max),
         lookups: ErrorWindow::since(at, &lookups),
     })
