@@ -66,3 +66,14 @@ impl fmt::Display for NetworkPlugin {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::NetworkPlugin::{self, Calico, Cilium, Ebpf};
+
+    #[test]
+    fn plugin_is_known_by_its_program() {
+        let names = ["cil_from_netdev", "cali_tc_preamble", "handle_ingress"];
+        assert_eq!(names.map(NetworkPlugin::of_program), [Cilium, Calico, Ebpf]);
+    }
+}

@@ -24,6 +24,7 @@ use detector_common::check::Refusal;
 use detector_common::count::Count;
 use detector_common::tcp::{Tally, Target};
 use detector_core::agent::Agent;
+use detector_core::agent::alive::Blocked;
 use detector_core::control::ReceiveError;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{self, LostPath};
@@ -554,6 +555,12 @@ fn long_window_keeps_its_fields_and_reasons() {
         let window: LongWindow = serde_json::from_value(document.clone()).unwrap();
         assert_eq!(json!(window), document);
     }
+}
+
+#[test]
+fn directions_of_a_firewall_keep_their_names() {
+    let directions = [Blocked::Inbound, Blocked::Outbound, Blocked::Unknown];
+    assert_eq!(json!(directions), json!(["inbound", "outbound", "unknown"]));
 }
 
 #[test]

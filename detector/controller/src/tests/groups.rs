@@ -2,6 +2,7 @@
 
 use super::judge::{BOOT, INCIDENT};
 use super::slow_api::handed_over;
+use super::webhooks::{add_backend, add_webhook};
 use super::world::{RemediationHarness, id, kind, ms};
 use crate::double::{ApiFault, Effect, Resource, key};
 use detector_core::judge::JudgeEvent;
@@ -9,6 +10,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::Labels;
+use detector_k8s::objects::webhook::Phase;
 use detector_k8s::objects::{OwnTaint, TEMPLATE_HASH};
 
 const GROUP: [&str; 3] = ["n0", "n1", "n2"];
@@ -174,6 +176,25 @@ fn last_endpoints_and_pinned_pods_do_not_wait_behind_the_others() {
         (36, 50)
     );
     assert!(handed_over(&harness, "n2").contains(&"n2-web-b"));
+}
+
+#[test]
+fn pods_of_a_webhook_do_not_wait_behind_the_others() {
+    let handed_over = [false, true].map(|is_webhook| {
+        let mut harness = cluster();
+        for node in ["n2", "n5"] {
+            harness.add_workload("tools", node, 1);
+            add_backend(&mut harness, node);
+        }
+        harness.add_big_workload();
+        if is_webhook {
+            add_webhook(&mut harness, Phase::Validating, "CREATE", "Ignore");
+        }
+        harness.kill_together(&GROUP);
+        harness.run(ms(100));
+        harness.handed_over_in("tools")
+    });
+    assert_eq!(handed_over, [0, 1]);
 }
 
 #[test]

@@ -28,6 +28,19 @@ fn cluster(phase: Phase, operation: &str, failure_policy: &str) -> RemediationHa
     harness.add_workload("tools", "n0", 1);
     harness.api.pods.get_mut(&uid(BACKEND)).unwrap().addresses = vec![BACKEND_ADDRESS.into()];
     harness.api.pods.get_mut("uid-n0-web-a").unwrap().addresses = vec![[10, 1, 0, 1].into()];
+    add_webhook(&mut harness, phase, operation, failure_policy);
+    add_backend(&mut harness, "n0");
+    harness.run(ms(100));
+    harness
+}
+
+/// Registers the webhook, which has no pod yet.
+pub(super) fn add_webhook(
+    harness: &mut RemediationHarness,
+    phase: Phase,
+    operation: &str,
+    failure_policy: &str,
+) {
     let webhooks = serde_json::from_value(json!([{
         "clientConfig": {"service": {"namespace": "tools", "name": "injector"}},
         "failurePolicy": failure_policy,
@@ -41,13 +54,10 @@ fn cluster(phase: Phase, operation: &str, failure_policy: &str) -> RemediationHa
         name: "injector".into(),
         webhooks: webhooks.unwrap(),
     });
-    add_backend(&mut harness, "n0");
-    harness.run(ms(100));
-    harness
 }
 
 /// A pod of the webhook becomes ready on this node.
-fn add_backend(harness: &mut RemediationHarness, node: &str) {
+pub(super) fn add_backend(harness: &mut RemediationHarness, node: &str) {
     harness.api.put_slice(EndpointSlice {
         namespace: "tools".into(),
         name: format!("injector-{node}"),

@@ -12,6 +12,7 @@ use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::add_ons::{self, victim};
 use detector_lab::failover::await_alive;
 use detector_lab::lab::Lab;
+use detector_lab::options::Options;
 use detector_lab::skip::skipped;
 use detector_lab::topology::Host;
 use detector_lab::wait::until;
@@ -95,6 +96,50 @@ fn gangs_ingress_and_dns_outlive_a_node() -> Result<()> {
     )
 }
 
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn fence_frees_the_gangs_that_hang_without_a_release() -> Result<()> {
+    let test = "fence_frees_the_gangs_that_hang_without_a_release";
+    with(&add_ons::ADD_ONS, test, |detector| {
+        let more = ["steward.options.release-pods=off", "steward.options.force=on"];
+        let lab = up(&options_with(detector, "fenced-gangs", &more)?)?;
+        add_ons::install(&lab)?;
+        let cut = add_ons::cut(&lab, Duration::ZERO, Duration::from_secs(10))?;
+        ensure!(
+            cut.gangs.values().all(|times| times.failed_ms.is_none()),
+            "{cut:#?}"
+        );
+        lab.detector_cluster(&["fence", &victim(), "--yes"])?;
+        eventually(|| {
+            let pods = lab.with_cluster(|cluster| cluster.pods("gangs"))?.into_iter();
+            let nodes = Vec::from_iter(
+                pods.filter(|pod| pod.ready && !pod.leaving)
+                    .filter_map(|pod| pod.node),
+            );
+            ensure!(
+                nodes.len() == 2 * add_ons::RUNS.len() && !nodes.contains(&victim()),
+                "{nodes:?}"
+            );
+            Ok(())
+        })?;
+        lab.down()
+    })
+}
+
+/// The options of a lab with this name, and with these further values of the chart.
+fn options_with(detector: &Path, name: &str, more: &[&str]) -> Result<Options> {
+    let mut options = add_ons::options(detector, "lan");
+    let values = options
+        .detector
+        .as_mut()
+        .and_then(|detector| detector.chart.as_mut());
+    values
+        .context("no chart")?
+        .extend(more.iter().map(|&value| value.to_owned()));
+    options.name = format!("{name}-{}", std::process::id());
+    Ok(options)
+}
+
 /// The results of a query of Prometheus.
 fn query(lab: &Lab, expression: &str) -> Result<Vec<Value>> {
     let mut stream = lab
@@ -143,19 +188,12 @@ fn await_alerts(lab: &Lab, wanted: &[&str]) -> Result<()> {
 fn alerts_are_silent_in_health_and_follow_a_death_a_fence_and_a_return() -> Result<()> {
     let test = "alerts_are_silent_in_health_and_follow_a_death_a_fence_and_a_return";
     with(&[AddOn::Prometheus], test, |detector| {
-        let mut options = add_ons::options(detector, "lan");
-        let values = options
-            .detector
-            .as_mut()
-            .and_then(|detector| detector.chart.as_mut());
         let more = [
             "steward.options.force=on",
             "metrics.enabled=true",
             "metrics.scrapeAnnotations=true",
         ];
-        values.context("no chart")?.extend(more.map(str::to_owned));
-        options.name = format!("alerts-{}", std::process::id());
-        let lab = up(&options)?;
+        let lab = up(&options_with(detector, "alerts", &more)?)?;
         while_cordoned(&lab, &[&victim()], || add_on::install(&lab, AddOn::Prometheus))?;
         let await_ready = |namespace: &str| {
             lab.kubectl(&[

@@ -15,6 +15,7 @@ mod failover;
 mod fence;
 mod firewall;
 mod gaps;
+mod groups;
 mod kubeconfigs;
 mod lab;
 mod laptop;

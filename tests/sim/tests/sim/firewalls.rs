@@ -8,7 +8,7 @@ use detector_core::verdict::Verdict;
 use detector_k8s::objects::{OwnTaint, PodRef};
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup};
-use detector_sim::network::{Firewall, Ingress, Port, Rule};
+use detector_sim::network::{FIREWALLED, Firewall, Ingress, Port, Rule};
 use detector_sim::scenario::{SETTLED, assert_keeps_pods, run_until_undone, settled};
 use detector_sim::seeds;
 
@@ -25,14 +25,18 @@ const CALICO: Firewall = Firewall {
 
 /// The pods of `web` are handed over, and those of `early` are deleted after the first confirmation.
 fn cluster(seed: u64) -> Cluster {
+    cluster_of(6, seed)
+}
+
+fn cluster_of(nodes: u32, seed: u64) -> Cluster {
     let early = Workload {
         controller: Controller::MovedEarly,
-        ..Workload::new("early", 6)
+        ..Workload::new("early", nodes as usize)
     };
     let setup = Setup {
-        replicas: Some(12),
+        replicas: Some(2 * nodes as usize),
         other_workloads: vec![early],
-        ..Setup::new(seed, 6)
+        ..Setup::new(seed, nodes)
     };
     settled(setup, 0.0)
 }
@@ -139,6 +143,28 @@ fn host_without_an_agent_has_its_endpoints_back_within_twelve_seconds() {
                 assert_survives(&mut cluster, host, firewall, limit * SECOND);
             }
         }
+    });
+}
+
+/// They still probe each other, so only their kubelets tell that they live.
+#[test]
+fn hosts_behind_one_firewall_have_their_endpoints_back_after_a_renewal() {
+    seeds::each(4, |seed| {
+        let (mut cluster, hosts) = (cluster_of(15, seed), vec![3, 4, 5, 6]);
+        let pods = Vec::from_iter(
+            hosts
+                .iter()
+                .flat_map(|host| cluster.api().pods_of_node(&format!("n{host}"))),
+        );
+        let began = SETTLED + seed * 2_730 * MS % (10 * SECOND);
+        cluster.at(began, Fault::Partition(hosts, FIREWALLED));
+        let mut were_out = false;
+        cluster.run_checked(began + 12 * SECOND, |cluster| {
+            assert_keeps_pods(cluster, &pods);
+            were_out |= !all_serve(cluster, &pods);
+        });
+        assert!(were_out && all_serve(&cluster, &pods), "{were_out}");
+        cluster.run_checked(began + 40 * SECOND, |cluster| assert!(all_serve(cluster, &pods)));
     });
 }
 

@@ -160,10 +160,11 @@ fn rolling_power_cut_waits_for_the_leases_beyond_a_third_and_stops_at_half() {
 }
 
 /// A random group is behind a firewall for a random time, with any of the stewards. The API server may be down meanwhile.
-fn check_random_firewall(seed: u64) {
+/// `largest` gives the limit of its size, for a number of nodes.
+fn check_random_firewall(seed: u64, largest: fn(usize) -> usize) {
     let mut rng = Rng::new(seed, 0x6677);
     let nodes = *rng.pick(&[5, 6, 8, 9, 12, 15]);
-    let size = *rng.pick(&Vec::from_iter(2..=nodes as usize / 2));
+    let size = *rng.pick(&Vec::from_iter(2..=largest(nodes as usize)));
     let group = rng.choose(size, nodes);
     let mut cluster = settled(
         Setup {
@@ -215,12 +216,14 @@ fn check_random_firewall(seed: u64) {
 
 #[test]
 fn firewall_costs_no_pod_and_beyond_a_third_no_handover() {
-    seeds::each(24, check_random_firewall);
+    seeds::each(24, |seed| check_random_firewall(seed, |nodes| nodes / 2));
+    seeds::each(8, |seed| check_random_firewall(100 + seed, |nodes| nodes));
 }
 
 /// A firewall lasts for 37 s on average.
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn hour_of_firewalls_costs_no_pod() {
-    seeds::each(104, |seed| check_random_firewall(1_000 + seed));
+    seeds::each(104, |seed| check_random_firewall(1_000 + seed, |nodes| nodes / 2));
+    seeds::each(40, |seed| check_random_firewall(2_000 + seed, |nodes| nodes));
 }

@@ -127,6 +127,21 @@ fn page_needs_no_other_file_and_no_script() {
 }
 
 #[test]
+fn page_tells_of_a_lost_zone() {
+    let mut mesh = mesh(&names(9));
+    mesh.nodes
+        .values_mut()
+        .take(3)
+        .for_each(|node| node.silent = true);
+    mesh.lost_zones = vec!["b".to_owned()];
+    let list = IncidentList {
+        mesh: Some(mesh),
+        ..IncidentList::default()
+    };
+    assert!(page(&list).contains("<b>Now:</b> zone b is lost: 3 of 9 nodes are silent"));
+}
+
+#[test]
 fn hostile_names_are_only_text() {
     let name = HOSTILE.to_owned();
     let pods = json!({HOSTILE: {"outcome": "stayed", "decidedMs": 1, "why": HOSTILE}});
