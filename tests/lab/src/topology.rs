@@ -84,6 +84,12 @@ impl Host {
     }
 }
 
+/// A further address of the client. They end in 200 to 249, and then repeat.
+pub(crate) fn spare_client(number: usize) -> Ipv4Addr {
+    let [a, b, c] = LAN;
+    Ipv4Addr::new(a, b, c, 200 + u8::try_from(number % 50).unwrap_or_default())
+}
+
 /// Returns an address with the network's prefix length, as `ip addr add` takes it.
 #[must_use]
 pub fn on_lan(address: Ipv4Addr) -> String {

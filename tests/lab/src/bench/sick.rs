@@ -2,6 +2,7 @@
 //! Kubernetes alone. The series hold times from the fault, in ms.
 #![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,10 +18,12 @@ use crate::failover::round::{await_alive, await_recovery};
 use crate::failover::sickness::{Sickness, client_beside, evacuating, serving};
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
+use crate::netns::add_address;
 use crate::options::{DetectorOptions, Options};
 use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::report::Report;
+use crate::topology::{on_lan, spare_client};
 use crate::wait::until;
 use crate::workload::{await_returned_pods, crowd_nginx, deploy_nginx};
 
@@ -59,14 +62,17 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     };
     let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
     deploy_nginx(&lab, LIMIT)?;
+    let mut addresses = (0..).map(spare_client);
+    let mut series =
+        |prefix, sickness, rounds| series(&lab, prefix, sickness, (&mut addresses).take(rounds), &mut report);
     let mut measure = || -> Result<()> {
         for sickness in Sickness::ALL {
-            series(&lab, "sick", sickness, rounds, &mut report)?;
+            series("sick", sickness, rounds)?;
         }
         if !wanted.skip_stock {
             lab.reconfigure(&DetectorOptions::new(detector, &wanted.profile, "observe"))?;
             for sickness in Sickness::ALL {
-                series(&lab, "sick/stock", sickness, 1, &mut report)?;
+                series("sick/stock", sickness, 1)?;
             }
         }
         Ok(())
@@ -81,10 +87,18 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     Ok(ExitCode::SUCCESS)
 }
 
-fn series(lab: &Lab, prefix: &str, sickness: Sickness, rounds: usize, report: &mut Report) -> Result<()> {
+/// Measures one round from each address.
+fn series(
+    lab: &Lab,
+    prefix: &str,
+    sickness: Sickness,
+    addresses: impl Iterator<Item = Ipv4Addr>,
+    report: &mut Report,
+) -> Result<()> {
     let name = format!("{prefix}/{}", sickness.name());
     let mut samples = Vec::new();
-    for number in 0..rounds {
+    for (number, address) in addresses.enumerate() {
+        send_from(lab, address)?;
         let sample = round(lab, sickness, number)?;
         eprintln!("{name}: out after {:.0?} ms; {:?}", sample.out_ms, sample.errors);
         report.false_verdicts += sample.false_verdicts;
@@ -97,6 +111,14 @@ fn series(lab: &Lab, prefix: &str, sickness: Sickness, rounds: usize, report: &m
     add("client_window", |sample| sample.errors.last_ms.or(Some(0.0)));
     add("failed_requests", |sample| Some(sample.errors.failed as f64));
     Ok(())
+}
+
+/// Gives the client another address. For two minutes, conntrack keeps the connections that an earlier fault left without an
+/// answer, and would send each request from one of their ports to a pod that is gone.
+fn send_from(lab: &Lab, address: Ipv4Addr) -> Result<()> {
+    let client = lab.client()?;
+    client.exec(&["ip", "-4", "address", "flush", "dev", "eth0"])?;
+    add_address(&client, "eth0", &on_lan(address))
 }
 
 fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {
