@@ -228,7 +228,7 @@ impl NodeView {
     }
 
     /// The valid IP addresses of this type.
-    pub fn addresses_of(&self, r#type: &str) -> impl Iterator<Item = IpAddr> {
+    fn addresses_of(&self, r#type: &str) -> impl Iterator<Item = IpAddr> {
         let addresses = self.status.addresses.iter();
         let addresses = addresses.filter(move |address| address.r#type == r#type);
         addresses.filter_map(|address| address.address.parse().ok())

@@ -1,7 +1,6 @@
 //! Rules about the cluster itself. All but those about windows also hold before the installation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use super::facts::Facts;
 use super::finding::Finding;
@@ -277,17 +276,8 @@ fn stewards(facts: &Facts, nodes: &[&NodeView]) -> Finding {
     )
 }
 
-/// Addresses at which other hosts can reach this one.
-fn host_addresses(node: &NodeView) -> impl Iterator<Item = IpAddr> {
-    node.addresses_of("InternalIP")
-        .chain(node.addresses_of("ExternalIP"))
-}
-
 fn addresses(nodes: &[&NodeView]) -> Finding {
-    let without: Vec<&&NodeView> = nodes
-        .iter()
-        .filter(|node| host_addresses(node).next().is_none())
-        .collect();
+    let without: Vec<&&NodeView> = nodes.iter().filter(|node| node.addresses().is_empty()).collect();
     if !without.is_empty() {
         return Finding::new(
             "addresses",
@@ -297,10 +287,9 @@ fn addresses(nodes: &[&NodeView]) -> Finding {
             "deploy/troubleshooting.md#a-node-is-not-observed",
         );
     }
-    // On some platforms, a Node has the same address as InternalIP and as ExternalIP.
     let mut owners: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for node in nodes {
-        for address in host_addresses(node) {
+        for address in node.addresses() {
             owners.entry(address).or_default().insert(&node.metadata.name);
         }
     }

@@ -118,6 +118,24 @@ fn node_may_have_the_same_address_twice() {
     );
 }
 
+/// Nodes behind one NAT gateway do, and nobody probes that address.
+#[test]
+fn nodes_may_share_an_external_address() {
+    let found = problems(|facts| {
+        facts.nodes = Vec::from([0, 1, 2].map(|number| {
+            let mut node = node(number);
+            let addresses = node
+                .pointer_mut("/status/addresses")
+                .and_then(Value::as_array_mut);
+            addresses
+                .unwrap()
+                .push(json!({"type": "ExternalIP", "address": "192.0.2.1"}));
+            read(node)
+        }));
+    });
+    assert_eq!(found, []);
+}
+
 #[test]
 fn cluster_before_the_installation_is_only_checked_for_its_nodes() {
     let found = problems(|facts| {
