@@ -399,17 +399,11 @@ fn sick_nodes() -> Result<String> {
         ("A disk stops answering", "hung_disk"),
         ("A named condition, without a wait", "condition"),
     ];
-    let measured = |prefix: &str, fault: &str| run.figure(&format!("{prefix}/{fault}/out"), "n").is_ok();
-    let faults = faults.into_iter().filter(|(_, fault)| measured("sick", fault));
-    let rows = faults.map(|(label, fault)| {
+    let rows = faults.into_iter().map(|(label, fault)| {
         let mut row = vec![label.to_owned()];
         for step in ["out", "client_window", "failed_requests"] {
             let p50 = |prefix| run.p50_or_never(&format!("{prefix}/{fault}/{step}"));
-            row.push(if measured("sick/stock", fault) {
-                format!("{} ({})", p50("sick")?, p50("sick/stock")?)
-            } else {
-                p50("sick")?
-            });
+            row.push(format!("{} ({})", p50("sick")?, p50("sick/stock")?));
         }
         Ok(row)
     });
@@ -435,6 +429,7 @@ fn add_ons() -> Result<String> {
             ("", "running"),
             ("", "restart"),
             ("living/", "restart"),
+            ("stock/", "running"),
         ];
         let cells = series.map(|(kind, step)| run.p50_or_never(&format!("addons/{kind}{name}/{step}")));
         std::iter::once(Ok(label.to_owned())).chain(cells).collect()
@@ -445,23 +440,27 @@ fn add_ons() -> Result<String> {
         "All pods are Ready again",
         "From the failure to Ready",
         "The same after a failure on a living node",
+        "Kubernetes alone: Ready again",
     ];
-    let clients = run.rows(&[
-        (
-            "Traefik: the last failed request begins",
-            "addons/traefik/client_window",
+    let clients = [
+        ("Traefik: the last failed request begins", "traefik/client_window"),
+        ("Traefik: the last failed request ends", "traefik/last_answer"),
+        ("CoreDNS: the last failed lookup begins", "coredns/client_window"),
+    ];
+    let clients = clients.into_iter().map(|(label, series)| {
+        let mut row = run.rows(&[(label, &format!("addons/{series}"))])?.concat();
+        row.push(run.p50_or_never(&format!("addons/stock/{series}"))?);
+        Ok(row)
+    });
+    Ok(format!(
+        "{}\n{}{}",
+        table(&gang_header, gangs.collect::<Result<Vec<_>>>()?),
+        table(
+            &["Clients", "p50", "max", "n", "Kubernetes alone"],
+            clients.collect::<Result<Vec<_>>>()?
         ),
-        (
-            "Traefik: the last failed request ends",
-            "addons/traefik/last_answer",
-        ),
-        (
-            "CoreDNS: the last failed lookup begins",
-            "addons/coredns/client_window",
-        ),
-    ])?;
-    let gangs = table(&gang_header, gangs.collect::<Result<Vec<_>>>()?);
-    Ok(format!("{gangs}\n{}{}", times("Clients", clients), run.method()))
+        run.method()
+    ))
 }
 
 fn simulated_zones() -> Result<String> {
@@ -758,9 +757,14 @@ fn echo() -> Result<String> {
         ("32 busy loops, p50", "loops/*/p50_us"),
         ("32 busy loops, p99", "loops/*/p99_us"),
     ];
+    let rejections = [("Any packet, while no host is dead", "none_dead/*_ns")];
     Ok(format!(
-        "{}\n{}{}",
+        "{}\n{}\n{}{}",
         table(&["Packet, ns", "TC", "XDP"], rows(&packets, &["tc", "xdp"])?),
+        table(
+            &["Rejections, ns", "An empty program", "`reject`", "`heard`"],
+            rows(&rejections, &["empty", "reject", "heard"])?
+        ),
         table(
             &["Round trip, µs", "TC", "Generic XDP", "Socket"],
             rows(&round_trips, &["tc", "xdp", "user"])?
