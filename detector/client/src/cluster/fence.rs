@@ -383,13 +383,14 @@ fn unforced<'a>(report: &NodeIncident, pods: &[&'a str]) -> Vec<&'a str> {
         .collect()
 }
 
+/// Workloads appear in the report after their pods, so it is complete once they account for all pods. That of an old pod
+/// that was replaced before its forced delete does not count as forced.
 fn has_recovered(report: &NodeIncident, pods: &[&str]) -> bool {
-    let forced = || report.workloads.values().filter(|workload| workload.forced);
-    let followed = forced().fold(0, |sum: usize, workload| sum.saturating_add(workload.pods));
-    let forced_pods = report.followed_pods().filter(|(_, pod)| pod.force.is_some());
+    let workloads = || report.workloads.values();
+    let followed = workloads().fold(0, |sum: usize, workload| sum.saturating_add(workload.pods));
     unforced(report, pods).is_empty()
-        && followed >= forced_pods.count()
-        && forced().all(|workload| workload.state.is_final())
+        && followed >= report.followed_pods().count()
+        && workloads().all(|workload| !workload.forced || workload.state.is_final())
 }
 
 fn fenced(node: &str, fence: Fence) -> String {

@@ -247,6 +247,23 @@ fn result_is_what_came_of_the_forced_pods() {
 }
 
 #[test]
+fn wait_ends_although_pods_that_were_handed_over_are_forced_too() {
+    let is_over = |workloads: Value| {
+        let force = json!({"decidedMs": 1, "writtenMs": 2});
+        let pods = json!({
+            "shop/db-0": {"outcome": "deleted", "decidedMs": 1, "force": force},
+            "shop/web-5d-a": {"outcome": "moved", "decidedMs": 0, "force": force},
+        });
+        let report = incident(json!({"pods": pods, "workloads": workloads})).report;
+        has_recovered(&report, &["shop/db-0"])
+    };
+    let web = json!({"pods": 1, "ready": 1, "state": "ready"});
+    let db = json!({"pods": 1, "forced": true, "ready": 1, "state": "ready"});
+    assert!(!is_over(json!({"shop/web-5d": web})));
+    assert!(is_over(json!({"shop/web-5d": web, "shop/db-0": db})));
+}
+
+#[test]
 fn manual_shows_what_a_fence_would_force() {
     assert_shown("fence", &announce(&["shop/postgres-0"], &[]).unwrap());
 }
