@@ -243,7 +243,7 @@ impl HealthTask {
                         mounts_due = clock::now() + MOUNTS_INTERVAL;
                     }
                     self.disk_problems = self.disks.check();
-                    self.may_have_missed_signal |= self.has_process_trouble();
+                    self.may_have_missed_signal |= self.has_process_trouble().await;
                     quick_due = clock::now() + QUICK_INTERVAL;
                 }
                 Ok(()) = interface_change => self.interfaces_changed_at = clock::now(),
@@ -362,10 +362,12 @@ impl HealthTask {
         }
     }
 
-    /// Whether a container runtime has ended, or no process can start. This reads only a few files.
-    fn has_process_trouble(&self) -> bool {
+    /// Whether a container runtime has ended, or no process can start. This reads only a few files, but those of cgroups
+    /// wait while a container starts.
+    async fn has_process_trouble(&self) -> bool {
         let runtimes = self.services.runtime_processes();
-        has_one_ended(&runtimes) || check_pid_usage(&host_room(&runtimes)).is_some()
+        let check = move || has_one_ended(&runtimes) || check_pid_usage(&host_room(&runtimes)).is_some();
+        spawn_blocking(check).await.unwrap_or(false)
     }
 
     /// Whether the next check may find a process that came back or ended. Other faults last, or the kernel
