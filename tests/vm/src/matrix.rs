@@ -78,7 +78,7 @@ pub fn run(
     let rootfs = Rootfs::gather(&Parts {
         init: programs.init.clone(),
         programs: all_programs,
-        tools: &["busybox", "dmsetup", "ip", "ss", "tc"],
+        tools: &["busybox", "dmsetup", "ip", "nft", "sleep", "ss", "tc"],
         folders: vec![programs.package.clone()],
     })?;
     let mut scenes = Scene::all(programs, selection.whole);

@@ -34,7 +34,7 @@ const DISK_FOLDER: &str = "/disk";
 /// An emulated guest uses one CPU, so two guests share the work. Both halves take about the same time.
 #[rustfmt::skip]
 const ESSENTIAL: [&[&str]; 2] = [
-    &["agent::", "answers::", "checks::", "faults::", "gate::", "interfaces::", "ipsec::"],
+    &["agent::", "answers::", "bypass::", "checks::", "faults::", "gate::", "interfaces::", "ipsec::"],
     &["pins::", "refusals::", "signals::", "softirqs::", "tunnels::", "untouched::", "vlan::", "wire::", "xdp::"],
 ];
 
@@ -45,10 +45,11 @@ const ESSENTIAL_KEYS: [&str; 2] = ["key::new_key_causes_no_false_verdict", KEPT]
 const KEPT: &str = "key::key_survives_an_upgrade_a_cleanup_and_a_reboot";
 
 /// Kernel modules for networks and disks.
-const MODULES: [&str; 27] = [
+const MODULES: [&str; 33] = [
     "tun",
     "macvlan",
     "wireguard",
+    "vxlan",
     "veth",
     "bridge",
     "8021q",
@@ -56,8 +57,13 @@ const MODULES: [&str; 27] = [
     "dummy",
     "sch_ingress",
     "cls_bpf",
+    "cls_u32",
+    "act_mirred",
     "nf_tables",
     "nft_reject_inet",
+    "nft_chain_nat",
+    "nft_nat",
+    "nf_conntrack_netlink",
     "af_packet",
     "ipv6",
     "tcp_diag",

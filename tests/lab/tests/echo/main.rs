@@ -18,6 +18,7 @@ mod hooks;
 mod interface_problems;
 mod interfaces;
 mod ipsec;
+mod many_pods;
 mod merged;
 mod mtu;
 mod neighbours;

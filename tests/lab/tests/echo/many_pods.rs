@@ -11,7 +11,7 @@ use detector_lab::wait::until;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{ClockId, clock_gettime};
 
-use super::hosts::{DEAD, LIVING, PAUSED, start, with_hosts};
+use crate::bypass::hosts::{DEAD, LIVING, PAUSED, start, with_hosts};
 use crate::interfaces::ip;
 use crate::refusals::{LIMIT, PORT, await_error, send_list};
 

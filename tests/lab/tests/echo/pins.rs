@@ -269,7 +269,7 @@ fn another_program_takes_over_the_link() -> Result<()> {
                 .collect::<Vec<_>>()
         };
         ensure!(
-            maps(&before) == maps(&between) && maps(&before).len() == 6,
+            maps(&before) == maps(&between) && maps(&before).len() == 9,
             "{before:#?} {between:#?}"
         );
         Ok(())

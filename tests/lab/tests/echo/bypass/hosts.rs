@@ -21,10 +21,10 @@ use crate::net::no_tcx;
 use crate::refusals::LIMIT;
 
 /// The addresses of pods, of both families.
-pub(super) const CLIENT: [&str; 2] = ["10.9.1.2", "fd09:1::2"];
-pub(super) const DEAD: [&str; 2] = ["10.9.2.2", "fd09:2::2"];
-pub(super) const LIVING: [&str; 2] = ["10.9.2.3", "fd09:2::3"];
-pub(super) const PAUSED: [&str; 2] = ["10.9.2.4", "fd09:2::4"];
+pub(crate) const CLIENT: [&str; 2] = ["10.9.1.2", "fd09:1::2"];
+pub(crate) const DEAD: [&str; 2] = ["10.9.2.2", "fd09:2::2"];
+pub(crate) const LIVING: [&str; 2] = ["10.9.2.3", "fd09:2::3"];
+pub(crate) const PAUSED: [&str; 2] = ["10.9.2.4", "fd09:2::4"];
 const SERVICE: [&str; 2] = ["10.96.0.9", "fd96::9"];
 const GATEWAY: [&str; 2] = ["10.9.1.1", "fd09:1::1"];
 
@@ -33,29 +33,28 @@ const POD_MAC: &str = "02:00:00:00:09:02";
 const GATEWAY_MAC: &str = "02:00:00:00:09:01";
 
 /// `TC_ACT_UNSPEC`, and `TC_ACT_OK`, after which no other program runs.
-pub(super) const GO_ON: i32 = -1;
-pub(super) const TAKE: i32 = 0;
+pub(crate) const GO_ON: i32 = -1;
+pub(crate) const TAKE: i32 = 0;
 
-pub(super) struct Hosts {
-    pub(super) pod: Namespace,
-    pub(super) host: Namespace,
-    pub(super) remote: Namespace,
+pub(crate) struct Hosts {
+    pub(crate) pod: Namespace,
+    pub(crate) host: Namespace,
+    pub(crate) remote: Namespace,
 }
 
 /// Runs a command whose words have no spaces.
-pub(super) fn words(namespace: &Namespace, command: &str) -> Result<()> {
+pub(crate) fn words(namespace: &Namespace, command: &str) -> Result<()> {
     namespace.exec(&command.split(' ').collect::<Vec<_>>()).map(drop)
 }
 
-pub(super) fn with_hosts(test: &str, body: impl FnOnce(&Hosts) -> Result<()> + Send) -> Result<()> {
-    let test = format!("bypass::{test}");
+pub(crate) fn with_hosts(test: &str, body: impl FnOnce(&Hosts) -> Result<()> + Send) -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(&test, "tcx", &why);
+        return skipped(test, "tcx", &why);
     }
     in_own_mounts(|| {
         let hosts = Hosts::create()?;
         if let Err(why) = hosts.redirect_to_tunnel() {
-            return skipped(&test, "act_mirred", &format!("{why:#}"));
+            return skipped(test, "act_mirred", &format!("{why:#}"));
         }
         hosts.route_answers(false)?;
         let _processes = [&hosts.pod, &hosts.remote]
@@ -135,17 +134,17 @@ impl Hosts {
         )
     }
 
-    pub(super) fn redirect_to_tunnel(&self) -> Result<()> {
+    pub(crate) fn redirect_to_tunnel(&self) -> Result<()> {
         self.redirect("pod0", Some("tunnel0"))
     }
 
     /// Chooses whether the host routes the packets from the tunnel, so that nftables sees them.
-    pub(super) fn route_answers(&self, is_routed: bool) -> Result<()> {
+    pub(crate) fn route_answers(&self, is_routed: bool) -> Result<()> {
         self.redirect("tunnel0", Some("pod0").filter(|_| !is_routed))
     }
 
     /// Lets exactly these pods fall silent in the tunnel.
-    pub(super) fn silence(&self, pods: &[&str]) -> Result<()> {
+    pub(crate) fn silence(&self, pods: &[&str]) -> Result<()> {
         let mut rules = "add table inet off; delete table inet off; add table inet off; \
                          add chain inet off in { type filter hook input priority 0; }; \
                          add chain inet off out { type filter hook output priority 0; }"
@@ -160,7 +159,7 @@ impl Hosts {
 
     /// Sends new connections of a Service to this pod, and returns the Service's addresses. The translation happens inside
     /// of the client's namespace. As with a plugin that translates each packet, neither the socket nor the host knows it.
-    pub(super) fn serve(&self, [pod4, pod6]: [&str; 2]) -> Result<[&'static str; 2]> {
+    pub(crate) fn serve(&self, [pod4, pod6]: [&str; 2]) -> Result<[&'static str; 2]> {
         let [service4, service6] = SERVICE;
         let rules = format!(
             "add table inet proxy; add chain inet proxy out {{ type nat hook output priority -100; }}; \
@@ -173,7 +172,7 @@ impl Hosts {
 }
 
 /// Starts the agent's thread, and waits until it has looked at the network.
-pub(super) fn start(host: &Namespace) -> Result<RefusalThread> {
+pub(crate) fn start(host: &Namespace) -> Result<RefusalThread> {
     let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto))??;
     until("the agent can reject connections", LIMIT, || {
         Ok(agent.status().works)
@@ -182,16 +181,16 @@ pub(super) fn start(host: &Namespace) -> Result<RefusalThread> {
 }
 
 /// A program of others that returns one action. A drop detaches it.
-pub(super) struct Foreign(SchedClassifier);
+pub(crate) struct Foreign(SchedClassifier);
 
 impl Foreign {
-    pub(super) fn new(name: &str, action: i32) -> Result<Self> {
+    pub(crate) fn new(name: &str, action: i32) -> Result<Self> {
         let pin = Path::new(BPFFS).join(name);
         pin_returning(Hook::Tc, name, action, &pin)?;
         Ok(Self(SchedClassifier::from_pin(&pin)?))
     }
 
-    pub(super) fn attach(
+    pub(crate) fn attach(
         &mut self,
         host: &Namespace,
         to: &str,
@@ -207,7 +206,7 @@ impl Foreign {
 }
 
 /// The names of the tcx programs of an interface, in their order.
-pub(super) fn programs(host: &Namespace, interface: &str, side: TcAttachType) -> Result<String> {
+pub(crate) fn programs(host: &Namespace, interface: &str, side: TcAttachType) -> Result<String> {
     // The query fails if a program ends between its two steps.
     let query = || host.enter(|| SchedClassifier::query_tcx(interface, side));
     let (_, programs) = query()?.or_else(|_| anyhow::Ok(query()??))?;
