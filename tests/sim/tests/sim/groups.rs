@@ -204,7 +204,10 @@ fn check_random_firewall(seed: u64, largest: fn(usize) -> usize) {
     run_until_undone(&mut cluster, end + 300 * SECOND, |_| {});
     let case = format!("{group:?} of {nodes}, partition: {is_partition}, API outage: {outage:?}");
     assert_eq!(cluster.api().deletions(), [], "{case}");
-    let handed_over: usize = writes(&cluster, 0..nodes)
+    // A firewall between a large group and a few other hosts is the same as one around those few.
+    let are_others_few = is_partition && (nodes as usize - size) * 3 <= nodes as usize;
+    let safe = (0..nodes).filter(|host| !are_others_few || group.contains(host));
+    let handed_over: usize = writes(&cluster, safe)
         .iter()
         .map(|writes| writes.handed_over)
         .sum();
