@@ -154,7 +154,7 @@ fn agent_restores_removed_pins() -> Result<()> {
                 Ok(kernel_objects(net)?.into_iter().filter(is_kept).collect())
             };
             let before = pinned()?;
-            ensure!(before.len() == 8, "{before:#?}");
+            ensure!(before.len() == 11, "{before:#?}");
             while_probing(net, 0, || {
                 // The rename removes all pins in one step. Otherwise the agent would restore the first ones
                 // before the last ones are gone.
