@@ -11,7 +11,8 @@
 //! **Connections of Services** are forgotten by the kernel if nobody has answered them yet, or if their reset would not
 //! arrive. The kernel then chooses a living pod for their next packet, which accepts a new connection and resets an old one.
 //! Our reset does not reach a client behind a bridge whose packets nftables sees (`br_netfilter`), because the kernel does
-//! not put the address of the Service back into it.
+//! not put the address of the Service back into it. The kernel also forgets one whose client has called the pod itself from
+//! the same port, because it would take the challenge for that second connection as a reply on the first.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -115,16 +116,21 @@ impl DeadConnections {
         self.close_sockets(|socket| clients.contains(&(socket.local, socket.peer)));
 
         let bridged = bridged_clients(&connections)?;
+        let local = |connection: &Connection| connection.client_socket.map(|(local, _)| local);
+        let direct = connections.iter().filter(|connection| !connection.is_translated);
+        let direct: BTreeSet<_> = direct.filter_map(local).collect();
         let mut result = Ok(());
-        for connection in &connections {
-            if connection.is_translated && (!connection.is_answered || bridged.contains(&connection.client)) {
+        for connection in connections.iter().filter(|connection| connection.is_translated) {
+            let shares_port = local(connection).is_some_and(|local| direct.contains(&local));
+            if !connection.is_answered || bridged.contains(&connection.client) || shares_port {
                 result = result.and(conntrack.forget_connection(connection));
             }
-            if let Some((client, peer)) = connection.client_socket.filter(|_| connection.is_answered) {
-                result = result.and(self.challenger.send(client, peer));
-                self.challenges
-                    .push_back((clock::now() + CHALLENGE_AGAIN, client, peer));
-            }
+        }
+        let answered = connections.iter().filter(|connection| connection.is_answered);
+        for (client, peer) in answered.filter_map(|connection| connection.client_socket) {
+            result = result.and(self.challenger.send(client, peer));
+            self.challenges
+                .push_back((clock::now() + CHALLENGE_AGAIN, client, peer));
         }
         result
     }

@@ -331,6 +331,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
 /// These clients send nothing. So do those that retransmit, for seconds, when the kernel limits its ICMP errors.
 #[test]
 fn silent_clients_behind_the_host_are_reset() -> Result<()> {
+    const PORT_RANGE: &str = "net.ipv4.ip_local_port_range";
     let [[dead4, _, _, host4], [dead6, _, _, host6]] = FAMILIES;
     let (service4, service6) = ("10.9.2.100", "fd09:2::100");
     for is_bridged in [false, true] {
@@ -363,7 +364,11 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
             let connections = addresses.iter().map(|to| open(&hosts.client, to, &listener));
             connections.collect::<Result<Vec<_>>>()
         };
-        let ending = open_all(&hosts.server, &[dead4, dead6, service4, service6].repeat(8))?;
+        let mut ending = open_all(&hosts.server, &[dead4, dead6, service4, service6].repeat(8))?;
+        // A client may call the Service and then its pod from the same port. The replies of both look alike.
+        hosts.client.sysctl(PORT_RANGE, "20000 20000")?;
+        ending.extend(open_all(&hosts.server, &[service4, service6, dead4, dead6])?);
+        hosts.client.sysctl(PORT_RANGE, "21000 22000")?;
         set_pod(host4, host6)?;
         let mut staying = open_all(&hosts.router, &[service4, service6])?;
         hosts.set_server(false)?;
