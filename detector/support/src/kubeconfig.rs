@@ -122,17 +122,28 @@ fn current_cluster(file: &mut Kubeconfig) -> Option<&mut Cluster> {
 pub fn auth_layer(config: &Config) -> anyhow::Result<Option<AuthLayer>> {
     let mut config = config.clone();
     config.auth_info.exec = None;
-    // kube panics on such a token.
-    let provider = config.auth_info.auth_provider.as_ref();
-    let token = provider.and_then(|provider| provider.config.get("id-token"));
-    ensure!(
-        token.is_none_or(|token| !token.contains(char::is_control)),
-        "the id-token has a line break or another control character; allowed: one line"
-    );
+    // kube panics if a token without an expiry is no valid header.
+    if let Some(provider) = &mut config.auth_info.auth_provider {
+        let token = provider.config.get("id-token");
+        ensure!(
+            token.is_none_or(|token| !token.contains(char::is_control)),
+            "the id-token has a line break or another control character; allowed: one line"
+        );
+        // With these defaults of kubectl, the token of a `cmd-path` always has an expiry.
+        for (key, field) in [
+            ("token-key", "{.access_token}"),
+            ("expiry-key", "{.token_expiry}"),
+        ] {
+            provider.config.entry(key.to_owned()).or_insert(field.to_owned());
+        }
+    }
     config.auth_layer().map_err(|error| match error {
         // kube's message would quote the command's arguments and output.
         kube::Error::Auth(AuthError::AuthExecRun { out, .. }) => {
             anyhow!("the cmd-path of the auth-provider failed ({})", out.status)
+        }
+        kube::Error::Auth(AuthError::ParseTokenKey(error)) => {
+            anyhow!("the cmd-path of the auth-provider must print JSON: {error}")
         }
         other => other.into(),
     })

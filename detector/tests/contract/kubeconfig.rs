@@ -56,12 +56,13 @@ fn with_plugin(token: &str, rest: &str) -> Value {
 #[test]
 fn bad_credentials_are_an_error_without_secrets() {
     let oidc = json!({"auth-provider": {"name": "oidc", "config": {"id-token": "secret\n"}}});
-    let gcp = json!({"auth-provider": {"name": "gcp", "config": {"cmd-path": "/bin/cat", "cmd-args": "/gone/secret"}}});
+    let gcp = |path, args| json!({"auth-provider": {"name": "gcp", "config": {"cmd-path": path, "cmd-args": args}}});
     for (user, cause) in [
         (with_plugin("secret", "exit 3"), "\"/bin/sh\" failed"),
         (with_plugin("secret\n", ""), "line break"),
         (oidc, "line break"),
-        (gcp, "cmd-path"),
+        (gcp("/bin/cat", "/gone/secret"), "cmd-path"),
+        (gcp("/bin/echo", "secret"), "must print JSON"),
     ] {
         let (error, lines) = plan(&user);
         assert!(error.contains(cause) && !error.contains("secret"), "{error}");
