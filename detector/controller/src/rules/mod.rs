@@ -20,6 +20,8 @@ use detector_core::identity::MemberId;
 enum When {
     /// While this holds for a member.
     Member(fn(MemberId, &Context) -> bool),
+    /// The same for a rule that writes nothing. It also runs while the steward only keeps up with the member.
+    Reading(fn(MemberId, &Context) -> bool),
     /// While this holds for a failed node. The rule starts again whenever the remediation does, and delays its end.
     Failed(fn(&FailedNode, &Context) -> bool),
 }
@@ -30,7 +32,7 @@ type Start = fn() -> Box<dyn Rule>;
 /// All rules, in the order in which they run.
 const TABLE: &[(When, Start)] = &[
     (
-        When::Member(living_kubelet::is_needed),
+        When::Reading(living_kubelet::is_needed),
         start::<living_kubelet::LivingKubelet>,
     ),
     (
@@ -54,9 +56,6 @@ const TABLE: &[(When, Start)] = &[
     ),
 ];
 
-/// The number of rows at the start of the table that write nothing.
-const READERS: usize = 1;
-
 fn start<R: Rule + Default + 'static>() -> Box<dyn Rule> {
     Box::<R>::default()
 }
@@ -73,19 +72,24 @@ impl Rules {
 
     /// Starts, runs and ends the rules of a member. Returns whether one of them delays the end of its remediation.
     pub(crate) fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
-        self.step_first(TABLE.len(), subject, context)
+        self.step_rows(|_| true, subject, context)
     }
 
     /// The same for the rules that write nothing.
     pub(crate) fn step_readers(&mut self, subject: &mut Subject<'_>, context: &mut Context) {
-        self.step_first(READERS, subject, context);
+        self.step_rows(|when| matches!(when, When::Reading(_)), subject, context);
     }
 
-    fn step_first(&mut self, rows: usize, subject: &mut Subject<'_>, context: &mut Context) -> bool {
+    fn step_rows(
+        &mut self,
+        selects: fn(&When) -> bool,
+        subject: &mut Subject<'_>,
+        context: &mut Context,
+    ) -> bool {
         let (member, mut delays) = (subject.incident.subject, false);
-        for (row, (when, start)) in TABLE.iter().enumerate().take(rows) {
+        for (row, (when, start)) in TABLE.iter().enumerate().filter(|(_, (when, _))| selects(when)) {
             let applies = match when {
-                When::Member(holds) => holds(member, context),
+                When::Member(holds) | When::Reading(holds) => holds(member, context),
                 When::Failed(holds) => subject
                     .failure
                     .as_deref()
