@@ -11,7 +11,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::cell::{Cell, CellKey, HEADER};
-use crate::{ours, peer, settings_of};
+use crate::ours::{self, Tuning};
+use crate::{peer, settings_of};
 
 /// The part of the document that a later run reads.
 #[derive(Deserialize)]
@@ -26,8 +27,8 @@ pub(crate) struct Document {
     path: Option<PathBuf>,
     machine: String,
     commit: String,
-    /// Profile of our detector in the setting `tuned`.
-    pub(crate) tuned_profile: String,
+    /// Our detector in the setting `tuned`.
+    pub(crate) tuning: Tuning,
     cells: Vec<Cell>,
 }
 
@@ -36,14 +37,14 @@ impl Document {
     ///
     /// # Errors
     /// Fails if the file holds anything else, or the figures of another machine.
-    pub(crate) fn open(path: Option<&Path>, tuned_profile: &str) -> Result<Self> {
+    pub(crate) fn open(path: Option<&Path>, tuning: Tuning) -> Result<Self> {
         let Report { machine, commit, .. } = Report::new("peers", Value::Null);
         let cells = path.map(|path| read(path, &machine)).transpose()?;
         Ok(Self {
             path: path.map(Path::to_owned),
             machine,
             commit,
-            tuned_profile: tuned_profile.to_owned(),
+            tuning,
             cells: cells.unwrap_or_default(),
         })
     }
@@ -51,7 +52,7 @@ impl Document {
     /// Number of cuts that a cell has.
     pub(crate) fn cuts(&self, key: CellKey) -> usize {
         let cell = self.cells.iter().find(|cell| cell.is_of(key));
-        cell.filter(|cell| cell.settings == settings_of(key, &self.tuned_profile))
+        cell.filter(|cell| cell.settings == settings_of(key, &self.tuning))
             .map_or(0, |cell| cell.samples.len())
     }
 
@@ -60,7 +61,7 @@ impl Document {
     /// # Errors
     /// Fails if the file cannot be written.
     pub(crate) fn update(&mut self, key: CellKey, change: impl FnOnce(&mut Cell, &str)) -> Result<()> {
-        let settings = settings_of(key, &self.tuned_profile);
+        let settings = settings_of(key, &self.tuning);
         self.cells
             .retain(|cell| !cell.is_of(key) || cell.settings == settings);
         let index = self.cells.iter().position(|cell| cell.is_of(key));
@@ -155,7 +156,7 @@ mod tests {
     use anyhow::Result;
     use xtask_options::{PeerName, PeersRow, Setting};
 
-    use super::{CellKey, Document};
+    use super::{CellKey, Document, Tuning};
     use crate::sample::Sample;
     use crate::usage::Usage;
 
@@ -168,6 +169,13 @@ mod tests {
         },
     };
 
+    fn tuning() -> Tuning {
+        Tuning {
+            profile: "20ms".to_owned(),
+            is_realtime: false,
+        }
+    }
+
     fn add_cut(document: &mut Document) -> Result<()> {
         let sample = Sample::new(vec![140.0], 1);
         document.update(KEY, |cell, commit| cell.add(sample, Usage::default(), commit))
@@ -178,7 +186,7 @@ mod tests {
         let folder = tempfile::tempdir()?;
         let path = folder.path().join("peers.json");
         for cuts in 0..3 {
-            let mut document = Document::open(Some(&path), "20ms")?;
+            let mut document = Document::open(Some(&path), tuning())?;
             assert_eq!(document.cuts(KEY), cuts);
             add_cut(&mut document)?;
         }
@@ -186,13 +194,13 @@ mod tests {
             setting: Setting::Tuned,
             ..KEY
         };
-        assert_eq!(Document::open(Some(&path), "20ms")?.cuts(other), 0);
+        assert_eq!(Document::open(Some(&path), tuning())?.cuts(other), 0);
         Ok(())
     }
 
     #[test]
     fn cell_with_old_settings_begins_again() -> Result<()> {
-        let mut document = Document::open(None, "20ms")?;
+        let mut document = Document::open(None, tuning())?;
         add_cut(&mut document)?;
         document.update(KEY, |cell, _| cell.settings = "other".to_owned())?;
         assert_eq!(document.cuts(KEY), 0);
@@ -202,17 +210,22 @@ mod tests {
     }
 
     #[test]
-    fn our_cell_begins_again_with_another_window() -> Result<()> {
+    fn our_cell_begins_again_with_another_window_or_priority() -> Result<()> {
         let key = CellKey {
             peer: PeerName::NodeFailureDetector,
             setting: Setting::Tuned,
             ..KEY
         };
-        let mut document = Document::open(None, "20ms")?;
+        let mut document = Document::open(None, tuning())?;
         let sample = Sample::new(vec![35.0], 1);
         document.update(key, |cell, commit| cell.add(sample, Usage::default(), commit))?;
         assert_eq!(document.cuts(key), 1);
-        document.tuned_profile = "40ms".to_owned();
+        document.tuning.profile = "40ms".to_owned();
+        assert_eq!(document.cuts(key), 0);
+        document.tuning = Tuning {
+            is_realtime: true,
+            ..tuning()
+        };
         assert_eq!(document.cuts(key), 0);
         Ok(())
     }
@@ -226,7 +239,7 @@ mod tests {
             (r#"{"series": []}"#, "no result of this bench"),
         ] {
             std::fs::write(&path, text)?;
-            let error = Document::open(Some(&path), "20ms")
+            let error = Document::open(Some(&path), tuning())
                 .map_or_else(|error| format!("{error:#}"), |_| String::new());
             assert!(
                 error.contains(reason) && error.contains("another file"),

@@ -38,6 +38,7 @@ use xtask_options::{Bench, BenchOptions, LabOptions, PeersOptions, Setting};
 
 use self::cell::CellKey;
 use self::document::Document;
+use self::ours::Tuning;
 use self::peer::MeshSize;
 use self::rounds::Rounds;
 
@@ -78,7 +79,11 @@ fn run(cli: &Cli) -> Result<ExitCode> {
 }
 
 fn compare(options: &PeersOptions, detector: &Path) -> Result<ExitCode> {
-    let document = Document::open(options.json.as_deref(), &options.profile)?;
+    let tuning = Tuning {
+        profile: options.profile.clone(),
+        is_realtime: options.realtime,
+    };
+    let document = Document::open(options.json.as_deref(), tuning)?;
     let mut rounds = Rounds::new(detector, document, options.seed);
     let mut failures = 0;
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
@@ -102,8 +107,8 @@ fn compare(options: &PeersOptions, detector: &Path) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Describes the settings of a cell. `tuned` is our profile in that setting.
-fn settings_of(key: CellKey, tuned: &str) -> String {
+/// Describes the settings of a cell.
+fn settings_of(key: CellKey, tuning: &Tuning) -> String {
     let size = MeshSize {
         nodes: key.row.nodes,
         setting: key.setting,
@@ -112,7 +117,7 @@ fn settings_of(key: CellKey, tuned: &str) -> String {
     let Some(peer) = peer::of_name(key.peer) else {
         return match key.setting {
             Setting::Default => ours::SETTINGS.to_owned(),
-            Setting::Tuned => format!("profile {tuned}"),
+            Setting::Tuned => tuning.to_string(),
         };
     };
     let settings = peer.settings(size);

@@ -1,12 +1,13 @@
 //! A mesh of our detector: agents and three stewards.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Display, Formatter};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use detector_controller::incident::{IncidentRecord, Step};
-use detector_lab::mesh::{Death, Mesh, MeshOptions, STEWARDS};
+use detector_lab::mesh::{Death, Mesh, MeshOptions, MissingFeature, STEWARDS};
 use detector_lab::netns::Namespace;
 use detector_lab::power::Cut;
 use detector_lab::proc::Process;
@@ -14,6 +15,7 @@ use detector_lab::progress::Progress;
 
 use crate::cluster::Cluster;
 use crate::journal::{Entry, Pairs, Statement};
+use crate::network::FIRST_IN_LINE;
 use crate::peer::{name, number};
 use crate::sample::Sample;
 
@@ -25,6 +27,43 @@ pub(crate) const SETTINGS: &str = "the defaults: profile lan";
 
 /// Longest time to wait for the verdicts.
 const LIMIT: Duration = Duration::from_secs(4);
+
+/// How our detector differs from its defaults, where it runs beside tuned peers.
+#[derive(Debug, Clone)]
+pub(crate) struct Tuning {
+    /// Profile or window.
+    pub(crate) profile: String,
+    /// Whether it keeps its real-time threads. Otherwise all its processes have nice -20, as the peers do.
+    pub(crate) is_realtime: bool,
+}
+
+impl Tuning {
+    /// Changes the options of a mesh, which must already have its number of nodes.
+    pub(crate) fn apply(&self, options: &mut MeshOptions) {
+        options.profile.clone_from(&self.profile);
+        options.realtime = self.is_realtime;
+        if !self.is_realtime {
+            let nice = MissingFeature {
+                before: FIRST_IN_LINE.map(str::to_owned).to_vec(),
+                flags: Vec::new(),
+            };
+            let stewards = (1..=STEWARDS).map(|number| format!("steward-{number}"));
+            let hosts = (1..=options.nodes).map(name).chain(stewards);
+            options.missing_features = hosts.map(|host| (host, nice.clone())).collect();
+        }
+    }
+}
+
+impl Display for Tuning {
+    fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
+        let priority = if self.is_realtime {
+            "real-time priority"
+        } else {
+            "nice -20"
+        };
+        write!(formatter, "profile {}; {priority}", self.profile)
+    }
+}
 
 /// The mesh, and its present death.
 #[derive(Debug)]

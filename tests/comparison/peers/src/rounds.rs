@@ -144,7 +144,7 @@ impl<'a> Rounds<'a> {
         let mut own = MeshOptions::new(&label, self.detector.to_owned(), Launcher::this());
         own.nodes = size.nodes;
         if size.is_tuned() {
-            own.profile.clone_from(&self.document.tuned_profile);
+            self.document.tuning.apply(&mut own);
         }
         let cluster = self.progress.stage(&format!("{key}: started"), |_| {
             Ok::<Box<dyn Cluster>, anyhow::Error>(match peer::of_name(key.peer) {

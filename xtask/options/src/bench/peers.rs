@@ -28,6 +28,9 @@ pub struct PeersOptions {
     /// Profile or window of our detector in the setting tuned
     #[arg(long, default_value = "20ms")]
     pub profile: String,
+    /// Gives our detector real-time priority in the setting tuned, as an installation does; default: nice −20 like the others
+    #[arg(long)]
+    pub realtime: bool,
     /// Loads and numbers of nodes: idle or busy, a slash, and 3 to 60
     #[arg(
         long = "row",
@@ -73,7 +76,7 @@ pub enum PeerName {
 pub enum Setting {
     /// Its defaults.
     Default,
-    /// About as many bytes a second as our detector. Ours gets a shorter window, and sends no more.
+    /// Nice −20, and about as many bytes a second as our detector. Ours gets a shorter window, and sends no more.
     Tuned,
 }
 

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use detector_lab::lab::Launcher;
-use detector_lab::mesh::{MeshOptions, MissingFeature, STEWARDS};
+use detector_lab::mesh::MeshOptions;
 use xtask_options::{PeerName, Setting};
 
 use super::NODES;
 use crate::cell::word;
 use crate::cluster::Cluster;
-use crate::network::{FIRST_IN_LINE, PeerMesh};
-use crate::ours::OwnMesh;
+use crate::network::PeerMesh;
+use crate::ours::{OwnMesh, Tuning};
 use crate::peer::{self, MeshSize};
 
 /// A detector.
@@ -82,18 +82,13 @@ impl Contender {
             };
             return Ok(Box::new(PeerMesh::start(peer, size, &label)?));
         }
-        let nice = MissingFeature {
-            before: FIRST_IN_LINE.map(str::to_owned).to_vec(),
-            flags: Vec::new(),
-        };
-        let stewards = (1..=STEWARDS).map(|number| format!("steward-{number}"));
-        let hosts = (1..=NODES).map(peer::name).chain(stewards);
-        Ok(Box::new(OwnMesh::start(&MeshOptions {
-            nodes: NODES,
+        let mut options = MeshOptions::new(&label, detector.to_owned(), Launcher::this());
+        options.nodes = NODES;
+        let tuning = Tuning {
             profile: self.label(setting),
-            realtime: false,
-            missing_features: hosts.map(|host| (host, nice.clone())).collect(),
-            ..MeshOptions::new(&label, detector.to_owned(), Launcher::this())
-        })?))
+            is_realtime: false,
+        };
+        tuning.apply(&mut options);
+        Ok(Box::new(OwnMesh::start(&options)?))
     }
 }
