@@ -5,7 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use detector_controller::incident::IncidentRecord;
+use detector_controller::incident::{IncidentError, IncidentRecord, MAX_LINE};
+use detector_support::text;
 
 /// Maximum length of a file in bytes. It holds about 30,000 entries, or a thousand incidents.
 const MAX_FILE: u64 = 8 * 1024 * 1024;
@@ -59,7 +60,12 @@ impl IncidentLog {
     }
 
     fn try_append(&mut self, entry: &IncidentRecord) -> io::Result<()> {
-        let mut line = entry.encode().map_err(io::Error::other)?;
+        let line = entry.encode().map_err(io::Error::other)?;
+        // People show this file on terminals, and its texts come from the cluster's users.
+        let mut line = text::json(&String::from_utf8_lossy(&line)).into_bytes();
+        if line.len() > MAX_LINE {
+            return Err(io::Error::other(IncidentError::TooLong(line.len())));
+        }
         line.push(b'\n');
         if self.file.is_some() && self.length + line.len() as u64 > self.max_length {
             self.file = None;
@@ -137,6 +143,22 @@ mod tests {
         assert_eq!(log.dropped(), 0);
         assert_eq!(numbers(&path.with_extension("jsonl.1")), [4, 5, 6, 7]);
         assert_eq!(numbers(&path), [8, 9]);
+    }
+
+    #[test]
+    fn text_that_would_change_a_terminal_is_escaped() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("incidents.jsonl");
+        let (mut log, record) = (IncidentLog::new(path.clone()), entry(1, "a\u{9b}2J\u{202e}"));
+        log.append(&record).unwrap();
+        // Only its escapes make this one too long for a reader.
+        log.append(&entry(2, &"\u{9b}".repeat(MAX_LINE / 4))).unwrap_err();
+        let text = fs::read_to_string(path).unwrap();
+        assert!(text.is_ascii(), "{text:?}");
+        assert_eq!(
+            IncidentRecord::decode(text.trim_end().as_bytes()).unwrap(),
+            record
+        );
     }
 
     #[test]
