@@ -379,6 +379,15 @@ mod tests {
     }
 
     #[test]
+    fn manual_shows_an_evacuation() {
+        let pods = json!({"shop/web-7d4b9-x2x8k": {"outcome": "moved", "decidedMs": 21, "writtenMs": 38},
+            "shop/report-29-k5w9d": {"outcome": "stayed", "decidedMs": 21, "why": StayReason::Job.text()}});
+        let sick = json!({"cause": "link", "evidence": "its observers have lost 74 of 250 probes"});
+        let report = json!({"node": "node-2", "sick": sick, "mode": "enforce", "podsMoved": 1, "pods": pods});
+        assert_shown("explain a sickness", &explain(&incident(report)));
+    }
+
+    #[test]
     fn manual_shows_an_observed_death() {
         assert_shown("explain", &explain(find(&observed(), "node-2").unwrap()));
     }
