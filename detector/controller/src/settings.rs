@@ -55,6 +55,13 @@ impl Force {
         self.drivers.iter().any(|listed| listed == driver)
     }
 
+    /// Whether this driver is known to attach a volume while the old host can still write to it. Rook puts its namespace
+    /// before the names of ceph-csi's drivers.
+    #[must_use]
+    pub fn is_unsafe_driver(driver: &str) -> bool {
+        driver.ends_with(".csi.ceph.com") || driver == "driver.longhorn.io"
+    }
+
     /// Whether a taint with this key says that a host is off.
     #[must_use]
     pub fn says_off(&self, key: &str) -> bool {

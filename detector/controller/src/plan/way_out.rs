@@ -14,6 +14,7 @@ use crate::decide::action::{PodAction, StayReason};
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Role};
 use crate::decide::policy;
 use crate::decide::release::{self, Obstacle, Request};
+use crate::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::placement::Placement;
 use detector_k8s::objects::{ForceConsent, Pod, Releases};
@@ -118,6 +119,8 @@ enum End {
     Proof,
     /// No change helps, for this reason.
     Never(String),
+    /// Only another proof than Storage helps, because of this driver.
+    OtherProof(String),
     /// An object that decides could not be read.
     Unknown(String),
     /// The pod is not meant to move.
@@ -180,6 +183,7 @@ impl NodePlan {
             )),
             End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
             End::Never(reason) => Some(format!("none: {reason}")),
+            End::OtherProof(driver) => Some(other_proof(&driver)),
             End::Unknown(reason) => Some(format!("not known: {reason}")),
             End::Needless if self.failing_job(pod).is_some_and(|job| !job.has_operator) => Some(KEEP_RETRIES.to_owned()),
             End::Needless => (self.binding_resource_claim(pod)).map(|claim| {
@@ -194,6 +198,7 @@ impl NodePlan {
                 (changes, End::Reached) => {
                     Some(format!("it stops blocking the node's proof{}", if_you(&changes)))
                 }
+                (_, End::OtherProof(driver)) => Some(other_proof(&driver)),
                 (_, End::Unknown(_)) => None,
                 _ => Some("it blocks the node's proof as long as it runs there".to_owned()),
             });
@@ -346,6 +351,9 @@ fn against_blocker(blocker: &Blocker, pod: &Pod) -> Next {
         Blocker::HostPath(_) | Blocker::StartsEmpty => Next::Try(Change::Consent(ForceConsent::True)),
         Blocker::HostNetwork => Next::Try(Change::LeaveHostNetwork),
         Blocker::SharedDisk(_) => Next::Try(Change::Consent(ForceConsent::Gate)),
+        Blocker::Unlisted { driver, .. } if Force::is_unsafe_driver(driver) => {
+            Next::End(End::OtherProof(driver.clone()))
+        }
         Blocker::Unlisted { driver, .. } => Next::Try(Change::ListDriver(driver.clone())),
         // A missing right or file is no reason to accept a second writer.
         Blocker::Unreadable(_) | Blocker::NotInstalled(_) | Blocker::NotAttached(_) => {
@@ -357,6 +365,12 @@ fn against_blocker(blocker: &Blocker, pod: &Pod) -> Next {
         | Blocker::ManyNodes(_)
         | Blocker::NotWaived(_) => Next::Try(Change::Consent(ForceConsent::Always)),
     }
+}
+
+fn other_proof(driver: &str) -> String {
+    format!(
+        "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/databases.md"
+    )
 }
 
 /// The changes as the end of a sentence.

@@ -14,9 +14,6 @@ use detector_support::text::list;
 
 const DOCS: &str = "deploy/cluster.md#fence";
 
-/// End of the names of ceph-csi's drivers. Rook puts its namespace before them.
-const CEPH_DRIVERS: &str = ".csi.ceph.com";
-
 /// The policies that have other rules with the option. Each then has a variable whose name begins with `force`.
 pub(super) const POLICIES: [&str; 4] = [
     "node-failure-detector-node-status",
@@ -117,11 +114,13 @@ fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
             DOCS,
         ));
     }
-    if let Some(name) = options.drivers.iter().find(|name| name.ends_with(CEPH_DRIVERS)) {
+    if let Some(name) = options.drivers.iter().find(|name| Force::is_unsafe_driver(name)) {
         return Some(Finding::new(
             CHECK,
             Level::Degraded,
-            format!("{name} attaches a volume although its detach has failed, which can give it two writers"),
+            format!(
+                "{name} attaches a volume while the old host may still have it, which can give it two writers"
+            ),
             "remove it from force-drivers, and use the gate or the proof Off: see deploy/databases.md",
             DOCS,
         ));

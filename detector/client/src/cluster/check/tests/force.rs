@@ -43,7 +43,13 @@ fn nothing_is_said_about_force_without_the_switch() {
 #[test]
 fn each_obstacle_of_a_forced_move_is_found() {
     type Change = fn(&mut Facts);
-    let cases: [(&str, &str, Change); 9] = [
+    let cases: [(&str, &str, Change); 10] = [
+        ("force-drivers", "driver.longhorn.io attaches", |facts| {
+            let name = "driver.longhorn.io";
+            let options = [("force", "on"), ("force-drivers", name)];
+            facts.installation.stewards = Some(stewards(&options));
+            facts.force.drivers = Some(BTreeMap::from([(name.to_owned(), true)]));
+        }),
         ("force-drivers", "rook-ceph.rbd.csi.ceph.com attaches", |facts| {
             let name = "rook-ceph.rbd.csi.ceph.com";
             let options = [("force", "on"), ("force-drivers", name)];

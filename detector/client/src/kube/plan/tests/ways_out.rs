@@ -84,6 +84,20 @@ fn advised_change_ends_a_block() {
 }
 
 #[test]
+fn driver_that_cannot_lock_a_host_out_is_never_advised() {
+    for driver in ["driver.longhorn.io", "rook-ceph.rbd.csi.ceph.com"] {
+        let objects = json!(with_disk(&[])).to_string().replace("disk.example", driver);
+        let objects: Vec<Value> = serde_json::from_str(&objects).unwrap();
+        assert_eq!(
+            way(&plan_with(&objects, Some(&[])), "db-0"),
+            format!(
+                "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/databases.md"
+            )
+        );
+    }
+}
+
+#[test]
 fn missing_object_is_no_reason_to_accept_a_second_writer() {
     let mut objects = with_disk(&[]);
     objects.retain(|object| object["kind"] != "VolumeAttachment");
