@@ -27,6 +27,7 @@ pub(super) const PARTS: &[Part] = &[
     ("scale", scale),
     ("api-server", api_server),
     ("peers", peers),
+    ("priority", priority),
     ("tradeoff", tradeoff),
     ("overhead", overhead),
     ("soak", soak),
@@ -40,13 +41,12 @@ pub(super) const PARTS: &[Part] = &[
 #[derive(Clone, Copy)]
 struct Source(&'static str, &'static str);
 
-const DETECTION: Source = Source("detection-lan", "detection --only idle/tc --kills 80");
-const FAILOVER: Source = Source("failover-handover", "failover --kills 9 --skip-stock --skip-busy");
+const FAILOVER: Source = Source("failover-handover", "failover --kills 10 --skip-stock");
 const STOCK: Source = Source("failover", "failover");
 const PRODUCTION: Source = Source("failover-production", "failover --production --kills 10");
-const CONNECTIONS: Source = Source(
-    "failover-connections",
-    "failover --kills 0 --skip-stock --skip-busy",
+const TUNED_PEERS: Source = Source(
+    "peers-20ms",
+    "peers --peer node-failure-detector,foca,memberlist --setting tuned",
 );
 
 impl Source {
@@ -182,14 +182,15 @@ fn times(subject: &str, rows: Vec<Vec<String>>) -> String {
 }
 
 pub(super) fn headline() -> Result<String> {
+    let run = Run::load(FAILOVER)?;
     let rows = [
-        ("Node declared dead", DETECTION, "idle/tc/verdict"),
-        ("No endpoint on it is ready", FAILOVER, "ours/endpoints"),
-        ("Replacement pods Ready", FAILOVER, "ours/ready"),
-        ("Open connections to it ended", CONNECTIONS, "hang/learned"),
+        ("Node declared dead", "ours/verdict"),
+        ("No endpoint on it is ready", "ours/endpoints"),
+        ("Replacement pods Ready", "ours/ready"),
+        ("Open connections to it ended", "hang/learned"),
     ];
-    let rows = rows.into_iter().map(|(label, source, series)| {
-        let seconds = Run::load(source)?.figure(series, "p50_ms")? / 1000.0;
+    let rows = rows.into_iter().map(|(label, series)| {
+        let seconds = run.figure(series, "p50_ms")? / 1000.0;
         Ok(vec![label.to_owned(), format!("{} s", number(seconds))])
     });
     Ok(table(
@@ -201,7 +202,7 @@ pub(super) fn headline() -> Result<String> {
 /// The parts of the time to a verdict, with one column for each profile.
 fn budget() -> Result<String> {
     let sources = [
-        DETECTION,
+        Source("detection-lan", "detection --only idle/tc --kills 80"),
         Source(
             "detection-fast",
             "detection --only idle/tc --kills 40 --profile fast",
@@ -492,11 +493,11 @@ fn late_requests() -> Result<String> {
         ("1 s (default)", "busy/client_window"),
         ("100 ms", "busy100/client_window"),
     ];
-    Ok(times("`minSyncPeriod`", Run::load(STOCK)?.rows(&rows)?))
+    Ok(times("`minSyncPeriod`", Run::load(FAILOVER)?.rows(&rows)?))
 }
 
 fn connections() -> Result<String> {
-    let run = Run::load(CONNECTIONS)?;
+    let run = Run::load(FAILOVER)?;
     let rows = run.rows(&[
         (
             "Verdict to rejected TCP connections",
@@ -512,7 +513,7 @@ fn connections() -> Result<String> {
             "hang_without_refusals/learned",
         ),
     ])?;
-    Ok(times("Step", rows) + &run.method())
+    Ok(times("Step", rows))
 }
 
 fn returns() -> Result<String> {
@@ -618,11 +619,7 @@ fn api_server() -> Result<String> {
 
 /// The cells of the second run replace those of the first.
 fn peers() -> Result<String> {
-    let fastest = "peers --peer node-failure-detector,foca,memberlist --setting tuned";
-    let (all, fastest) = (
-        Run::load(Source("peers", "peers"))?,
-        Run::load(Source("peers-20ms", fastest))?,
-    );
+    let (all, fastest) = (Run::load(Source("peers", "peers"))?, Run::load(TUNED_PEERS)?);
     let name = |cell: &Value| {
         let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
         format!("{peer}, {setting}")
@@ -664,6 +661,33 @@ fn peers() -> Result<String> {
         "Wrong",
     ];
     Ok(table(&header, rows) + &all.method() + &fastest.method())
+}
+
+/// Ours beside foca, once with each priority of ours.
+fn priority() -> Result<String> {
+    let realtime = "peers --peer node-failure-detector,foca --setting tuned --row idle/9 --realtime";
+    let realtime = Run::load(Source("peers-realtime", realtime))?;
+    let runs = [
+        ("Nice −20, as foca", &Run::load(TUNED_PEERS)?),
+        ("Real time, as installed", &realtime),
+    ];
+    let rows = runs.into_iter().map(|(label, run)| {
+        let p50 = |peer: &str| {
+            let mut cells = run.list("cells")?.iter();
+            let cell = cells.find(|cell| cell["peer"] == peer && cell["n"] == 9 && cell["load"] == "idle");
+            let p50 = cell.and_then(|cell| cell["detect_p50_ms"].as_f64());
+            p50.with_context(|| format!("{}.json has no time of {peer}", run.source.0))
+        };
+        let (ours, foca) = (p50("node-failure-detector")?, p50("foca")?);
+        Ok(vec![
+            label.to_owned(),
+            number(ours),
+            number(foca),
+            number(ours / foca),
+        ])
+    });
+    let header = ["Our priority", "Ours, p50", "foca, p50", "Ratio"];
+    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?) + &realtime.method())
 }
 
 /// The mix of all faults, with one row for each detector and one column for each setting.
