@@ -555,7 +555,8 @@ fn gaps() -> Result<String> {
 
 /// One row for each part that was measured.
 fn databases() -> Result<String> {
-    let run = Run::load(Source("stateful", "stateful"))?;
+    let arguments = "stateful --only control,storage,off,cable,gate,default_kubelet";
+    let run = Run::load(Source("stateful", arguments))?;
     let parts = [
         ("Power cut, proof Storage", "storage"),
         ("The same with default kubelets", "default_kubelet"),
