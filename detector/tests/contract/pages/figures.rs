@@ -44,10 +44,7 @@ struct Source(&'static str, &'static str);
 const FAILOVER: Source = Source("failover-handover", "failover --kills 10 --skip-stock");
 const STOCK: Source = Source("failover", "failover");
 const PRODUCTION: Source = Source("failover-production", "failover --production --kills 10");
-const TUNED_PEERS: Source = Source(
-    "peers-20ms",
-    "peers --peer node-failure-detector,foca,memberlist --setting tuned",
-);
+const PEERS: Source = Source("peers", "peers");
 
 impl Source {
     fn path(self) -> String {
@@ -618,17 +615,14 @@ fn api_server() -> Result<String> {
     Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }
 
-/// The cells of the second run replace those of the first.
+/// One row for each detector and setting.
 fn peers() -> Result<String> {
-    let (all, fastest) = (Run::load(Source("peers", "peers"))?, Run::load(TUNED_PEERS)?);
+    let run = Run::load(PEERS)?;
     let name = |cell: &Value| {
         let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
         format!("{peer}, {setting}")
     };
-    let mut cells = all.list("cells")?.to_vec();
-    let newer = fastest.list("cells")?;
-    cells.retain(|cell| newer.iter().all(|newer| name(newer) != name(cell)));
-    cells.extend_from_slice(newer);
+    let cells = run.list("cells")?;
     let idle_cells = cells
         .iter()
         .filter(|cell| cell["n"] == 9 && cell["load"] == "idle");
@@ -661,7 +655,7 @@ fn peers() -> Result<String> {
         "50 nodes, p50",
         "Wrong",
     ];
-    Ok(table(&header, rows) + &all.method() + &fastest.method())
+    Ok(table(&header, rows) + &run.method())
 }
 
 /// Ours beside foca, once with each priority of ours.
@@ -669,13 +663,15 @@ fn priority() -> Result<String> {
     let realtime = "peers --peer node-failure-detector,foca --setting tuned --row idle/9 --realtime";
     let realtime = Run::load(Source("peers-realtime", realtime))?;
     let runs = [
-        ("Nice −20, as foca", &Run::load(TUNED_PEERS)?),
+        ("Nice −20, as foca", &Run::load(PEERS)?),
         ("Real time, as installed", &realtime),
     ];
     let rows = runs.into_iter().map(|(label, run)| {
         let p50 = |peer: &str| {
             let mut cells = run.list("cells")?.iter();
-            let cell = cells.find(|cell| cell["peer"] == peer && cell["n"] == 9 && cell["load"] == "idle");
+            let cell = cells.find(|cell| {
+                cell["peer"] == peer && cell["setting"] == "tuned" && cell["n"] == 9 && cell["load"] == "idle"
+            });
             let p50 = cell.and_then(|cell| cell["detect_p50_ms"].as_f64());
             p50.with_context(|| format!("{}.json has no time of {peer}", run.source.0))
         };
