@@ -35,6 +35,7 @@ use detector::thread;
 use detector_controller::incident::IncidentRecord;
 use detector_core::identity::BootId;
 use rustix::process::{Pid, Signal};
+use serde::de::DeserializeOwned;
 
 use self::files::Files;
 use self::host::Host;
@@ -47,6 +48,7 @@ use crate::power::{self, Power};
 use crate::proc::Process;
 use crate::process;
 use crate::progress::Progress;
+use crate::service::last_lines;
 
 pub use self::doctor::DoctorReport;
 pub use self::identity::{Family, MAX_NODES, Role, STEWARD_PORT, STEWARDS};
@@ -356,7 +358,7 @@ impl Mesh {
     /// # Errors
     /// Fails if it does not answer.
     pub fn steward(&self, name: &str) -> Result<StewardView> {
-        read_status(&self.files.socket(name))
+        self.status(name)
     }
 
     /// Returns the status of an agent.
@@ -364,7 +366,13 @@ impl Mesh {
     /// # Errors
     /// Fails if it does not answer.
     pub fn agent(&self, name: &str) -> Result<AgentView> {
+        self.status(name)
+    }
+
+    /// Asks a host's agent or steward. An error ends with its log, which shows whether it has ended.
+    fn status<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
         read_status(&self.files.socket(name))
+            .map_err(|error| anyhow!("{error:#}\n{}", last_lines(&self.files.log(name), 12)))
     }
 
     /// Returns all records of the stewards so far, sorted by file and then by time.

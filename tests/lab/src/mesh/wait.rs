@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -9,7 +10,7 @@ use detector_controller::incident::IncidentRecord;
 use detector_core::identity::MemberId;
 use detector_core::judge::SubjectStatus;
 
-use super::view::ProbedSubject;
+use super::view::{ProbedSubject, StewardView, read_status};
 use super::{Death, Mesh, Role, STEWARDS};
 use crate::power::Power;
 use crate::service::last_lines;
@@ -23,7 +24,7 @@ const READ_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Mesh {
     /// Waits until every steward reports that all running members are Alive in their present boot and heard
-    /// by all their observers.
+    /// by all their observers, and until each agent listens on its status socket.
     ///
     /// # Errors
     /// Fails if this takes longer than the limit. The error says what is missing, with the last
@@ -129,8 +130,7 @@ impl Mesh {
         Ok(death)
     }
 
-    /// Returns a steward that misses something, and what it misses, until all running members are Alive.
-    /// Returns `None` if nothing is missing.
+    /// Returns a host that misses something, and what it misses. Returns `None` if the mesh is ready.
     fn missing(&mut self) -> Result<Option<(String, String)>> {
         for host in &mut self.hosts {
             host.check(&self.files)?;
@@ -144,13 +144,19 @@ impl Mesh {
             })
             .collect();
         for steward in self.stewards() {
-            let missing = match self.steward(steward) {
+            let missing = match read_status::<StewardView>(&self.files.socket(steward)) {
                 Ok(view) => view.missing(&boots),
                 // The steward may not listen yet.
                 Err(error) => Some(format!("{error:#}")),
             };
             if let Some(missing) = missing {
                 return Ok(Some((steward.to_owned(), missing)));
+            }
+        }
+        // A kernel answers probes before its agent listens, so the stewards cannot tell this.
+        for (name, _) in boots.into_values() {
+            if let Err(error) = UnixStream::connect(self.files.socket(&name)) {
+                return Ok(Some((name, format!("its status socket: {error}"))));
             }
         }
         Ok(None)

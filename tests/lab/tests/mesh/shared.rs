@@ -57,14 +57,17 @@ fn each_steward_declares_each_death_once() -> Result<()> {
     mesh.down()
 }
 
+/// Waits until the kernel of a host answers probes. Before its hook is attached, the agent answers them.
+fn await_kernel_echo(mesh: &Mesh, node: &str) -> Result<()> {
+    until(&format!("the kernel of {node} answers"), WAIT_LIMIT, || {
+        Ok(mesh.agent(node)?.echo_mode != "user")
+    })
+}
+
 /// `detector doctor` finds no problem on a healthy host, and changes nothing.
 fn healthy_host(mesh: &mut Mesh) -> Result<()> {
+    await_kernel_echo(mesh, "node-1")?;
     let before = mesh.agent("node-1")?;
-    ensure!(
-        before.echo_mode != "user",
-        "the kernel does not answer: {}",
-        before.echo_reason
-    );
     let pins = || -> Result<Vec<_>> {
         let directory = mesh.root("node-1")?.join("sys/fs/bpf/node-failure-detector");
         let entries = fs::read_dir(directory)?.filter_map(Result::ok);
@@ -138,6 +141,11 @@ fn come_and_go(mesh: &mut Mesh) -> Result<()> {
     // The agent ends without a goodbye. Its kernel still answers, but the agent's time stamp in the echoes
     // gets old.
     mesh.end("node-1", Signal::KILL)?;
+    // For the stewards, the node is still Alive. But the steps that follow a wait also ask its agent.
+    ensure!(
+        mesh.await_ready(Duration::ZERO).is_err(),
+        "ready without an agent"
+    );
     mesh.await_each("node-1", WAIT_LIMIT, |status| status.verdict == Verdict::Degraded)?;
     mesh.start("node-1")?;
     mesh.await_ready(WAIT_LIMIT)?;
@@ -193,9 +201,7 @@ fn loses_its_hook(mesh: &mut Mesh) -> Result<()> {
         taken += usize::from(take_hook(mesh, "node-1")?);
         std::thread::sleep(Duration::from_millis(10));
     }
-    until("its kernel answers again", WAIT_LIMIT, || {
-        Ok(mesh.agent("node-1")?.echo_mode != "user")
-    })?;
+    await_kernel_echo(mesh, "node-1")?;
     cut_and_check_verdicts(mesh, "node-1")?;
     mesh.heal("node-1").map(drop)
 }
