@@ -228,7 +228,7 @@ fn budget() -> Result<String> {
 }
 
 fn detection() -> Result<String> {
-    let run = Run::load(Source("detection", "detection --load"))?;
+    let run = Run::load(Source("detection", "detection --load --kills 40"))?;
     let rows = run.rows(&[
         ("Idle, eBPF answers", "idle/tc/verdict"),
         ("Idle, the socket answers", "idle/user/verdict"),
@@ -326,7 +326,7 @@ fn production() -> Result<String> {
 }
 
 fn groups() -> Result<String> {
-    let run = Run::load(Source("failover-groups", "failover --groups 10"))?;
+    let run = Run::load(Source("failover-groups", "failover --groups 5"))?;
     let groups = [
         ("One of six", "one_of_six"),
         ("Two of six, one of three zones", "two_of_six"),
