@@ -18,7 +18,7 @@ use crate::workspace::Workspace;
 const EXPECTED: Duration = Duration::from_secs(4 * 60);
 
 /// The commit of the last release. Change it with each release.
-const RELEASED: &str = "cff910b3a0652473c0e14173902c2a7f03edce1f";
+const RELEASED: &str = "97000daa26480fcd953ee21c8879a1747468e7d4";
 
 const PROGRAM: &str = "detector";
 
