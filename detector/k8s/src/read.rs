@@ -151,8 +151,6 @@ pub enum Answer {
     Volume(Volume),
     /// The VolumeAttachments of one node.
     Attachments(Vec<Attachment>),
-    /// The last renewal of a kubelet's Lease, by the kubelet's wall clock, in ms since the epoch.
-    Renewal(u64),
     /// The Lease of each kubelet, by the name of its Node.
     Heartbeats(BTreeMap<String, Heartbeat>),
     /// A ReplicaSet or a ReplicationController.
@@ -315,7 +313,9 @@ impl Read {
                     .filter_map(|view: AttachmentView| view.on(node))
                     .collect(),
             ),
-            Self::KubeletLease { .. } => Answer::Renewal(parse::<LeaseView>(body)?.renewed_ms()),
+            Self::KubeletLease { node } => {
+                Answer::Heartbeats([(node.clone(), parse::<LeaseView>(body)?.heartbeat())].into())
+            }
             Self::ReplicaSet { .. } | Self::ReplicationController { .. } => {
                 Answer::ReplicaSet(parse::<ReplicaSetView>(body)?.replica_set())
             }

@@ -212,7 +212,9 @@ impl ApiServer {
             Call::Read(Read::Leases | Read::CachedLeases) => {
                 Ok(Answer::Leases(self.leases.values().cloned().collect()))
             }
-            Call::Read(Read::KubeletLease { node }) => get(&self.heartbeats, node).map(Answer::Renewal),
+            Call::Read(Read::KubeletLease { node }) => {
+                get(&self.heartbeats, node).map(|_| self.list_heartbeats(|name| name == node))
+            }
             Call::Read(Read::KubeletLeases) => Ok(self.list_heartbeats(|_| true)),
             Call::Read(Read::Heartbeat { node }) => Ok(self.list_heartbeats(|name| name == node)),
             Call::Read(Read::RunningPods { hashes }) => Ok(self.list_pods(|pod| {

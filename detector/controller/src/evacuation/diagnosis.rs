@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::evacuation::sickness::Sickness;
-use crate::kubelet_lease::{Lease, LeaseWatch, pause_among};
+use crate::kubelet_lease::watch::{Lease, LeaseWatch, pause_among};
 use crate::task::Incident;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::time::Instant;

@@ -18,9 +18,9 @@ use crate::failure::FailedNode;
 use crate::failure::off::{self, OffTaint};
 use crate::force::ending::{self, Grounds};
 use crate::force::gate_proof::{GateProof, Poll};
-use crate::force::kubelet_lease::KubeletLease;
 use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, release_lease, write_due};
 use crate::incident::Step;
+use crate::kubelet_lease::fresh::FreshLease;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event, Write};
@@ -117,7 +117,7 @@ struct Situation {
 pub(crate) struct ForcedMove {
     stage: Stage,
     situation: Situation,
-    kubelet: KubeletLease,
+    kubelet: FreshLease,
     gate: GateProof,
     /// When this steward may write first.
     due: Instant,

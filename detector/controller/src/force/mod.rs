@@ -19,7 +19,6 @@ pub(crate) mod ending;
 mod forced_move;
 pub(super) mod gate_notices;
 mod gate_proof;
-mod kubelet_lease;
 mod leftovers;
 mod pod_release;
 mod release;

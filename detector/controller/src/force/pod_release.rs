@@ -14,8 +14,8 @@ use crate::decide::survey::Survey;
 use crate::decide::{policy, release};
 use crate::failure::FailedNode;
 use crate::force::ending::{self, Grounds};
-use crate::force::kubelet_lease::KubeletLease;
 use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, has_had_turn, write_due};
+use crate::kubelet_lease::fresh::FreshLease;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event};
@@ -67,7 +67,7 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct PodRelease {
     stage: Stage,
-    kubelet: KubeletLease,
+    kubelet: FreshLease,
     /// Number of rounds since the last one that found nothing to do.
     rounds: u32,
     /// The pods whose delete the API server has accepted. After a dry run, they are still listed.
@@ -78,7 +78,7 @@ impl Default for PodRelease {
     fn default() -> Self {
         Self {
             stage: Stage::Resting(Instant(0)),
-            kubelet: KubeletLease::before(BLOCKS),
+            kubelet: FreshLease::before(BLOCKS),
             rounds: 0,
             deleted: BTreeSet::new(),
         }

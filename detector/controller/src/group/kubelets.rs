@@ -9,16 +9,13 @@ use std::time::Duration;
 
 use crate::cache::Reading;
 use crate::context::Context;
-use crate::task::{Incident, Moment};
+use crate::kubelet_lease::{History, JITTER, LATE, Reads, Sample};
+use crate::task::Incident;
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeRequest};
 use detector_core::profile::HEARTBEAT_INTERVAL;
 use detector_core::time::Instant;
-use detector_k8s::objects::lease::Heartbeat;
-use detector_k8s::read::{Answer, Read};
-
-/// A kubelet adds up to 4 % to its period, and its request takes time.
-const MARGIN: Duration = Duration::from_secs(1);
+use detector_k8s::read::Read;
 
 /// A renewal that shows so soon after the first list may have been in flight when its host died.
 const IN_FLIGHT: Duration = Duration::from_secs(2);
@@ -31,9 +28,6 @@ const IDLE_PAUSE: Duration = Duration::from_millis(2_500);
 
 /// The pause is at least this for each member, so the API server sends at most 500 Leases a second.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
-
-/// A list that comes this much later than it was due shows an outage of the API server, or a pause of this steward.
-const LATE: Duration = Duration::from_millis(2_500);
 
 /// One in so many of the other kubelets may have missed its renewal.
 const MISSING_SHARE: usize = 10;
@@ -52,29 +46,34 @@ enum Kubelet {
     Renews,
 }
 
-/// The wait for the kubelet of a silent member.
-#[derive(Clone, Copy, Debug)]
-struct Wait {
-    /// Arrival of the first list in this silence.
-    first_at: Instant,
-    /// Arrival of the list since which its Lease is unchanged.
-    since: Instant,
-    kubelet: Kubelet,
-    /// Whether the API server was down. A kubelet then backs off for up to another period.
-    follows_api_outage: bool,
+impl Kubelet {
+    fn of(wait: &History) -> Self {
+        match wait.renewal {
+            None => Self::Unchanged,
+            Some(renewal) if renewal.is_first && wait.changed_at.since(wait.first_at) <= IN_FLIGHT => {
+                Self::Doubtful
+            }
+            Some(_) => Self::Renews,
+        }
+    }
+}
+
+/// When the wait for a kubelet is over. After an outage of the API server, it backs off for up to another period. None: its Lease
+/// does not say how often it is renewed.
+fn end_of(wait: &History) -> Option<Instant> {
+    Some(wait.silent_since() + (wait.period()? + JITTER) * (1 + u32::from(wait.outage_at.is_some())))
 }
 
 /// The rule that lists the Leases of the kubelets.
 #[derive(Debug, Default)]
 pub(crate) struct Kubelets {
-    /// When the next list is due. None: no list is needed.
-    due: Option<Moment>,
-    /// The Lease of each member, and the arrival of the first list that showed this state.
-    leases: BTreeMap<MemberId, (Heartbeat, Instant)>,
-    waits: BTreeMap<MemberId, Wait>,
+    reads: Reads,
+    /// The Lease of each member.
+    leases: BTreeMap<MemberId, History>,
+    /// That of each silent member, from the first list in its silence on.
+    waits: BTreeMap<MemberId, History>,
     /// Arrival of the last list.
     listed_at: Instant,
-    has_failed: bool,
     has_alarm: bool,
     /// What the judge was told last.
     told: BTreeMap<MemberId, Instant>,
@@ -94,12 +93,12 @@ impl Kubelets {
         });
         if is_needed(context) {
             has_changed |= self.list(context);
-        } else if self.due.take().is_some() {
+        } else if self.reads.due.take().is_some() {
             context.stop_reading(&Incident::default(), |read, _| *read == Read::KubeletLeases);
             let silent = &context.outage.silent_kubelets;
             self.waits.retain(|member, _| silent.contains_key(member));
-            self.leases.retain(|member, _| silent.contains_key(member));
-            (self.has_failed, self.has_alarm) = (false, false);
+            self.leases.clear();
+            (self.reads.has_failed, self.has_alarm) = (false, false);
             // A list may have hung for so long that the deletes must ask again.
             has_changed = true;
         }
@@ -116,8 +115,8 @@ impl Kubelets {
 
     /// Returns whether a list has ended.
     fn list(&mut self, context: &mut Context) -> bool {
-        let due = self.due.get_or_insert(context.moment());
-        if !self.has_failed
+        let due = self.reads.due.get_or_insert(context.moment());
+        if !self.reads.has_failed
             && context
                 .outage
                 .members
@@ -129,28 +128,26 @@ impl Kubelets {
                 .at
                 .min(context.now.max(self.listed_at + shortest_pause(context)));
         }
-        let due = *due;
-        let Some(list) = context.poll(&mut self.due, &Read::KubeletLeases, None, &Incident::default()) else {
+        let Some(answer) = self
+            .reads
+            .poll(&Read::KubeletLeases, None, &Incident::default(), context)
+        else {
             return false;
         };
-        self.listed_at = list.arrived_at;
-        if let Some(Answer::Heartbeats(leases)) = list.outcome.answer() {
-            let was_down = std::mem::take(&mut self.has_failed)
-                || list.tries > 1
-                || list.arrived_at.since(due.at) > LATE;
-            self.note_leases(leases, was_down, list.arrived_at, context);
-            self.conclude(&list, context);
-            context.outage.listed_until = list.sent.at + self.pause(context) + LATE;
-        } else {
-            self.has_failed = true;
-            if !std::mem::replace(&mut self.has_alarm, true) {
-                context.alarm(format!(
-                    "several nodes are silent, and the Leases of their kubelets cannot be listed: {}",
-                    list.outcome.describe()
-                ));
+        self.listed_at = context.now;
+        match answer {
+            Ok(sample) => {
+                self.note_leases(&sample, context);
+                self.conclude(&sample.reading, context);
+                context.outage.listed_until = sample.reading.sent.at + self.pause(context) + LATE;
+            }
+            Err(reason) => {
+                if !std::mem::replace(&mut self.has_alarm, true) {
+                    context.alarm(format!("several nodes are silent, and the Leases of their kubelets cannot be listed: {reason}"));
+                }
             }
         }
-        self.due = Some(context.after(self.pause(context)));
+        self.reads.due = Some(context.after(self.pause(context)));
         if !context.outage.gone.is_empty() {
             // A request can get lost, and a new boot or roster makes the judge forget it.
             self.tell_judge(context);
@@ -158,53 +155,24 @@ impl Kubelets {
         true
     }
 
-    /// Takes in a list that has arrived `at`. `was_down`: renewals may have failed since the one before.
-    fn note_leases(
-        &mut self,
-        leases: &BTreeMap<String, Heartbeat>,
-        was_down: bool,
-        at: Instant,
-        context: &mut Context,
-    ) {
-        let known = std::mem::take(&mut self.leases);
+    fn note_leases(&mut self, sample: &Sample, context: &mut Context) {
+        self.leases.retain(|id, _| context.members.contains_key(id));
         for (&id, member) in &context.members {
-            let (old, lease) = (known.get(&id).copied(), leases.get(&member.name).copied());
-            let is_renewed = old.zip(lease).is_some_and(|((old, _), lease)| old != lease);
-            let state = lease.map(|lease| old.filter(|_| !is_renewed).unwrap_or((lease, at)));
-            self.leases.extend(state.map(|state| (id, state)));
-            if !context.outage.members.contains_key(&id) {
+            let (name, outage) = (&member.name, &mut context.outage);
+            let first = || History::new(name, sample);
+            self.leases.entry(id).or_insert_with(first).note(name, sample);
+            if !outage.members.contains_key(&id) {
                 continue;
             }
-            let wait = self.waits.entry(id).or_insert(Wait {
-                first_at: at,
-                since: at,
-                kubelet: Kubelet::Unchanged,
-                follows_api_outage: false,
-            });
-            if is_renewed && at > wait.first_at {
-                let may_be_old = wait.kubelet == Kubelet::Unchanged && at.since(wait.first_at) <= IN_FLIGHT;
-                wait.kubelet = if may_be_old {
-                    Kubelet::Doubtful
-                } else {
-                    Kubelet::Renews
-                };
-                wait.since = at;
-                context.outage.silent_kubelets.remove(&id);
-            }
-            if old.is_none() {
-                // The kubelet may just have created it.
-                wait.since = at;
-            }
-            if was_down && !context.outage.silent_kubelets.contains_key(&id) {
-                (wait.since, wait.follows_api_outage) = (at, true);
+            let wait = self.waits.entry(id).or_insert_with(first);
+            let outage_at = wait.outage_at;
+            if wait.note(name, sample).is_some() {
+                outage.silent_kubelets.remove(&id);
+            } else if outage.silent_kubelets.contains_key(&id) {
+                // A wait that is over does not start again.
+                wait.outage_at = outage_at;
             }
         }
-    }
-
-    /// When the wait for this member's kubelet is over. None: its Lease does not say how often it is renewed.
-    fn end_of(&self, member: MemberId, wait: &Wait) -> Option<Instant> {
-        let (lease, _) = self.leases.get(&member)?;
-        Some(wait.since + (lease.period()? + MARGIN) * if wait.follows_api_outage { 2 } else { 1 })
     }
 
     /// Finds the kubelets that this list shows to be silent, and decides which members are gone.
@@ -215,16 +183,15 @@ impl Kubelets {
             .get(renewals.len() / MISSING_SHARE)
             .copied()
             .unwrap_or_default();
-        let is_silent = |(member, wait): &(&MemberId, &Wait)| {
-            renewed_at > wait.since && self.end_of(**member, wait).is_some_and(|end| list.sent.at >= end)
+        let is_silent = |(_, wait): &(&MemberId, &History)| {
+            renewed_at > wait.silent_since() && end_of(wait).is_some_and(|end| list.sent.at >= end)
         };
         let silent = self.waits.iter().filter(is_silent);
-        let silent: Vec<_> = silent.map(|(&member, wait)| (member, wait.since)).collect();
+        let silent: Vec<_> = silent
+            .map(|(&member, wait)| (member, wait.silent_since()))
+            .collect();
         // Replacements would be sent to the members that were counted a little later.
-        let mut ends = self
-            .waits
-            .iter()
-            .filter_map(|(member, wait)| self.end_of(*member, wait));
+        let mut ends = self.waits.values().filter_map(end_of);
         let is_complete = !ends
             .any(|end| end > list.sent.at && end.since(list.sent.at) <= IN_FLIGHT + shortest_pause(context));
         let may_end_hold = may_end_hold(context) && is_complete;
@@ -232,8 +199,9 @@ impl Kubelets {
         outage.silent_kubelets.extend(silent);
         let has = |kubelet| {
             let mut waits = self.waits.iter();
-            waits
-                .any(|(member, wait)| wait.kubelet == kubelet && !outage.silent_kubelets.contains_key(member))
+            waits.any(|(member, wait)| {
+                Kubelet::of(wait) == kubelet && !outage.silent_kubelets.contains_key(member)
+            })
         };
         if has(Kubelet::Renews) {
             outage.gone.clear();
@@ -258,8 +226,11 @@ impl Kubelets {
                 && !context.outage.members.contains_key(&id)
                 && context.verdicts.starts_no_pod(id) != Some(true)
         };
-        let others = self.leases.iter().filter(|(id, _)| should_work(**id));
-        let mut times: Vec<Instant> = others.map(|(_, (_, at))| *at).collect();
+        let others = self
+            .leases
+            .iter()
+            .filter(|(id, history)| history.lease.is_some() && should_work(**id));
+        let mut times: Vec<Instant> = others.map(|(_, history)| history.changed_at).collect();
         times.sort_unstable();
         times
     }
@@ -270,10 +241,11 @@ impl Kubelets {
             let waits = self.waits.iter();
             waits.filter(|(member, _)| !context.outage.silent_kubelets.contains_key(member))
         };
-        let ends = open().filter_map(|(member, wait)| self.end_of(*member, wait));
+        let ends = open().filter_map(|(_, wait)| end_of(wait));
         let next_end = ends.filter(|end| *end > context.now).min();
-        let is_idle =
-            self.has_failed || next_end.is_none() || open().any(|(_, wait)| wait.kubelet == Kubelet::Renews);
+        let is_idle = self.reads.has_failed
+            || next_end.is_none()
+            || open().any(|(_, wait)| Kubelet::of(wait) == Kubelet::Renews);
         let pause = shortest_pause(context).max(if is_idle { IDLE_PAUSE } else { Duration::ZERO });
         next_end.map_or(pause, |end| pause.min(end.since(context.now)))
     }

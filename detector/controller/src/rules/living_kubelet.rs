@@ -11,7 +11,8 @@
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::kubelet_lease::{Lease, LeaseWatch, Renewal, pause_among};
+use crate::kubelet_lease::Renewal;
+use crate::kubelet_lease::watch::{Lease, LeaseWatch, pause_among};
 use crate::rule::{Rule, Subject};
 use crate::task::Incident;
 use detector_core::agent::alive::{Announcement, Blocked};
