@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::evacuation::fate::Stay;
 use crate::evacuation::round::{Action, BLOCKS, Findings, Round, Unfinished};
 use crate::evacuation::sickness::Sickness;
-use crate::force::ending::{self, Grounds};
+use crate::force::ending::{self, Ending, Grounds};
 use crate::incident::Step;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::{Event, Write};
@@ -77,6 +77,7 @@ pub(super) struct Drain {
     due_since: BTreeMap<(PodRef, Action), Instant>,
     /// The pods that were open in any round.
     moved: BTreeSet<PodRef>,
+    ending: Ending,
     told: Told,
 }
 
@@ -98,6 +99,7 @@ impl Drain {
             progress_at: context.now,
             due_since: BTreeMap::new(),
             moved: BTreeSet::new(),
+            ending: Ending::on(Grounds::ReleaseFromSick),
             told: Told::Nothing,
         }
     }
@@ -126,6 +128,9 @@ impl Drain {
         incident: &Incident,
         context: &mut Context,
     ) {
+        for write in context.queue.take_ended(context.task(incident), &ending::KINDS) {
+            self.ending.observe(&write, incident, context);
+        }
         let is_dry_run = context.is_dry_run_on(incident.subject);
         if self.told == Told::Preview {
             if is_dry_run {
@@ -202,7 +207,6 @@ impl Drain {
             let action = match action {
                 Action::Evict if is_early && context.now >= turn_at && pod.ready => Action::Mark,
                 _ if is_early => continue,
-                Action::End if !pod.marked && !context.is_dry_run_on(incident.subject) => Action::Mark,
                 action => action,
             };
             let required = RequiredVerdict::Heard;
@@ -216,12 +220,15 @@ impl Drain {
                     let write = Write::new(WriteKind::Evict, Call::Evict { pod: pod.id });
                     context.ensure(incident, write.only_if(precondition));
                 }
+                Action::End if !pod.marked && !context.is_dry_run_on(incident.subject) => {
+                    self.ending.mark(&pod, incident, context);
+                }
                 Action::End => {
-                    let node = context.nodes.get(incident.subject);
                     if let Some(write) =
-                        node.and_then(|node| ending::next_write(&pod, Grounds::Request, !pod.finished, node))
+                        self.ending
+                            .begin(&pod, true, precondition.not_after, incident, context)
                     {
-                        context.ensure(incident, write.only_if(precondition));
+                        context.ensure(incident, write);
                     }
                 }
             }

@@ -40,7 +40,7 @@ pub(super) enum Action {
     EvictStateful,
     /// It is released, and its host can end it.
     EvictReleased,
-    /// It is released, and its host cannot. Each round sends the next write.
+    /// It is released, and its host cannot.
     End,
 }
 

@@ -1,7 +1,7 @@
 //! The writes of a forced move. They come in rounds: each begins with a new survey, and does what is still missing. A call
 //! that fails ends its round.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -16,12 +16,11 @@ use crate::decide::survey::Survey;
 use crate::decide::volumes::LeftVolumes;
 use crate::failure::FailedNode;
 use crate::failure::off::{self, OffTaint};
-use crate::force::ending::{self, Grounds};
+use crate::force::ending::{self, Ending};
 use crate::force::gate_proof::{GateProof, Poll};
 use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, release_lease, write_due};
 use crate::incident::Step;
 use crate::kubelet_lease::fresh::FreshLease;
-use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event, Write};
 use crate::rule::{Rule, Subject};
@@ -127,10 +126,7 @@ pub(crate) struct ForcedMove {
     written: BTreeSet<(WriteKind, Option<PodRef>)>,
     /// The proof in the last commit.
     committed: Option<Proof>,
-    /// UID of each forced pod by its name. A successor with this name on this node is not forced again.
-    forced: BTreeMap<String, String>,
-    /// The pods that the API server does not let fail before their delete, as an older admission policy does.
-    must_not_fail: BTreeSet<PodRef>,
+    ending: Ending,
     recorded: Option<Step>,
 }
 
@@ -358,13 +354,7 @@ impl ForcedMove {
         };
         if let Goal::Force(proof) = goal {
             for assessed in pods.0.iter().filter(|assessed| needs_mark(assessed, proof)) {
-                writes::mark(
-                    &assessed.pod,
-                    MarkForm::Complete,
-                    RequiredVerdict::Dead,
-                    incident,
-                    context,
-                );
+                self.ending.mark(&assessed.pod, incident, context);
             }
         }
         self.stage = Stage::Writing(Round {
@@ -379,7 +369,7 @@ impl ForcedMove {
 
     /// Whether this pod is the successor of a forced one, or one that only a dry run has forced.
     fn is_done_with(&self, pod: &Pod) -> bool {
-        let forced = self.forced.get(&pod.id.to_string());
+        let forced = self.ending.ended_as(pod);
         forced.is_some_and(|uid| *uid != pod.id.uid || !pod.is_forced)
     }
 
@@ -553,8 +543,10 @@ impl ForcedMove {
                     suspects::note_move(&assessed.pod, failed, context);
                 }
                 writes.extend(pods.filter_map(|assessed| {
-                    let fails_first = self.fails_first(assessed, incident, context);
-                    ending::next_write(&assessed.pod, Grounds::Fence, fails_first, &node)
+                    // A pod with a replacement has no volume to itself.
+                    let may_fail = assessed.moves_by_force() && context.do_all_stewards_finish_failed_pods();
+                    self.ending
+                        .begin(&assessed.pod, may_fail, not_after, incident, context)
                 }));
                 writes.extend(round.leases.iter().map(release_lease));
                 self.stage = Stage::Ending;
@@ -571,58 +563,16 @@ impl ForcedMove {
         }
     }
 
-    /// Whether this pod is set to `Failed` before its delete. One with a replacement has no volume to itself, and a dry run
-    /// would have no answer for the delete to follow.
-    fn fails_first(&self, assessed: &AssessedPod, incident: &Incident, context: &Context) -> bool {
-        assessed.moves_by_force()
-            && context.do_all_stewards_finish_failed_pods()
-            && !context.is_dry_run_on(incident.subject)
-            && !self.must_not_fail.contains(&assessed.pod.id)
-    }
-
     fn observe_mark(&mut self, mark: &Ended, incident: &Incident, context: &mut Context) {
-        let Stage::Writing(round) = &mut self.stage else {
-            return;
-        };
-        let mut pods = round.pods.0.iter_mut().map(|assessed| &mut assessed.pod);
-        let Some(pod) = pods.find(|pod| Some(&pod.id) == mark.pod.as_ref()) else {
-            return;
-        };
-        match (mark.end, mark.written_pod()) {
-            (End::Done, Some(written)) => pod.clone_from(written),
-            // A dry run has no new state.
-            (End::Done, None) => (pod.marked, pod.ready) = (true, false),
-            // One such pod must not keep the others from moving.
-            (End::Refused, _) => {}
-            (End::Missing | End::Conflict | End::Failed, _) => self.end_round(incident, context),
+        if let Stage::Writing(round) = &mut self.stage
+            && !ending::note_mark(mark, round.pods.0.iter_mut().map(|assessed| &mut assessed.pod))
+        {
+            self.end_round(incident, context);
         }
     }
 
     fn observe_write(&mut self, write: Ended, incident: &Incident, context: &mut Context) {
-        let failed = write.written_pod().filter(|pod| pod.finished);
-        match (write.kind, write.end, &write.pod, failed) {
-            // The delete needs no new confirmation, as the pod has ended for good.
-            (WriteKind::FailPod, End::Done, Some(id), Some(pod)) => {
-                self.forced.insert(id.to_string(), id.uid.clone());
-                let node = context.nodes.get(incident.subject);
-                if let Some(delete) =
-                    node.and_then(|node| ending::next_write(pod, Grounds::Fence, false, node))
-                {
-                    context.ensure(
-                        incident,
-                        delete.only_if(incident.requires(RequiredVerdict::Dead, Instant::NEVER)),
-                    );
-                }
-            }
-            // A mutating webhook can undo the write.
-            (WriteKind::FailPod, End::Done | End::Refused, Some(id), _) => {
-                self.must_not_fail.insert(id.clone());
-            }
-            (WriteKind::Force, End::Done, Some(id), _) => {
-                self.forced.insert(id.to_string(), id.uid.clone());
-            }
-            _ => {}
-        }
+        self.ending.observe(&write, incident, context);
         // If the same write succeeds twice, a mutating webhook has undone the first.
         if write.end != End::Done || !self.written.insert((write.kind, write.pod)) {
             self.end_round(incident, context);

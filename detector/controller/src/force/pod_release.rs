@@ -3,29 +3,25 @@
 //!
 //! The work comes in rounds: a list, a survey, and the writes that are missing. A call that fails ends its round.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::api::RequiredVerdict;
 use crate::cache::Fresh;
 use crate::confirmation::Confirmation;
 use crate::context::Context;
 use crate::decide::survey::Survey;
 use crate::decide::{policy, release};
 use crate::failure::FailedNode;
-use crate::force::ending::{self, Grounds};
+use crate::force::ending::{self, Ending, Grounds, needs_mark};
 use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, has_had_turn, write_due};
 use crate::kubelet_lease::fresh::FreshLease;
-use crate::pods::writes::{self, MarkForm};
-use crate::queue::retry::End;
-use crate::queue::{Ended, Event};
+use crate::queue::Ended;
 use crate::rule::{Rule, Subject};
 use crate::schedule;
 use crate::suspects;
 use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
-use detector_k8s::objects::{Pod, PodRef};
+use detector_k8s::objects::Pod;
 use detector_k8s::read::Read;
 
 /// The kind of write that stalls while a read fails.
@@ -70,8 +66,7 @@ pub(crate) struct PodRelease {
     kubelet: FreshLease,
     /// Number of rounds since the last one that found nothing to do.
     rounds: u32,
-    /// The pods whose delete the API server has accepted. After a dry run, they are still listed.
-    deleted: BTreeSet<PodRef>,
+    ending: Ending,
 }
 
 impl Default for PodRelease {
@@ -80,7 +75,7 @@ impl Default for PodRelease {
             stage: Stage::Resting(Instant(0)),
             kubelet: FreshLease::before(BLOCKS),
             rounds: 0,
-            deleted: BTreeSet::new(),
+            ending: Ending::on(Grounds::ReleaseFromDead),
         }
     }
 }
@@ -154,10 +149,14 @@ impl PodRelease {
             self.stage = Stage::Ending;
             return;
         };
+        // After a dry run, the deleted pods are still listed.
+        let is_deleted = |pod: &Pod| {
+            context.is_dry_run_on(incident.subject) && self.ending.ended_as(pod) == Some(&pod.id.uid)
+        };
         let left = survey
             .all_pods()
             .iter()
-            .filter(|pod| !self.deleted.contains(&pod.id) && !policy::has_replacement(pod));
+            .filter(|pod| !is_deleted(pod) && !policy::has_replacement(pod));
         let is_wanted = |pod: &&Pod| {
             let has_request = release::request(pod, survey.releases_in(&pod.id.namespace)).is_some();
             release::is_released(pod, &survey, candidates)
@@ -178,7 +177,7 @@ impl PodRelease {
             return;
         }
         for pod in pods.iter().filter(|pod| needs_mark(pod)) {
-            writes::mark(pod, MarkForm::Complete, RequiredVerdict::Dead, incident, context);
+            self.ending.mark(pod, incident, context);
         }
         self.stage = Stage::Writing {
             pods: pods.into_iter().cloned().collect(),
@@ -208,65 +207,25 @@ impl PodRelease {
         let confirmed = confirmation
             .step(is_silent, incident, context)
             .filter(|_| is_silent);
-        let (Some(not_after), Some(node)) = (confirmed, context.nodes.get(incident.subject).cloned()) else {
+        let Some(not_after) = confirmed else {
             return;
         };
-        let is_dry_run = context.is_dry_run_on(incident.subject);
         for pod in pods.iter().filter(|pod| !needs_mark(pod)) {
             suspects::note_move(pod, failed, context);
-            // A dry run would have no answer for the delete to follow.
-            let fails_first = !pod.finished && !is_dry_run;
-            if let Some(mut write) = ending::next_write(pod, Grounds::Request, fails_first, &node) {
-                if !pod.finished {
-                    let note = format!(
-                        "the pod {} is ended without a proof, as an annotation allows",
-                        pod.id
-                    );
-                    write = write.then(Event::warning("PodReleased", note));
-                }
-                context.ensure(
-                    incident,
-                    write.only_if(incident.requires(RequiredVerdict::Dead, not_after)),
-                );
+            if let Some(write) = self.ending.begin(pod, true, not_after, incident, context) {
+                context.ensure(incident, write);
             }
         }
         self.stage = Stage::Ending;
     }
 
     fn observe_write(&mut self, write: &Ended, incident: &Incident, context: &mut Context) {
-        match (write.kind, write.end, write.written_pod()) {
-            (WriteKind::Mark, End::Done, written) => {
-                if let Stage::Writing { pods, .. } = &mut self.stage
-                    && let Some(pod) = pods.iter_mut().find(|pod| Some(&pod.id) == write.pod.as_ref())
-                {
-                    // A dry run has no new state.
-                    (pod.marked, pod.ready) = (true, false);
-                    written.inspect(|written| pod.clone_from(written));
-                }
-            }
-            // The delete needs no new confirmation, as the pod has ended for good.
-            (WriteKind::FailPod, End::Done, Some(pod)) if pod.finished => {
-                let node = context.nodes.get(incident.subject);
-                if let Some(delete) =
-                    node.and_then(|node| ending::next_write(pod, Grounds::Request, false, node))
-                {
-                    context.ensure(
-                        incident,
-                        delete.only_if(incident.requires(RequiredVerdict::Dead, Instant::NEVER)),
-                    );
-                }
-            }
-            (WriteKind::Force, End::Done, _) if context.is_dry_run_on(incident.subject) => {
-                self.deleted.extend(write.pod.clone());
-            }
-            // One pod whose mark is refused must not keep the others. The next round shows what else has happened.
-            (WriteKind::Mark, End::Refused, _) | (WriteKind::FailPod | WriteKind::Force, ..) => {}
-            _ => self.stage = Stage::Ending,
+        if write.kind != WriteKind::Mark {
+            self.ending.observe(write, incident, context);
+        } else if let Stage::Writing { pods, .. } = &mut self.stage
+            && !ending::note_mark(write, pods.iter_mut())
+        {
+            self.stage = Stage::Ending;
         }
     }
-}
-
-/// The API server ends only a pod with our mark, and Kubernetes takes a part of it away after two minutes.
-const fn needs_mark(pod: &Pod) -> bool {
-    !pod.finished && (pod.ready || !pod.marked)
 }

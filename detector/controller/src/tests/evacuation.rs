@@ -776,6 +776,7 @@ fn released_pod_leaves_a_sick_node_and_is_blamed_if_the_next_one_turns_sick() {
         cluster.sicken("n0", cause, 5_000);
         let counts = ["evict", "fail", "force"].map(|kind| cluster.harness.count(kind));
         assert_eq!(counts, [evictions, endings, endings], "{cause}");
+        assert_eq!(cluster.notes("PodReleased").len(), endings, "{cause}");
         cluster.start("n5", "train", "Job");
         cluster.run(5_000);
         cluster.sicken("n5", Cause::Kernel, 2_000);
