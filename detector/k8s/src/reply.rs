@@ -76,6 +76,10 @@ pub fn read(call: &Call, code: u16, body: &[u8], scope: &Scope) -> TryResult {
         }
         // A PodDisruptionBudget allows no eviction now.
         429 if matches!(call, Call::Evict { .. }) => TryResult::Final(Outcome::Conflict),
+        // The API server evicts no pod that two budgets select, however often it is asked.
+        500 if reason(code, body).contains("more than one PodDisruptionBudget") => {
+            TryResult::Final(Outcome::Refused(reason(code, body)))
+        }
         // 401 (Unauthorized) can occur while the token is being replaced.
         401 | 408 | 429 | 500..=599 => TryResult::Again(reason(code, body)),
         _ => TryResult::Final(Outcome::Refused(reason(code, body))),
@@ -128,6 +132,20 @@ mod tests {
 
     fn read_reply(call: &Call, code: u16, body: &[u8]) -> TryResult {
         read(call, code, body, &Scope::default())
+    }
+
+    #[test]
+    fn eviction_of_a_pod_with_two_budgets_is_refused() {
+        let evict = Call::Evict {
+            pod: PodRef::default(),
+        };
+        let answer = read_reply(
+            &evict,
+            500,
+            br#"{"message": "This pod has more than one PodDisruptionBudget"}"#,
+        );
+        assert!(matches!(answer, TryResult::Final(Outcome::Refused(_))));
+        assert!(matches!(read_reply(&evict, 500, b"{}"), TryResult::Again(_)));
     }
 
     #[test]
