@@ -72,12 +72,14 @@ impl PodChange {
     #[must_use]
     pub fn give_back(pod: &Pod, cost: CostChange) -> Option<Self> {
         let handover = pod.handover.as_ref()?;
-        // Somebody may have deleted the Deployment and kept its pods. Then the pod may have its ReplicaSet back
-        // already.
-        let controller = pod.owner.as_ref().filter(|owner| owner.uid != handover.owner.uid);
+        // A ReplicaSet may have adopted the pod: its own if somebody deleted only the Deployment, or a new one after the restore
+        // of a backup. The pod then only loses our label and annotation.
+        let adopter = pod.owner.as_ref().filter(|owner| owner.is_replica_set());
+        let owner = adopter.unwrap_or(&handover.owner);
+        let controller = pod.owner.as_ref().filter(|present| present.uid != owner.uid);
         Some(Self::GiveBack {
             controller_uid: controller.map(|owner| owner.uid.clone()).unwrap_or_default(),
-            owner: handover.owner.clone(),
+            owner: owner.clone(),
             cost,
         })
     }
