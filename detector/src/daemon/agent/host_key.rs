@@ -2,6 +2,7 @@
 //! regularly.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use detector::clock;
 use detector::datapath::{pin_host_key, pinned_host_key, pinned_keys};
@@ -12,7 +13,7 @@ use detector_core::roster::PublicKey;
 
 /// Interval between two checks of the key file. The health of the host shows a fault until the next check.
 /// That is long enough for stewards, which publish no state that lasts less than a second.
-pub(super) const CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_secs(60);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keys that the agent finds at its start, on disk and in the kernel.
 pub(super) struct StoredKeys {
@@ -65,6 +66,7 @@ impl StoredKeys {
             bpffs: bpffs.to_owned(),
             record: None,
             alarm: None,
+            alarm_left: Duration::ZERO,
             is_lost: false,
         };
         if let Some(alarm) = decision.alarm() {
@@ -89,6 +91,9 @@ impl StoredKeys {
     }
 }
 
+/// The metric shows an alarm for this time after its cause. A new image of a machine loses the key, which must not alert for ever.
+const ALARM_SHOWN: Duration = Duration::from_hours(1);
+
 /// The host's key and its file, while the agent runs.
 pub(super) struct HostKeyStore {
     state: StateDir,
@@ -96,6 +101,8 @@ pub(super) struct HostKeyStore {
     /// None if only the pinned pair keys are left.
     record: Option<KeyRecord>,
     alarm: Option<String>,
+    /// For how much longer the checks must find the key in its file before the alarm is over.
+    alarm_left: Duration,
     is_lost: bool,
 }
 
@@ -109,6 +116,11 @@ impl HostKeyStore {
         self.alarm.as_deref()
     }
 
+    /// Whether the cause of the alarm lasts, or has ended recently.
+    pub(super) const fn is_alarmed(&self) -> bool {
+        !self.alarm_left.is_zero()
+    }
+
     /// Whether the last check did not find this key in its file.
     pub(super) const fn is_lost(&self) -> bool {
         self.is_lost
@@ -120,6 +132,7 @@ impl HostKeyStore {
         match self.state.read_key() {
             Ok(Some(found)) if found == *record => {
                 self.is_lost = false;
+                self.alarm_left = self.alarm_left.saturating_sub(CHECK_INTERVAL);
                 return;
             }
             Ok(None) => {
@@ -161,6 +174,7 @@ impl HostKeyStore {
     fn raise_alarm(&mut self, alarm: String) {
         tracing::error!("{alarm}");
         self.alarm = Some(alarm);
+        self.alarm_left = ALARM_SHOWN;
     }
 }
 
@@ -212,6 +226,11 @@ mod tests {
         assert_eq!(std::fs::read(&path).unwrap(), text);
         key_store.check();
         assert!(!key_store.is_lost() && key_store.alarm().is_some());
+        for _ in 1..super::ALARM_SHOWN.as_secs() / super::CHECK_INTERVAL.as_secs() {
+            assert!(key_store.is_alarmed());
+            key_store.check();
+        }
+        assert!(!key_store.is_alarmed());
     }
 
     #[test]

@@ -310,7 +310,7 @@ impl AgentService {
     /// nobody who waits.
     async fn answer_clients(&mut self, snapshot: &AgentSnapshot) {
         if !self.metrics_clients.is_empty() {
-            let has_alarm = self.key_store.alarm().is_some();
+            let has_alarm = self.key_store.is_alarmed();
             let text = metrics::agent::text(snapshot, &self.names, self.echo.echo_mode, has_alarm);
             for client in self.metrics_clients.drain(..) {
                 // The client may have gone.
