@@ -30,6 +30,9 @@ pub enum Command {
     Record(IncidentRecord),
     /// A text for the operator: something is broken, and no retry repairs it.
     Alarm(String),
+    /// This member has left, and its remediation needs no observer any more. The roster drops its key for as long as Kubernetes
+    /// does not hear it, so that others observe in its place.
+    Retire(MemberId),
 }
 
 /// One API call, and the condition under which it is valid.

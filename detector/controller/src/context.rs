@@ -421,6 +421,18 @@ impl Context {
             && self.nodes.get(subject).is_some_and(|node| node.is_lost)
     }
 
+    /// Whether Kubernetes has found this member healthy for all of [`schedule::PATIENCE`], since our doubt began.
+    pub(super) fn has_outlasted(&self, subject: MemberId, doubted_since: Instant) -> bool {
+        self.nodes
+            .ready(subject)
+            .is_some_and(|(_, since)| self.reached(since.max(doubted_since) + schedule::PATIENCE))
+    }
+
+    /// Whether the pods of this member are being evacuated, behind our taint or behind a cordon.
+    pub(super) fn is_evacuated(&self, subject: MemberId) -> bool {
+        self.nodes.has_taint(subject, OwnTaint::Evacuation) || self.sick.evacuated.contains(&subject)
+    }
+
     /// Handles that the API server was restored from a backup.
     pub(super) fn handle_restored_api(&mut self) {
         self.nodes.handle_restored_api();

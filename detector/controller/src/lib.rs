@@ -35,6 +35,7 @@
 //! | [`node`] | The remediation of one node: ledger entry, taint, endpoints, Leases and recovery |
 //! | [`rules`] | The table of the rules that run beside it, and the small ones |
 //! | [`failure`] | What all of them know about a failed node |
+//! | [`planned`] | Whether a node is cordoned, tainted for removal, or shutting down |
 //! | [`group`] | Several nodes that fail together: the Leases of their kubelets, and the pace of their handovers |
 //! | [`pods`] | The writes about pods |
 //! | [`force`] | The forced move of pods that must run only once |
@@ -63,6 +64,7 @@ mod force;
 mod group;
 mod kubelet_lease;
 mod node;
+mod planned;
 mod pods;
 mod queue;
 mod remediator;

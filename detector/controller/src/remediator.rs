@@ -15,6 +15,7 @@ use crate::ledger::history::Suspect;
 use crate::ledger::store::{LedgerCall, LedgerNews};
 use crate::node::remediations::Remediations;
 use crate::node::reported_members::ReportedMembers;
+use crate::planned;
 use crate::pods::handovers::Handovers;
 use crate::pods::rebalance::Rebalancer;
 use crate::pods::stranded::StrandedPods;
@@ -144,6 +145,12 @@ impl Remediator {
         self.stranded_pods.total()
     }
 
+    /// Whether this member is shutting down, or tainted for removal.
+    #[must_use]
+    pub fn is_end_planned(&self, member: MemberId) -> bool {
+        planned::of(member, &self.context).ends_host()
+    }
+
     /// The workloads that are suspect at this time.
     #[must_use]
     pub fn suspects(&self, now: Instant) -> Vec<Suspect> {
@@ -191,7 +198,10 @@ impl Remediator {
             } => self
                 .remediations
                 .handle_suspected(*incident, *subject, *boot, *at, &mut self.context),
-            JudgeEvent::Changed { .. } => self.remediations.handle_verdict(event, before, &mut self.context),
+            JudgeEvent::Changed { subject, .. } => {
+                self.remediations.handle_verdict(event, before, &mut self.context);
+                self.reported_members.check_departure(*subject, &self.context);
+            }
             JudgeEvent::Held { subject, hold, at } => {
                 if let Some(hold) = *hold {
                     let incident =
@@ -357,10 +367,8 @@ impl Remediator {
             for (subject, announcement) in std::mem::take(&mut self.context.announced) {
                 self.handle_announcement(subject, announcement);
             }
-            if !is_cut_off {
-                self.context
-                    .run(RuleId::Handovers, |context| self.handovers.advance(context));
-            }
+            self.context
+                .run(RuleId::Handovers, |context| self.handovers.advance(context));
             self.context.run(RuleId::Cluster, |context| {
                 if !is_cut_off {
                     self.rebalancer.step(context);
@@ -418,6 +426,8 @@ impl Remediator {
         let was_dry_run = self.context.is_dry_run_on(subject);
         self.gate_notices.handle_node(subject, &node, self.context.now);
         self.context.nodes.insert(subject, node);
+        self.context.nodes.note_readiness(subject, self.context.now);
+        self.reported_members.check_departure(subject, &self.context);
         // Another steward with other options may have set a taint.
         let ends_dry_run = was_dry_run && !self.context.is_dry_run_on(subject);
         if ends_dry_run || was_observed.is_some_and(|was_observed| was_observed != is_observed) {

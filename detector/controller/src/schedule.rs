@@ -44,6 +44,9 @@ pub const BUDGET_KEPT: Duration = Duration::from_secs(6);
 /// may only be paused now.
 pub const KUBERNETES_NOTICES_AFTER: Duration = Duration::from_secs(40);
 
+/// After a Node has been Ready for this time, the word of Kubernetes counts more than our doubts. Our agent may never return.
+pub const PATIENCE: Duration = Duration::from_mins(5);
+
 /// Time from the verdict to the mark of an operator's pod. Operators act on it at once: CloudNativePG promotes a replica.
 pub const OPERATOR_WAIT: Duration = Duration::from_secs(10);
 

@@ -31,6 +31,8 @@ pub struct Settings {
     pub release_leases: Vec<LeaseName>,
     /// After this silence, pods are released on request. None: none is, and the scope says so too.
     pub release_after: Option<Duration>,
+    /// For this time after a shutdown, no fence is asked for, and no pod counts as stranded.
+    pub shutdown_grace: Duration,
     /// The options of the forced move. None: no pod is ever forced.
     pub force: Option<Force>,
 }

@@ -18,6 +18,8 @@ use detector_k8s::read::Read;
 pub(crate) enum TaintChange {
     Add,
     Remove,
+    /// A removal that needs no verdict: a cordon does the same job, or Kubernetes has found the node healthy for long.
+    Lift,
 }
 
 /// The kinds of the writes that add and remove this taint.
@@ -43,14 +45,14 @@ pub(crate) fn write(
     context: &mut Context,
 ) {
     let [add, remove] = kinds(own);
-    let (kind, required) = match (own, change) {
-        (OwnTaint::Dead, TaintChange::Add) => (add, RequiredVerdict::NeedsRemediation),
-        (OwnTaint::Dead, TaintChange::Remove) => (remove, RequiredVerdict::Back),
-        (OwnTaint::Degraded, TaintChange::Add) => (add, RequiredVerdict::StartsNoPod),
-        (OwnTaint::Evacuation, TaintChange::Add) => (add, RequiredVerdict::Heard),
-        (OwnTaint::Degraded | OwnTaint::Evacuation, TaintChange::Remove) => {
-            (remove, RequiredVerdict::StartsPods)
-        }
+    let kind = if change == TaintChange::Add { add } else { remove };
+    let required = match (own, change) {
+        (OwnTaint::Dead, TaintChange::Add) => Some(RequiredVerdict::NeedsRemediation),
+        (OwnTaint::Dead, TaintChange::Remove | TaintChange::Lift) => Some(RequiredVerdict::Back),
+        (OwnTaint::Degraded, TaintChange::Add) => Some(RequiredVerdict::StartsNoPod),
+        (OwnTaint::Evacuation, TaintChange::Add) => Some(RequiredVerdict::Heard),
+        (OwnTaint::Degraded | OwnTaint::Evacuation, TaintChange::Remove) => Some(RequiredVerdict::StartsPods),
+        (OwnTaint::Degraded | OwnTaint::Evacuation, TaintChange::Lift) => None,
     };
     // The first taint does not wait for the read at the suspicion. The version in the write covers a watch that hangs.
     let is_urgent = kind == WriteKind::Taint;
@@ -63,7 +65,7 @@ pub(crate) fn write(
     };
     let mut taints = match change {
         TaintChange::Add => own.add_to(&node.taints, incident.id),
-        TaintChange::Remove => own.remove_from(&node.taints),
+        TaintChange::Remove | TaintChange::Lift => own.remove_from(&node.taints),
     };
     // Only a write that changes the Node gives it a new version, and so stops a removal that is still on its way. The time
     // also tells a steward that starts later how old an evacuation is.
@@ -79,7 +81,7 @@ pub(crate) fn write(
         resource_version: node.resource_version.clone(),
         taints,
     };
-    let stays = change == TaintChange::Remove && context.is_dry_run_on(incident.subject);
+    let stays = change != TaintChange::Add && context.is_dry_run_on(incident.subject);
     if let Some(taint) = node.own_taint(own).filter(|_| stays) {
         // The mode has changed from `enforce` to `observe`, or there is a pause. Without this alarm,
         // nobody would notice that the node never gets new pods.
@@ -88,7 +90,7 @@ pub(crate) fn write(
             "{name} is back and still has our taint; this steward writes nothing, so remove it: kubectl taint node {name} {key}-"
         ));
     }
-    let precondition = incident.requires(required, Instant::NEVER);
+    let precondition = required.map(|required| incident.requires(required, Instant::NEVER));
     context.ensure(incident, Write::new(kind, call).only_if(precondition).then(event));
 }
 

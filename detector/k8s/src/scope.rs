@@ -47,6 +47,8 @@ pub fn is_reserved(taints: &[Taint]) -> bool {
 pub struct Scope {
     /// Nodes that only get a condition and Events.
     pub protected_nodes: Labels,
+    /// Whether the same holds for nodes that are [tainted for removal](is_tainted_for_removal).
+    pub protects_removed: bool,
     /// Nodes whose remediation is written. Without a label, these are all nodes. The others are only observed.
     pub enforced_nodes: Labels,
     /// The same for the namespaces of pods.
@@ -142,27 +144,17 @@ fn is_name(name: &str) -> bool {
 
 /// Why the remediation leaves a Node alone. None: it may change the Node.
 ///
-/// `annotation` is the value of [`names::REMEDIATION`], and `taints` are the keys of the Node's taints.
+/// `annotation` is the value of [`names::REMEDIATION`].
 /// `excluded`: the Node has the label [`EXCLUDE_DISRUPTION`].
 #[must_use]
-pub fn spared_node<'a>(
-    deleting: bool,
-    annotation: Option<&str>,
-    excluded: bool,
-    mut taints: impl Iterator<Item = &'a str>,
-) -> Option<&'static str> {
+pub fn spared_node(deleting: bool, annotation: Option<&str>, excluded: bool) -> Option<&'static str> {
     if deleting {
         return Some("is being deleted");
     }
     if annotation == Some(names::OFF) {
         return Some("opted out by its annotation");
     }
-    if excluded {
-        return Some("opted out by the label node.kubernetes.io/exclude-disruption");
-    }
-    taints
-        .any(|key| REMOVAL_TAINTS.contains(&key))
-        .then_some(REMOVED_BY_OTHERS)
+    excluded.then_some("opted out by the label node.kubernetes.io/exclude-disruption")
 }
 
 /// Why a Node is left alone that another controller removes.
@@ -172,12 +164,23 @@ pub const REMOVED_BY_OTHERS: &str = "an autoscaler or the cloud removes it, or i
 /// controller leaves the Node out when it counts the unready nodes of a zone.
 pub const EXCLUDE_DISRUPTION: &str = "node.kubernetes.io/exclude-disruption";
 
-/// Taints which show that another controller already removes the node or its pods.
-const REMOVAL_TAINTS: [&str; 3] = [
+/// Taints by which an autoscaler or a spot handler announces the end of a machine.
+const REMOVAL_TAINTS: [&str; 6] = [
     "ToBeDeletedByClusterAutoscaler",
     "karpenter.sh/disrupted",
     "karpenter.sh/disruption",
+    "aws-node-termination-handler/spot-itn",
+    "aws-node-termination-handler/asg-lifecycle-termination",
+    "cloud.google.com/impending-node-termination",
 ];
+
+/// Whether an autoscaler or a spot handler has announced the end of the machine.
+#[must_use]
+pub fn is_tainted_for_removal(taints: &[Taint]) -> bool {
+    taints
+        .iter()
+        .any(|taint| REMOVAL_TAINTS.contains(&taint.key.as_str()))
+}
 
 /// Taints by which the cloud or an operator says that a host is off.
 pub const OFF_TAINTS: [&str; 2] = ["node.cloudprovider.kubernetes.io/shutdown", names::OUT_OF_SERVICE];
@@ -195,20 +198,28 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_left_alone_when_opted_out_or_being_removed() {
-        let none = std::iter::empty();
-        assert_eq!(spared_node(false, None, false, none.clone()), None);
-        assert_eq!(spared_node(false, Some("on"), false, none.clone()), None);
-        assert!(spared_node(true, None, false, none.clone()).is_some());
-        assert!(spared_node(false, Some("off"), false, none.clone()).is_some());
-        assert!(spared_node(false, None, true, none).is_some());
+    fn nodes_are_left_alone_when_opted_out_or_being_deleted() {
+        assert_eq!(spared_node(false, None, false), None);
+        assert_eq!(spared_node(false, Some("on"), false), None);
+        assert!(spared_node(true, None, false).is_some());
+        assert!(spared_node(false, Some("off"), false).is_some());
+        assert!(spared_node(false, None, true).is_some());
+    }
+
+    #[test]
+    fn removal_is_known_by_the_key_of_a_taint() {
+        let taint = |key: &str| Taint {
+            key: key.into(),
+            value: None,
+            effect: "NoSchedule".into(),
+            time_added: None,
+        };
         for key in REMOVAL_TAINTS {
-            assert!(spared_node(false, None, false, ["a", key].into_iter()).is_some());
+            assert!(is_tainted_for_removal(&["a", key].map(taint)));
         }
-        assert_eq!(
-            spared_node(false, None, false, ["node.kubernetes.io/unreachable"].into_iter()),
-            None
-        );
+        assert!(!is_tainted_for_removal(&[taint(
+            "node.kubernetes.io/unreachable"
+        )]));
     }
 
     #[test]

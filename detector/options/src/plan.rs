@@ -14,6 +14,7 @@ const OPTIONS: &[&str] = &[
     "enforce-nodes",
     "enforce-namespaces",
     "protect-nodes",
+    "protect-removed-nodes",
     "release-pods",
     "force",
     "force-drivers",

@@ -37,6 +37,7 @@ pub fn release_after(raw: &RawOptions) -> Result<Option<Duration>, ConfigError> 
 pub fn scope(raw: &RawOptions) -> Result<Scope, ConfigError> {
     Ok(Scope {
         protected_nodes: raw.get("protect-nodes", Labels::parse)?,
+        protects_removed: raw.get("protect-removed-nodes", |text| one_of(text, &SWITCH))?,
         enforced_nodes: raw.get("enforce-nodes", Labels::parse)?,
         enforced_namespaces: raw.get("enforce-namespaces", Labels::parse)?,
         sick_conditions: Evacuate::validate(raw)?.conditions,

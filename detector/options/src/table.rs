@@ -106,6 +106,22 @@ pub const TABLE: &[OptionSpec] = &[
          Control-plane nodes with a taint against ordinary pods are always protected. Example: control-plane,pool=database",
     ),
     option(
+        "protect-removed-nodes",
+        Role::Steward,
+        Kind::OneOf(&["off", "on"]),
+        "off",
+        "What happens if a node dies that an autoscaler or a spot handler has tainted for removal: off (it is remediated like any \
+         other), or on (it only gets a condition and Events)",
+    ),
+    option(
+        "shutdown-grace",
+        Role::Steward,
+        Kind::Seconds,
+        "900",
+        "Seconds for which a node may stay down after an announced shutdown, 1-3600. Only then do stewards ask for a fence, and \
+         count its pods for the alerts. A proof counts at once.",
+    ),
+    option(
         "rebalance",
         Role::Steward,
         Kind::OneOf(&["off", "on"]),

@@ -257,6 +257,7 @@ impl StewardConfig {
                 .filter(|_| refusals != RefusalChoice::Off),
             release_leases: raw.get("release-leases", parse::leases)?,
             release_after: detector_options::steward::release_after(raw)?,
+            shutdown_grace: raw.get("shutdown-grace", parse::seconds)?,
             force: force(raw)?,
         };
         Ok(Self {

@@ -333,7 +333,7 @@ async fn observe(
                     remediator.handle_api(answer, clock::now());
                 }
                 // Each call is answered at once.
-                Command::Cancel(_) => {}
+                Command::Cancel(_) | Command::Retire(_) => {}
                 Command::DryRun(request) => tracing::debug!(
                     call = ?request.call,
                     "dry run: the call is not sent"

@@ -26,6 +26,7 @@ pub mod writer;
 mod drill;
 mod incident_objects;
 mod rehearsal;
+mod retired;
 mod roster_maps;
 mod status_map;
 mod steward_list;

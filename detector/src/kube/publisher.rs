@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::kube::retired::LostMembers;
 use crate::kube::roster_maps::RosterMaps;
 use crate::kube::steward_list::StewardList;
 use detector_core::identity::MemberId;
@@ -98,6 +99,7 @@ pub struct Publisher {
     has_fixed_address: bool,
     /// By name. A Node may be created again before the delete of the old one is seen.
     members: BTreeMap<String, Member>,
+    lost: LostMembers,
     synced: bool,
     /// The ConfigMaps with the members.
     roster_maps: RosterMaps,
@@ -123,6 +125,7 @@ impl Publisher {
             mode,
             has_fixed_address,
             members: BTreeMap::new(),
+            lost: LostMembers::default(),
             synced: false,
             roster_maps: RosterMaps::default(),
             maps: BTreeMap::new(),
@@ -147,8 +150,23 @@ impl Publisher {
         self.note_change(now);
     }
 
+    /// Handles whether Kubernetes has lost the kubelet of a Node.
+    pub fn handle_lost(&mut self, member: MemberId, is_lost: bool, now: Instant) {
+        if self.lost.set(member, is_lost) {
+            self.note_change(now);
+        }
+    }
+
+    /// Drops the key of a member that has left, until Kubernetes hears it again.
+    pub fn retire(&mut self, member: MemberId, now: Instant) {
+        if self.lost.retire(member) {
+            self.note_change(now);
+        }
+    }
+
     /// Handles the delete of a Node.
     pub fn handle_member_gone(&mut self, uid: &str, now: Instant) {
+        self.lost.set(MemberId::of_node(uid), false);
         let before = self.members.len();
         self.members.retain(|_, member| member.uid != uid);
         if self.members.len() < before {
@@ -160,6 +178,7 @@ impl Publisher {
     pub fn handle_synced(&mut self, now: Instant) {
         if !self.synced {
             (self.synced, self.has_new_nodes) = (true, false);
+            self.lost.follow(|| self.roster_maps.members());
             self.note_change(now);
         }
     }
@@ -182,6 +201,9 @@ impl Publisher {
         };
         if has_changed {
             (self.changed_at, self.has_new_nodes) = (self.changed_at.max(now), false);
+        }
+        if has_changed && shard.is_some() && self.lost.follow(|| self.roster_maps.members()) {
+            self.note_change(now);
         }
         // A steward that has just started finds the last addresses there.
         if is_first && self.members.values().any(has_no_address) {
@@ -230,19 +252,20 @@ impl Publisher {
         if roster.members.values().any(has_no_address) {
             self.restore_addresses(&mut roster);
         }
+        self.lost.apply(&mut roster);
         roster
     }
 
     /// A Node can lose its addresses for a while, for example when the cloud does not answer. Its host is then still
     /// reached at the last ones. They come from the ConfigMaps, so all stewards find the same.
     fn restore_addresses(&self, roster: &mut Roster) {
-        let mut last = self.roster_maps.addresses();
+        let mut last = self.roster_maps.members();
         let lost = roster
             .members
             .iter_mut()
             .filter(|(_, member)| has_no_address(member));
         for (id, member) in lost {
-            member.addresses = last.remove(id).unwrap_or_default();
+            member.addresses = last.remove(id).map(|last| last.addresses).unwrap_or_default();
         }
     }
 

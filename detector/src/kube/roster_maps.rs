@@ -5,7 +5,6 @@
 //! is written last. So agents never use a half-written roster.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use detector_core::identity::MemberId;
 use detector_core::names;
@@ -137,14 +136,14 @@ impl RosterMaps {
         self.shown.get(shard)?.as_ref()?.as_ref()?.text.as_deref()
     }
 
-    /// The addresses that members have in the ConfigMaps. A half-written roster has them, too.
-    pub(super) fn addresses(&self) -> BTreeMap<MemberId, Vec<IpAddr>> {
+    /// The members in the ConfigMaps. A half-written roster has them, too.
+    pub(super) fn members(&self) -> BTreeMap<MemberId, Member> {
         let mut shards = Shards::default();
         for text in (0..MAX_SHARDS).filter_map(|shard| self.shown_text(shard)) {
             // The next write replaces an invalid text.
             let _invalid = shards.handle_members(text);
         }
-        let of = |member: &Member| (MemberId::of_node(&member.uid), member.addresses.clone());
+        let of = |member: &Member| (MemberId::of_node(&member.uid), member.clone());
         shards.members().map(of).collect()
     }
 

@@ -190,11 +190,9 @@ pub async fn run(
             // 3. Events of watches. All waiting ones are handled together. Otherwise, a long list would cause
             // a full round of work for each of its Nodes.
             first = updates.recv() => {
-                let mut next = first;
-                for _ in 0..CHANNEL {
-                    let Some(event) = next else { break };
+                let waiting = std::iter::from_fn(|| updates.try_recv().ok());
+                for event in first.into_iter().chain(waiting).take(CHANNEL) {
                     steward.handle_update(event, &mut output);
-                    next = updates.try_recv().ok();
                 }
             },
             // 4. The reply to a rehearsal.
@@ -271,6 +269,8 @@ impl RemediationLoop {
             StewardInput::Steward(steward) => self.publisher.handle_heard(steward, now),
             StewardInput::Status(status) => {
                 let silent = status.subjects.iter().filter(|subject| subject.silent);
+                // The alert would fire before Kubernetes has lost the machines of a scale-down.
+                let silent = silent.filter(|subject| !self.remediator.is_end_planned(subject.subject));
                 output.outage(silent.count(), &mesh_status::lost_zones(&status, &self.members));
                 self.publish_status(status, now);
             }
@@ -348,6 +348,7 @@ impl RemediationLoop {
                 let (node, id) = (view.node(&self.scope), MemberId::of_node(&view.metadata.uid));
                 self.identities.handle_status(id, view.boot(), node.is_lost, now);
                 self.publisher.handle_member(view.member(), now);
+                self.publisher.handle_lost(id, node.is_lost, now);
                 self.rehearsals.rehearser.handle_node(&node, now);
                 self.remediator.handle_api(ApiEvent::Node(node), now);
             }
@@ -424,6 +425,7 @@ impl RemediationLoop {
                         .handle_record(&entry, self.remediator.is_first(), now);
                 }
                 Command::Alarm(alarm) => output.alarm(&alarm),
+                Command::Retire(member) => self.publisher.retire(member, now),
             }
         }
         self.incidents.send(self.remediator.is_first(), now, output);

@@ -75,7 +75,7 @@ pub(super) const KEY_ALARM: Metric = metric(
     Kind::Gauge,
     Role::Agent,
     &[],
-    "1 if this agent has raised an alarm about its key since its start, otherwise 0. `detector status` shows the alarm",
+    "1 if this agent has raised an alarm about its key whose cause lasts or has ended within the last hour, otherwise 0. `detector status` shows the alarm",
 );
 pub(super) const ECHO: Metric = metric(
     "node_failure_detector_echo_info",
@@ -203,7 +203,7 @@ pub(super) const OUTAGE: Metric = metric(
     Kind::Gauge,
     Role::Steward,
     &["lost_zones"],
-    "Nodes that are silent, while there are several, with the zones that have no other node",
+    "Nodes that are silent, while there are several, with the zones that have no other node. Those whose end was planned do not count",
 );
 pub(super) const SUSPECTS: Metric = metric(
     "node_failure_detector_suspect_workload",

@@ -25,7 +25,7 @@ const STEWARD: &[&str] = &["steward"];
 const BOTH: &[&str] = &["agent", "steward"];
 
 /// Each option by its name in flag and file, with its variable, its roles, and a value that it refuses.
-const OPTIONS: [(&str, &str, &[&str], &str); 37] = [
+const OPTIONS: [(&str, &str, &[&str], &str); 39] = [
     ("node-name", "DETECTOR_NODE_NAME", BOTH, ""),
     ("profile", "DETECTOR_PROFILE", BOTH, "slow"),
     ("port", "DETECTOR_PORT", BOTH, "0"),
@@ -39,6 +39,13 @@ const OPTIONS: [(&str, &str, &[&str], &str); 37] = [
         STEWARD,
         "pool = database",
     ),
+    (
+        "protect-removed-nodes",
+        "DETECTOR_PROTECT_REMOVED_NODES",
+        STEWARD,
+        "yes",
+    ),
+    ("shutdown-grace", "DETECTOR_SHUTDOWN_GRACE", STEWARD, "15m"),
     ("rebalance", "DETECTOR_REBALANCE", STEWARD, "yes"),
     ("hold-storms", "DETECTOR_HOLD_STORMS", STEWARD, "yes"),
     ("evacuate", "DETECTOR_EVACUATE", BOTH, "everything"),

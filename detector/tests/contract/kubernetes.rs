@@ -474,7 +474,11 @@ impl Cluster {
                 };
                 self.remedy.handle_judge_event(&judgement, self.now);
             }
-            Command::Cancel(_) | Command::Ask(_) | Command::Record(_) | Command::Alarm(_) => {}
+            Command::Cancel(_)
+            | Command::Ask(_)
+            | Command::Record(_)
+            | Command::Alarm(_)
+            | Command::Retire(_) => {}
         }
     }
 

@@ -131,6 +131,11 @@ impl Api {
         self.server.take_events()
     }
 
+    /// Changes a Node, as its kubelet, an operator or an autoscaler does.
+    pub fn change_node(&mut self, name: &str, change: fn(&mut Node)) {
+        self.server.update_node(name, change);
+    }
+
     /// The faults of the API server. They also apply to the pods that a ReplicaSet creates.
     pub fn faults(&mut self) -> &mut Faults {
         &mut self.server.faults

@@ -6,10 +6,11 @@
 //!                        └─────────────── oracle ◀───────────────┘◀───────────── watch ◀──────────────┘
 //! ```
 //!
-//! During the run, the simulation checks the rule for `Dead` and the limits of rates and queues. A run that
-//! breaks one of them panics.
+//! During the run, the simulation checks the rule for `Dead`, the limits of rates and queues, and that all which stewards
+//! put on a healthy node ends. A run that breaks one of them panics.
 
 mod checks;
+mod expiry;
 mod fault;
 mod gate;
 mod kubernetes;
@@ -68,6 +69,8 @@ pub const SECOND: u64 = 1_000 * MS;
 enum ScheduledAction {
     Fault(Fault),
     StartAgent(u32),
+    /// The roster drops the key of this member, or gets it back.
+    SetRetired(MemberId, bool),
     Controllers,
     Gate(GateAction),
     WatchEvent {
@@ -117,6 +120,7 @@ pub struct Cluster {
     gated: BTreeMap<u32, GatedHost>,
     /// Whether the last step may have changed an object or the refusals of a host.
     has_changed: bool,
+    traces: expiry::Traces,
     results: Results,
 }
 
@@ -213,6 +217,7 @@ impl Cluster {
                 .collect(),
             pod_reach: BTreeMap::new(),
             has_changed: false,
+            traces: expiry::Traces::default(),
             results: Results::default(),
             setup,
         };
@@ -245,6 +250,7 @@ impl Cluster {
             if std::mem::take(&mut self.has_changed) {
                 check(self);
             }
+            self.check_expiry();
             let next = self.schedule.next_at().unwrap_or(u64::MAX).min(until);
             if let Some(event) = self.world.run(next) {
                 self.handle_process_event(event);
@@ -255,6 +261,7 @@ impl Cluster {
             };
             self.run_action(action, at);
         }
+        self.check_expiry();
         self.check_bounds();
     }
 
@@ -356,6 +363,7 @@ impl Cluster {
         match action {
             ScheduledAction::Fault(fault) => self.cause_fault(fault),
             ScheduledAction::StartAgent(host) => self.start_agent(host),
+            ScheduledAction::SetRetired(member, is_retired) => self.set_retired(member, is_retired),
             ScheduledAction::Controllers => self.run_controllers(now),
             ScheduledAction::Gate(action) => self.run_gate_action(action),
             ScheduledAction::WatchEvent { steward, restarts } => self.deliver_watch_event(steward, restarts),

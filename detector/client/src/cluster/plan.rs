@@ -14,10 +14,11 @@ use detector_options::plan::{cluster_command, config};
 use detector_options::raw::variable;
 
 /// The options that say which nodes and pods the stewards may touch.
-const SCOPE: [&str; 4] = [
+const SCOPE: [&str; 5] = [
     "enforce-nodes",
     "enforce-namespaces",
     "protect-nodes",
+    "protect-removed-nodes",
     "release-pods",
 ];
 

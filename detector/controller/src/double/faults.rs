@@ -218,6 +218,12 @@ impl Faults {
         self.0.push(fault);
     }
 
+    /// Whether all requests are served as usual.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Ends all faults. A try that has already arrived keeps its effect.
     pub fn clear(&mut self) {
         self.0.clear();

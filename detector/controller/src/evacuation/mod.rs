@@ -8,6 +8,8 @@
 //!
 //! The taint and the handed-over pods are all the state that there is, so this needs no ledger entry. Each steward follows the
 //! evacuation, and writes in its turn what those before it have not written.
+//!
+//! A cordon stands in for the taint. Unlike the taint, it lets DaemonSets start their pods, which the repair may need.
 
 mod diagnosis;
 mod drain;
@@ -17,12 +19,15 @@ mod round;
 pub(crate) mod sickness;
 pub(crate) mod stops;
 
+use std::time::Duration;
+
 use crate::context::Context;
 use crate::evacuation::diagnosis::{Diagnosis, Health};
 use crate::evacuation::drain::Drain;
 use crate::evacuation::sickness::Sickness;
 use crate::evacuation::stops::Stop;
 use crate::incident::Step;
+use crate::planned::{self, Planned};
 use crate::queue::Event;
 use crate::rule::{Rule, Subject};
 use crate::schedule::{RETRY, SLOW_TURN};
@@ -36,10 +41,10 @@ use detector_k8s::objects::{OwnTaint, Taint};
 
 const OWN: OwnTaint = OwnTaint::Evacuation;
 
-/// Whether a member shows a listed cause, or has the taint of an evacuation.
+/// Whether a member shows a listed cause, or is being evacuated.
 pub(crate) fn is_needed(member: MemberId, context: &Context) -> bool {
     context.is_known(member)
-        && (context.nodes.has_taint(member, OWN) || !diagnosis::symptoms(member, context).is_empty())
+        && (context.is_evacuated(member) || !diagnosis::symptoms(member, context).is_empty())
 }
 
 /// The rule that evacuates one node.
@@ -56,8 +61,10 @@ pub(crate) struct Evacuation {
     source: Option<MemberId>,
     /// The stop as it was recorded last, and when. None: nothing is recorded about this sickness.
     recorded: Option<(Option<Stop>, Instant)>,
-    /// The work on the pods, while the node has the taint.
+    /// The work on the pods, while the node has the taint or a cordon in its place.
     drain: Option<Drain>,
+    /// Since when it has both.
+    cordoned_at: Option<Instant>,
 }
 
 impl Rule for Evacuation {
@@ -78,9 +85,9 @@ impl Rule for Evacuation {
         let incident = self.incident(member, context);
         match health {
             Health::Sick(cause) => self.treat(cause, &incident, context),
-            Health::Healthy => self.end(&incident, context),
-            Health::Unknown => {}
+            Health::Healthy | Health::Unknown => self.end(&incident, context),
         }
+        self.leave_to_cordon(&incident, context);
         true
     }
 }
@@ -94,8 +101,8 @@ impl Evacuation {
     /// Starts the work on the pods when the taint appears, and ends it when the taint is gone.
     fn note_taint(&mut self, member: MemberId, context: &mut Context) {
         if !context.nodes.has_taint(member, OWN) {
-            if self.drain.take().is_some() {
-                self.cancel_drain(member, context);
+            if planned::of(member, context) != Planned::Cordoned {
+                self.stop_drain(member, context);
             }
             return;
         }
@@ -107,7 +114,35 @@ impl Evacuation {
             self.recorded = None;
         }
         let started_ms = taint.and_then(Taint::added_ms);
+        self.start_drain(started_ms, member, context);
+    }
+
+    fn start_drain(&mut self, started_ms: Option<u64>, member: MemberId, context: &mut Context) {
         self.drain.get_or_insert_with(|| Drain::new(started_ms, context));
+        context.sick.evacuated.insert(member);
+    }
+
+    fn stop_drain(&mut self, member: MemberId, context: &mut Context) {
+        context.sick.evacuated.remove(&member);
+        if self.drain.take().is_some() {
+            self.cancel_drain(member, context);
+        }
+    }
+
+    /// Removes the taint from a cordoned node. The pause limits the writes if an older steward sets it again.
+    fn leave_to_cordon(&mut self, incident: &Incident, context: &mut Context) {
+        let has_both = context.nodes.has_taint(incident.subject, OWN)
+            && planned::of(incident.subject, context) == Planned::Cordoned;
+        self.cordoned_at = has_both.then(|| self.cordoned_at.unwrap_or(context.now));
+        let turn = RETRY + SLOW_TURN * context.rank_beside(&incident.node);
+        if self.cordoned_at.is_some_and(|at| context.reached(at + turn)) {
+            let note = format!(
+                "it is cordoned, so its evacuation goes on without the taint: incident {}",
+                incident.id
+            );
+            let event = Event::normal("NodeUntainted", note);
+            taints::write((OWN, TaintChange::Lift), Some(event), incident, context);
+        }
     }
 
     fn cancel_drain(&mut self, member: MemberId, context: &mut Context) {
@@ -178,24 +213,31 @@ impl Evacuation {
                 stop.report(&evidence, turn == Some(0), incident, context);
             }
         }
+        let event = |context: &Context| {
+            let (cause, id) = (cause.describe(member, context), incident.id);
+            Event::warning(
+                "NodeEvacuating",
+                format!("the node is sick ({cause}), so its pods are moved: incident {id}"),
+            )
+        };
+        if self.drain.is_none() && stop.is_none() && planned::of(member, context) == Planned::Cordoned {
+            self.start_drain(None, member, context);
+            if turn == Some(0) {
+                context.create_event(incident, event(context));
+            }
+        }
         if let Some(drain) = &mut self.drain {
             let turn = turn.filter(|_| stop != Some(Stop::LeftAlone));
             drain.step(cause, turn, stop.is_some(), incident, context);
         } else if let Some((turn, (None, since))) = turn.zip(self.recorded)
             && context.reached(since + SLOW_TURN * turn)
         {
-            let note = format!(
-                "the node is sick ({}), so its pods are moved: incident {}",
-                cause.describe(member, context),
-                incident.id
-            );
-            let event = Event::warning("NodeEvacuating", note);
-            taints::write((OWN, TaintChange::Add), Some(event), incident, context);
+            taints::write((OWN, TaintChange::Add), Some(event(context)), incident, context);
         }
     }
 
-    /// Removes the taint from a node that has recovered.
-    fn end(&self, incident: &Incident, context: &mut Context) {
+    /// Ends the evacuation of a node that has recovered, or that stays Ready while its agent reports nothing.
+    fn end(&mut self, incident: &Incident, context: &mut Context) {
         // A steward that has started later cannot see that the pods were unreachable, as none is left to ping.
         let is_blind = !self.was_sick && context.config.settings.evacuate.contains(&Sickness::Pods);
         let wait = if is_blind {
@@ -203,17 +245,40 @@ impl Evacuation {
         } else {
             DEGRADED_UNTAINT_AFTER
         };
-        let due = self.health.1 + wait + SLOW_TURN * context.rank_beside(&incident.node);
-        let starts_pods = context.verdicts.starts_no_pod(incident.subject) == Some(false);
+        let (member, (health, since)) = (incident.subject, self.health);
+        let since = since + SLOW_TURN * context.rank_beside(&incident.node);
         // The steward on that node may be the last one that has not got the option yet.
         let is_own = incident.node == context.config.own_node && context.has_other_stewards();
-        if self.drain.is_some() && starts_pods && !is_own && context.reached(due) {
+        let has_taint = context.nodes.has_taint(member, OWN);
+        if self.drain.is_none() || (is_own && has_taint) || !context.reached(since + wait) {
+            return;
+        }
+        let has_condition = context
+            .nodes
+            .get(member)
+            .is_some_and(|node| node.sick_condition.is_some());
+        let change = if health == Health::Healthy && context.verdicts.starts_no_pod(member) == Some(false) {
+            TaintChange::Remove
+        } else if !has_condition && context.has_outlasted(member, since) {
+            TaintChange::Lift
+        } else {
+            return;
+        };
+        if has_taint {
             let note = format!(
                 "as far as is known, the node is not sick any more: incident {}",
                 incident.id
             );
-            let event = Event::normal("NodeUntainted", note);
-            taints::write((OWN, TaintChange::Remove), Some(event), incident, context);
+            taints::write(
+                (OWN, change),
+                Some(Event::normal("NodeUntainted", note)),
+                incident,
+                context,
+            );
+        } else {
+            self.stop_drain(member, context);
+            // No change of the Node runs the step that closes the incident.
+            context.after(Duration::ZERO);
         }
     }
 }

@@ -14,7 +14,7 @@ use detector_core::message::refusal_list::is_private;
 use detector_core::roster::Member;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::{Endpoint, EndpointSlice, OwnTaint};
+use detector_k8s::objects::{Endpoint, EndpointSlice};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,7 +58,7 @@ impl PingTargets {
         let members = context.members.range(next).take(NODES);
         let targets = members.map(|(id, member)| {
             let pods = pods_of(member, &healthy, context);
-            let is_evacuated = context.nodes.has_taint(*id, OwnTaint::Evacuation);
+            let is_evacuated = context.is_evacuated(*id);
             (*id, PodTargets { pods, is_evacuated })
         });
         let targets = Vec::from_iter(targets);

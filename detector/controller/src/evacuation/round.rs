@@ -11,6 +11,7 @@ use crate::decide::survey::Survey;
 use crate::evacuation::diagnosis::is_reporting;
 use crate::evacuation::fate::{self, Fate, PodEnding, Stay};
 use crate::evacuation::sickness::Sickness;
+use crate::planned::{self, Planned};
 use crate::pods::facts::ANSWER_VALID;
 use crate::suspects;
 use crate::task::{Incident, Moment};
@@ -21,6 +22,10 @@ use detector_k8s::read::Read;
 
 /// Rounds look for the successor of a released pod for this time. Each look lists its whole namespace.
 const FOLLOW_RELEASED: Duration = Duration::from_mins(1);
+
+/// A cordoned host must be unable to end its pods for this time before stewards end any. An upgrade stops the kubelet, while the
+/// containers run on.
+const REPAIR_WAIT: Duration = Duration::from_mins(3);
 
 /// The kind of write that stalls while these reads fail.
 pub(super) const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
@@ -59,6 +64,8 @@ pub(super) struct Findings {
     pub(super) released: BTreeMap<(String, String), Instant>,
     /// Names of the nodes that run replacements.
     pub(super) receivers: BTreeSet<String>,
+    /// Since when all rounds have found that the host cannot end its pods.
+    broken_since: Option<Instant>,
 }
 
 /// Why a round has no findings.
@@ -117,7 +124,14 @@ impl Round {
             return Err(Unfinished::Waiting);
         }
         let candidates = context.candidates(member).filter(|_| !survey.has_failed());
-        let host = pod_ending(incident, context);
+        let mut host = pod_ending(incident, context);
+        let broken_since =
+            matches!(host, PodEnding::Broken { .. }).then(|| last.broken_since.unwrap_or(context.now));
+        if planned::of(member, context) == Planned::Cordoned
+            && broken_since.is_some_and(|since| context.now < since + REPAIR_WAIT)
+        {
+            host = PodEnding::Unknown;
+        }
         let fate_of = |pod| Some((pod, fate::of(pod, host, survey, candidates?)?));
         let fates: Option<Vec<_>> = survey.all_pods().iter().map(fate_of).collect();
         let mut decisions = Decisions {
@@ -125,7 +139,10 @@ impl Round {
             new_since_ms: context.wall_ms(evacuated_at).saturating_sub(CLOCK_TOLERANCE_MS),
             incident,
             last_endpoints: context.last_endpoints(&incident.node).pods,
-            findings: Findings::default(),
+            findings: Findings {
+                broken_since,
+                ..Findings::default()
+            },
         };
         let (mut handed_over, mut evictable) = (Vec::new(), Vec::new());
         let findings = &mut decisions.findings;

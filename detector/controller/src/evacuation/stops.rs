@@ -3,7 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
+use crate::evacuation::sickness::Sickness;
 use crate::ledger::budget;
+use crate::planned::{self, Planned};
 use crate::queue::Event;
 use crate::stores::sick::SickNode;
 use crate::task::Incident;
@@ -64,31 +66,40 @@ pub(super) fn find(member: MemberId, node: &SickNode, context: &Context) -> Opti
     let has_failed = |other: MemberId| {
         let verdict = context.verdicts.get(other);
         verdict.is_some_and(|(_, verdict)| verdict.needs_remediation())
+            && !planned::of(other, context).ends_host()
     };
+    // A repair stops services on purpose, so that says nothing about other nodes or about pods.
+    let is_repair = |member, node: &SickNode| {
+        matches!(node.cause, Sickness::Kubelet | Sickness::Runtime)
+            && planned::of(member, context) == Planned::Cordoned
+    };
+    let faulty = || others().filter(|(id, other)| !is_repair(*id, other));
     let has_spread = || {
-        others().any(|(_, other)| other.source == Some(member))
+        faulty().any(|(_, other)| other.source == Some(member))
             || context.sick.receivers_of(member, context.now).any(has_failed)
     };
     let goes_first = |(id, other): (MemberId, &SickNode)| {
         other.has_turn && (!node.has_turn || (other.order(), id) < (node.order(), member))
     };
-    Some(if context.hold_of_node(member).is_some() {
-        Stop::LeftAlone
-    } else if others().any(|(_, other)| other.shares_cause_with(node)) {
-        Stop::SameCause
-    } else if node.source.is_some() || has_spread() {
-        Stop::Spreading
-    } else if !context.outage.is_small() {
-        Stop::Outage
-    } else if !context.are_all_stewards_current() {
-        Stop::OlderSteward
-    } else if others().any(goes_first) {
-        Stop::Turn
-    } else if !has_place(member, context) {
-        Stop::Budget
-    } else {
-        return None;
-    })
+    Some(
+        if context.hold_of_node(member).is_some() || planned::of(member, context) == Planned::Removal {
+            Stop::LeftAlone
+        } else if faulty().any(|(_, other)| other.shares_cause_with(node)) {
+            Stop::SameCause
+        } else if (node.source.is_some() && !is_repair(member, node)) || has_spread() {
+            Stop::Spreading
+        } else if !context.outage.is_small() {
+            Stop::Outage
+        } else if !context.are_all_stewards_current() {
+            Stop::OlderSteward
+        } else if others().any(goes_first) {
+            Stop::Turn
+        } else if !has_place(member, context) {
+            Stop::Budget
+        } else {
+            return None;
+        },
+    )
 }
 
 /// Whether this node has the taint `degraded`, or may get it.

@@ -58,6 +58,8 @@ pub(crate) struct FailedNode {
     pub(crate) longest_silence: Duration,
     /// When the node was last heard again.
     pub(crate) heard_again_at: Instant,
+    /// Since when it counts as healthy on the word of Kubernetes alone.
+    pub(crate) healthy_since: Option<Instant>,
     /// How far this steward itself has come.
     pub(crate) progress: Progress,
     pub(crate) off_taint: OffTaint,
@@ -82,6 +84,7 @@ impl FailedNode {
             goodbye: None,
             longest_silence: Duration::ZERO,
             heard_again_at: at,
+            healthy_since: None,
             progress: Progress::Leaving,
             off_taint: OffTaint::default(),
             has_leftover: false,
@@ -130,6 +133,11 @@ impl FailedNode {
     /// Whether the verdict is `Dead`.
     pub(crate) fn is_dead(&self) -> bool {
         self.verdict() == Some(Verdict::Dead)
+    }
+
+    /// Whether the verdict is `Leaving`: the host shuts down, and may still serve.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.verdict() == Some(Verdict::Leaving)
     }
 
     /// Whether the failure is more than a gap: a confirmation has found the node dead, or it is leaving or deaf. This

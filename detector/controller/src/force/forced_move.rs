@@ -21,10 +21,11 @@ use crate::force::gate_proof::{GateProof, Poll};
 use crate::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, release_lease, write_due};
 use crate::incident::Step;
 use crate::kubelet_lease::fresh::FreshLease;
+use crate::planned;
 use crate::queue::retry::End;
 use crate::queue::{Ended, Event, Write};
 use crate::rule::{Rule, Subject};
-use crate::schedule;
+use crate::schedule::{self, SLOW_TURN};
 use crate::suspects;
 use crate::task::{Incident, Moment};
 use detector_core::names;
@@ -61,6 +62,10 @@ enum Obstacle {
     OldTaint,
     #[error("not all guards of its gate have voted: one may be down, or still hear the host")]
     NoVotes,
+    #[error(
+        "it has announced its shutdown, so a fence is asked for only after the time of the option shutdown-grace"
+    )]
+    ShutdownGrace,
 }
 
 /// What a round is for.
@@ -108,6 +113,8 @@ struct Situation {
     off_since: Option<Instant>,
     has_off_taint: bool,
     obstacle: Option<Obstacle>,
+    /// Whether the host has shut down, and may still return by itself.
+    is_in_grace: bool,
     is_first: bool,
 }
 
@@ -201,6 +208,7 @@ impl ForcedMove {
     fn situation_now(&self, off: OffTaint, incident: &Incident, context: &Context) -> Situation {
         let boot = context.nodes.get(incident.subject).and_then(|node| node.boot);
         let off_since = off.proves_since();
+        let grace_end = planned::of(incident.subject, context).grace_end(context);
         let obstacles = [
             (!context.do_all_stewards_keep_fences(), Obstacle::OlderSteward),
             (boot != Some(incident.boot), Obstacle::OtherBoot),
@@ -216,6 +224,7 @@ impl ForcedMove {
             obstacle: obstacles
                 .into_iter()
                 .find_map(|(holds, obstacle)| holds.then_some(obstacle)),
+            is_in_grace: !context.reached(grace_end + SLOW_TURN * context.rank),
             is_first: context.rank == 0,
         }
     }
@@ -396,7 +405,8 @@ impl ForcedMove {
         let is_asked = node.fence_wanted == request(incident, context)
             || self.is_in_dry_run(WriteKind::FenceWanted, incident, context);
         // The request is the record that the Node had no such taint.
-        let may_ask = fenced_by.is_none() && !self.situation.has_off_taint && !is_asked;
+        let may_ask =
+            fenced_by.is_none() && !self.situation.has_off_taint && !self.situation.is_in_grace && !is_asked;
         (may_ask && (pods.0.iter().any(AssessedPod::wants_fence) || volumes.wait())).then_some(Goal::Ask)
     }
 
@@ -433,6 +443,7 @@ impl ForcedMove {
             .obstacle
             .into_iter()
             .chain(has_old_taint.then_some(Obstacle::OldTaint))
+            .chain((self.situation.is_in_grace && proof.is_none()).then_some(Obstacle::ShutdownGrace))
             .chain((self.gate.has_failed() && proof.is_none()).then_some(Obstacle::NoVotes));
         let has_gate = self.gate.available_at() != Instant::NEVER;
         let blockers = pods

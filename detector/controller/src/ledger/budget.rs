@@ -167,6 +167,7 @@ mod tests {
             steward: MemberId(9),
             progress,
             reboot: false,
+            shutdown: false,
             deaf: false,
             waits: false,
             awaits_turn: false,

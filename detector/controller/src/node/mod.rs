@@ -250,7 +250,7 @@ impl NodeRemediation {
         if let Some(work) = &mut self.work {
             work.observe(&mut self.pods, &mut self.node, context);
         }
-        self.recovery.observe(&self.node.incident, context);
+        self.recovery.observe(&self.node, context);
         self.remediate(patches, context);
         self.note_off_taint(context);
     }

@@ -7,6 +7,7 @@ use crate::decide::policy::describe_hold;
 use crate::failure::FailedNode;
 use crate::ledger::budget;
 use crate::ledger::store::LedgerChange;
+use crate::planned;
 use crate::schedule::{self, CONFIRMATION_GIVEN_UP, OPERATOR_WAIT, TAINT_ENTRY_DELAY};
 use detector_core::message::GoodbyeReason;
 use detector_core::profile::WRITE_TIMEOUT;
@@ -48,6 +49,7 @@ fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerE
         next.progress = next.progress.max(Progress::Condemned);
     }
     next.reboot |= node.is_rebooting();
+    next.shutdown |= node.is_leaving();
     next.deaf = node.verdict() == Some(Verdict::Deaf);
     next.waits = match next.progress {
         Progress::Done => false,
@@ -143,6 +145,7 @@ impl Ownership {
                 Progress::Leaving
             },
             reboot: schedule::reboot_grace_end(node.goodbye).is_some(),
+            shutdown: planned::of(subject, context).is_shutdown(),
             deaf: node.verdict() == Some(Verdict::Deaf),
             waits: false,
             awaits_turn: false,

@@ -15,7 +15,7 @@ use crate::schedule::{self, RETRY};
 use crate::taints::{self, TaintChange};
 use crate::task::{Incident, Moment};
 use detector_core::identity::MemberId;
-use detector_core::profile::{FLAP_MEMORY, RETURN_HOLD_MAX_FACTOR, RETURN_ROUNDS};
+use detector_core::profile::{FLAP_MEMORY, OBSERVERS, RETURN_HOLD_MAX_FACTOR, RETURN_ROUNDS};
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::OwnTaint;
@@ -44,6 +44,13 @@ impl Deaths {
     pub(crate) fn needed_rounds(&self, subject: MemberId, now: Instant) -> u32 {
         let deaths = self.0.get(&subject).into_iter().flatten();
         needed_rounds(deaths.filter(|&&death| now.since(death) < FLAP_MEMORY).count())
+    }
+
+    /// The time that these rounds take. Each observer probes once in a round.
+    pub(crate) fn recovery_time(&self, subject: MemberId, context: &Context) -> Duration {
+        let observers = context.members.len().saturating_sub(1).clamp(1, OBSERVERS);
+        let round = context.config.profile.slot * u32::try_from(observers).unwrap_or(1);
+        round * self.needed_rounds(subject, context.now)
     }
 
     /// Removes the members that do not exist any more.
@@ -118,7 +125,8 @@ impl Recovery {
     }
 
     /// Records the return of the node, if this steward has just removed the taint.
-    pub(crate) fn observe(&mut self, incident: &Incident, context: &mut Context) {
+    pub(crate) fn observe(&mut self, node: &FailedNode, context: &mut Context) {
+        let incident = &node.incident;
         let (task, kind) = (context.task(incident), WriteKind::Untaint);
         if context
             .queue
@@ -128,8 +136,18 @@ impl Recovery {
             context.queue.take_ended(task, &[kind]);
             self.check_endpoints_at = Some(context.after(CHECK_ENDPOINTS_AFTER));
             context.record(incident, Step::Returned);
-            let note = "its observers hear it again: the taint is removed";
-            context.create_event(incident, Event::normal("NodeReturned", note));
+            let event = if node.healthy_since.is_none()
+                || context.verdicts.heard_boot(incident.subject).is_some()
+            {
+                Event::normal(
+                    "NodeReturned",
+                    "its observers hear it again: the taint is removed",
+                )
+            } else {
+                let note = "Kubernetes finds it healthy, so the taint is removed, but not all observers hear it: check its agent and its firewall";
+                Event::alarm("NodeReturnedUnheard", note)
+            };
+            context.create_event(incident, event);
         }
     }
 

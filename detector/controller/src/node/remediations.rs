@@ -98,13 +98,17 @@ impl Remediations {
     }
 
     /// Runs the remediation and the rules of each scheduled member. A steward that `is_cut_off` only watches those for which
-    /// the ledger does not name it.
+    /// the ledger does not name it, unless Kubernetes vouches for them.
     pub(crate) fn advance(&mut self, is_cut_off: bool, context: &mut Context) {
         self.find_stragglers(context);
         let mut patches = Patches::default();
         for member in std::mem::take(&mut self.dirty) {
             let entry = context.ledger.get(member);
-            if is_cut_off && entry.is_none_or(|entry| entry.steward != context.config.own) {
+            let is_healthy = self
+                .by_member
+                .get(&member)
+                .is_some_and(|remediation| remediation.node.healthy_since.is_some());
+            if is_cut_off && !is_healthy && entry.is_none_or(|entry| entry.steward != context.config.own) {
                 self.watch(member, context);
             } else {
                 self.step(member, &mut patches, context);
@@ -133,6 +137,11 @@ impl Remediations {
         let incident = self.incident_of(member, context);
         let mut remediation = self.by_member.get_mut(&member);
         if let Some(remediation) = &mut remediation {
+            if let Some(since) = remediation.node.healthy_since
+                && context.reached(since + self.deaths.recovery_time(member, context))
+            {
+                remediation.handle_healthy_rounds(context.now);
+            }
             remediation.step(patches, context);
             if std::mem::take(&mut remediation.node.has_restarted) {
                 self.rules.end_failure(&incident, context);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::context::Context;
+use crate::planned;
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
 use detector_k8s::objects::OwnTaint;
@@ -12,6 +13,7 @@ use detector_k8s::objects::OwnTaint;
 pub(crate) struct ReportedMembers {
     in_remediation: Option<Vec<MemberId>>,
     lost: Vec<MemberId>,
+    departing: BTreeSet<MemberId>,
     /// Whether nothing can have changed since then.
     is_current: bool,
 }
@@ -20,6 +22,11 @@ impl ReportedMembers {
     /// The members in remediation may have changed.
     pub(crate) const fn check_again(&mut self) {
         self.is_current = false;
+    }
+
+    /// The planned work on this member may have changed.
+    pub(crate) fn check_departure(&mut self, member: MemberId, context: &Context) {
+        self.is_current &= planned::is_departing(member, context) == self.departing.contains(&member);
     }
 
     /// Tells the judge what has changed.
@@ -46,6 +53,12 @@ impl ReportedMembers {
         if self.lost != lost {
             self.lost.clone_from(&lost);
             context.ask(JudgeRequest::Lost(lost));
+        }
+        let mut departing = context.nodes.members();
+        departing.retain(|member| planned::is_departing(*member, context));
+        if !self.departing.iter().eq(&departing) {
+            self.departing = departing.iter().copied().collect();
+            context.ask(JudgeRequest::Departing(departing));
         }
     }
 }

@@ -17,7 +17,6 @@ use crate::stores::stragglers::PATCHES_WAIT;
 use crate::taints::{self, TaintChange};
 use detector_core::profile::CONFIRMATION_WAIT_MAX;
 use detector_core::time::Instant;
-use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::OwnTaint;
 use detector_k8s::objects::ledger::{LedgerEntry, Progress};
@@ -127,7 +126,7 @@ impl Work {
         node: &mut FailedNode,
         context: &mut Context,
     ) {
-        let spared = if node.is_confirmed() {
+        let spared = if node.is_confirmed() && !node.is_leaving() {
             LastEndpoints::default()
         } else {
             context.last_endpoints(&node.incident.node)
@@ -136,12 +135,12 @@ impl Work {
             .nodes
             .get(node.incident.subject)
             .is_some_and(|object| object.is_lost);
-        // The pods of a leaving node get no marks, and those of a lost one have the marks of Kubernetes.
-        if node.verdict() != Some(Verdict::Leaving) && !is_lost && !pods.are_marked() {
+        // The kubelet of a leaving node may undo our marks. The pods of a lost one have the marks of Kubernetes.
+        if !is_lost && (node.is_leaving() || !pods.are_marked()) {
             self.endpoints.prolong(context.now);
         }
-        // The work on the pods repeats failed reads, but it starts only after the taint, and never for a leaving node.
-        let must_list = !self.is_taint_written || node.verdict() == Some(Verdict::Leaving);
+        // The work on the pods repeats failed reads, but it starts only after the taint.
+        let must_list = !self.is_taint_written;
         self.endpoints
             .note_facts(&mut pods.facts, must_list, &node.incident, context);
         let may_repeat = node.is_confirmed() || !self.are_patches_paused(node, context);

@@ -5,16 +5,24 @@ use std::time::Duration;
 use crate::cache::Fresh;
 use crate::context::Context;
 use crate::decide::owner::PodOwner;
+use crate::evacuation;
+use crate::planned::{self, Planned};
 use crate::pods::facts::ANSWER_VALID;
 use detector_core::identity::{BootId, MemberId};
+use detector_core::time::Instant;
 use detector_core::verdict::{Cause, Verdict};
 use detector_k8s::change::CostChange;
 use detector_k8s::objects::{Handover, OwnTaint, Pod};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
-/// A pod that does not become ready returns after this time. Its ReplicaSet then deletes it, and it has a replacement.
-const UNREADY_AFTER: Duration = Duration::from_mins(10);
+/// So long after the recovery of its node, a pod returns whatever it waits for, and loses our deletion cost. If it is not ready, its
+/// ReplicaSet then deletes it, and it has a replacement.
+pub(super) const LONGEST_WAIT: Duration = Duration::from_mins(10);
+
+/// So long after its node is back, a pod no longer waits for the end of a rollout. It may hold the very place, port or quota
+/// that the rollout waits for.
+const ROLLOUT_WAIT: Duration = Duration::from_secs(25);
 
 /// The next write for a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,36 +63,64 @@ pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
 
 /// State of a node. Only a node that can run and serve pods gives them back. On a node that nobody can reach, pods are
 /// ready too, and their ReplicaSet would delete the replacements.
-pub(crate) fn state_of(subject: MemberId, context: &Context) -> NodeState {
+///
+/// Without a verdict that says so, the word of Kubernetes counts after some minutes from `back_at`, the end of the failure.
+pub(crate) fn state_of(subject: MemberId, back_at: Instant, context: &Context) -> NodeState {
     let is_in_remediation = context.nodes.has_taint(subject, OwnTaint::Dead)
         || context.ledger.get(subject).is_some()
-        || context.nodes.has_taint(subject, OwnTaint::Evacuation)
+        || context.is_evacuated(subject)
         || context.sick.get(subject).is_some();
-    match context.verdicts.get(subject) {
-        Some((boot, Verdict::Dead)) => NodeState::Dead(boot),
-        Some((boot, Verdict::Alive)) if !is_in_remediation => NodeState::Recovered(boot),
-        Some((boot, Verdict::Degraded)) if !is_in_remediation => {
-            let causes = context.verdicts.causes(subject);
-            let is_broken = |cause: Cause| {
-                matches!(
-                    cause,
-                    Cause::Kubelet | Cause::Runtime | Cause::Kernel | Cause::Network
-                )
-            };
-            if !causes.is_empty() && !causes.iter().any(is_broken) {
-                NodeState::Recovered(boot)
-            } else {
-                NodeState::Other
-            }
+    // A cordoned node has no taint that would tell a new steward of its evacuation.
+    let may_be_evacuated =
+        planned::of(subject, context) == Planned::Cordoned && evacuation::is_needed(subject, context);
+    let is_sure = !context.is_cut_off();
+    let causes = context.verdicts.causes(subject);
+    let is_broken = |cause: Cause| {
+        matches!(
+            cause,
+            Cause::Kubelet | Cause::Runtime | Cause::Kernel | Cause::Network
+        )
+    };
+    let serves = |verdict| {
+        verdict == Verdict::Alive
+            || (verdict == Verdict::Degraded && !causes.is_empty() && !causes.iter().any(is_broken))
+    };
+    match (context.verdicts.get(subject), context.nodes.ready(subject)) {
+        (Some((boot, Verdict::Dead)), _) if is_sure => NodeState::Dead(boot),
+        _ if is_in_remediation => NodeState::Other,
+        (Some((boot, verdict)), _) if is_sure && serves(verdict) && !may_be_evacuated => {
+            NodeState::Recovered(boot)
         }
+        // It has recovered in a boot without an agent.
+        (Some((boot, Verdict::Unknown)), Some((ready, _))) if boot == ready && !may_be_evacuated => {
+            NodeState::Recovered(boot)
+        }
+        (_, Some((boot, _))) if context.has_outlasted(subject, back_at) => NodeState::Recovered(boot),
         _ => NodeState::Other,
     }
 }
 
+/// Whether the failure or the sickness of this node still lasts.
+pub(super) fn is_failing(subject: MemberId, context: &Context) -> bool {
+    context.sick.get(subject).is_some()
+        || context
+            .verdicts
+            .get(subject)
+            .is_some_and(|(_, verdict)| verdict.needs_remediation())
+}
+
+/// The boot whose pods are preferred to their replacements. None: the node is about to lose its pods, or may be unreachable.
+pub(super) fn preferred_boot(subject: MemberId, context: &Context) -> Option<BootId> {
+    context
+        .verdicts
+        .heard_boot(subject)
+        .filter(|_| planned::of(subject, context) == Planned::Nothing)
+}
+
 /// The change of the deletion cost of a pod that returns. Only a pod of a paused node gets one: it never stopped,
 /// and its replacements go. After a reboot, its ReplicaSet decides, and the load spreads.
-fn cost_change(pod: &Pod, handover: &Handover, boot: BootId) -> CostChange {
-    let was_paused = handover.boot == boot;
+fn cost_change(pod: &Pod, handover: &Handover, preferred: Option<BootId>) -> CostChange {
+    let was_paused = Some(handover.boot) == preferred;
     match (was_paused, pod.is_kept()) {
         (true, is_kept) if is_kept || pod.deletion_cost.is_none() => CostChange::Keep,
         (false, true) => CostChange::Remove,
@@ -101,26 +137,34 @@ pub(crate) fn is_outdated(owner: &PodOwner) -> bool {
     }
 }
 
-/// The next step of a pod on a healthy node, and how long it waits.
+/// The next step of a pod on a node that has been back for this time, and how long it waits.
 pub(crate) fn next_after_recovery(
     pod: &Pod,
     handover: &Handover,
     owner: &PodOwner,
-    boot: BootId,
+    preferred: Option<BootId>,
+    back_for: Duration,
 ) -> Option<(NextStep, Duration)> {
-    let min_ready = match owner {
+    let deployment = match owner {
         PodOwner::Unreadable => return None,
         // The garbage collector deletes it then.
         PodOwner::Gone => return Some((NextStep::GiveBackUnready, Duration::ZERO)),
-        PodOwner::Known(_, Some(deployment)) if !deployment.is_complete => return None,
-        PodOwner::Known(_, deployment) => deployment.as_ref().map(|deployment| deployment.min_ready),
+        PodOwner::Known(_, deployment) => deployment.as_ref(),
     };
-    Some(if pod.ready {
-        let cost = cost_change(pod, handover, boot);
-        (NextStep::GiveBack(cost), min_ready.unwrap_or_default())
-    } else if pod.finished {
-        (NextStep::GiveBackUnready, Duration::ZERO)
+    let rollout = deployment.filter(|deployment| !deployment.is_complete);
+    if rollout.is_some_and(|rollout| !rollout.is_paused) && back_for < ROLLOUT_WAIT {
+        return None;
+    }
+    let is_in_the_way = rollout.is_some() || is_outdated(owner);
+    if pod.ready {
+        let min_ready = deployment
+            .filter(|_| !is_in_the_way)
+            .map(|deployment| deployment.min_ready);
+        Some((
+            NextStep::GiveBack(cost_change(pod, handover, preferred)),
+            min_ready.unwrap_or_default(),
+        ))
     } else {
-        (NextStep::GiveBackUnready, UNREADY_AFTER)
-    })
+        (pod.finished || is_in_the_way).then_some((NextStep::GiveBackUnready, Duration::ZERO))
+    }
 }

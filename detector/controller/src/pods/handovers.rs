@@ -17,7 +17,8 @@ use crate::decide::owner::PodOwner;
 use crate::ledger::budget;
 use crate::pods::facts::ANSWER_VALID;
 use crate::pods::handover_steps::{
-    NextStep, NodeState, is_outdated, last_outcome, next_after_recovery, state_of,
+    LONGEST_WAIT, NextStep, NodeState, is_failing, is_outdated, last_outcome, next_after_recovery,
+    preferred_boot, state_of,
 };
 use crate::pods::siblings::{LabelledPods, Siblings};
 use crate::pods::writes::{self, MarkForm};
@@ -28,7 +29,6 @@ use crate::task::Incident;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
-use detector_core::verdict::Verdict;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
 use detector_k8s::objects::{EventObject, Owner, Pod};
@@ -57,6 +57,8 @@ struct NodeHandovers {
     pods: BTreeMap<String, Pod>,
     /// The state of the node, and since when this steward sees it.
     state: (NodeState, Instant),
+    /// When this steward last saw the node fail, or first saw these pods.
+    back_at: Instant,
     /// The next step of each pod, and when it is due.
     next: BTreeMap<String, (NextStep, Instant)>,
     siblings: Siblings,
@@ -157,7 +159,10 @@ impl NodeHandovers {
             self.subject = context.nodes.find(name);
         }
         let subject = self.subject.unwrap_or_default();
-        let state = state_of(subject, context);
+        if self.back_at == Instant(0) || is_failing(subject, context) {
+            self.back_at = context.now;
+        }
+        let state = state_of(subject, self.back_at, context);
         if self.state.0 != state {
             self.state = (state, context.now);
             (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);
@@ -262,6 +267,9 @@ impl NodeHandovers {
         };
         let is_given_up = is_lost && entry.is_some_and(|entry| !has_time(entry.reboot));
         let state = self.state.0;
+        let (preferred, back_for) = (preferred_boot(subject, context), context.now.since(self.back_at));
+        // The recovery of a flapping node takes minutes itself.
+        let is_overdue = context.now.since(self.back_at.max(self.state.1)) >= LONGEST_WAIT;
         // None: the owner is not known now, so the last step stays.
         let next = |pod: &Pod| -> Option<Option<(NextStep, Duration)>> {
             let owner =
@@ -269,8 +277,9 @@ impl NodeHandovers {
             let Some(handover) = &pod.handover else {
                 // It has returned, and is only kept.
                 let set = pod.owner.as_ref()?;
-                let is_over = !by_set.is_surplus_to_come(&set.uid)
-                    && matches!(owner(set)?, PodOwner::Known(set, _) if !set.has_surplus);
+                let is_over = is_overdue
+                    || (!by_set.is_surplus_to_come(&set.uid)
+                        && matches!(owner(set)?, PodOwner::Known(set, _) if !set.has_surplus));
                 return Some(is_over.then_some((NextStep::EndKeeping, SURPLUS_AFTER)));
             };
             if pod.terminating {
@@ -280,6 +289,9 @@ impl NodeHandovers {
             if state == NodeState::Other {
                 return Some(None);
             }
+            if is_overdue {
+                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+            }
             let known = owner(&handover.owner).filter(|known| *known != PodOwner::Unreadable)?;
             Some(match state {
                 NodeState::Dead(_) => {
@@ -287,7 +299,7 @@ impl NodeHandovers {
                     let is_doomed = is_given_up || (dead_for >= CONFIRMATION_WAIT_MAX && is_harmful);
                     is_doomed.then_some((NextStep::Delete, Duration::ZERO))
                 }
-                NodeState::Recovered(boot) => next_after_recovery(pod, handover, &known, boot),
+                NodeState::Recovered(_) => next_after_recovery(pod, handover, &known, preferred, back_for),
                 NodeState::Other => None,
             })
         };
@@ -298,7 +310,10 @@ impl NodeHandovers {
                 None => old,
                 Some(next) => next.map(|(step, wait)| {
                     let same = old.filter(|(old, _)| *old == step);
-                    same.unwrap_or((step, context.now + wait))
+                    (
+                        step,
+                        same.map_or(Instant::NEVER, |(_, at)| at).min(context.now + wait),
+                    )
                 }),
             };
             if let Some(next) = next {
@@ -355,13 +370,9 @@ impl NodeHandovers {
         // A pod that is being deleted returns in any case.
         let is_return = !pod.terminating && pod.handover.is_some();
         // The write may be repeated for seconds. Meanwhile nobody may reach the node any more.
-        let verdict = context.verdicts.get(incident.subject).map(|(_, verdict)| verdict);
-        let is_degraded = verdict == Some(Verdict::Degraded);
-        let required = if is_degraded {
-            Verdict::Degraded
-        } else {
-            Verdict::Alive
-        };
+        let verdict = context.verdicts.get(incident.subject);
+        let unchanged =
+            verdict.map(|(_, verdict)| incident.requires(RequiredVerdict::Exactly(verdict), Instant::NEVER));
         let call = Call::ChangePod {
             pod: pod.id.clone(),
             resource_version: pod.resource_version,
@@ -380,7 +391,7 @@ impl NodeHandovers {
                 incident.node
             );
             write = write
-                .only_if(incident.requires(RequiredVerdict::Exactly(required), Instant::NEVER))
+                .only_if(unchanged)
                 .then(Event::normal("GivenBack", note).about(EventObject::pod(pod.id)));
         }
         context.ensure(incident, write);

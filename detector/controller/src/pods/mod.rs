@@ -1,5 +1,6 @@
 //! The pods of a dead node. Each one is handed over to its Deployment, deleted after a confirmation, or stays for a named
 //! reason. All that may be changed are marked: those that get a replacement at once, the others after the confirmation.
+//! A leaving node gets the handovers and the marks too, as both can be undone.
 //!
 //! A list shows the pods, and each step sends the writes that they still need. After a failed write, the next list
 //! shows what has come of it. The pauses between these lists grow. When each pod has its result, two more lists find
@@ -170,12 +171,13 @@ impl NodePods {
             }
         }
         let is_dead = node.is_dead() && self.started_at.is_some();
-        if self.is_finished || !(is_dead || node.verdict() == Some(Verdict::Deaf)) {
+        if self.is_finished || !(is_dead || node.is_leaving() || node.verdict() == Some(Verdict::Deaf)) {
             return;
         }
         self.take_in_list(node, context);
         self.decide(is_dead, node, context);
-        let is_replacing = is_dead && self.has_replacements_due(node, context);
+        let is_replacing = (is_dead && self.has_replacements_due(node, context))
+            || (node.is_leaving() && !self.due_handovers(node, context).is_empty());
         if is_replacing && !self.is_list_valid(context.now) {
             self.retry_at.get_or_insert(context.now);
         } else if is_replacing {
@@ -243,7 +245,8 @@ impl NodePods {
             {
                 work.decide(action);
             }
-            if !is_dead || work.replace != Write::Due {
+            let may_move = is_dead || (node.is_leaving() && work.needs_handover());
+            if !may_move || work.replace != Write::Due {
                 continue;
             }
             if policy::has_replacement(&work.pod) {
@@ -301,9 +304,11 @@ impl NodePods {
         if context.reached(node.failed_at + WEBHOOK_WAIT) || context.is_dry_run_on(node.incident.subject) {
             return Vec::new();
         }
-        let are_connections_over = self
-            .started_at
-            .is_some_and(|at| context.reached(at + CONNECTIONS_END));
+        // A leaving host closes its connections itself.
+        let are_connections_over = node.is_leaving()
+            || self
+                .started_at
+                .is_some_and(|at| context.reached(at + CONNECTIONS_END));
         let mut needed = context
             .webhooks
             .needed_on(&node.incident.node, &self.opted_out, &context.slices);
@@ -379,6 +384,11 @@ impl NodePods {
         {
             return;
         }
+        let required = if node.is_leaving() {
+            RequiredVerdict::NeedsRemediation
+        } else {
+            RequiredVerdict::Dead
+        };
         // A dry run causes no replacement, so it neither waits for one nor lets others wait.
         let is_real = !context.is_dry_run_on(subject);
         let last = if has_place {
@@ -411,13 +421,7 @@ impl NodePods {
                         .note_handover(&work.pod, set.replicas as usize, context.now);
                 }
                 suspects::note_move(&work.pod, node, context);
-                writes::hand_over(
-                    &work.pod,
-                    deployment.clone(),
-                    RequiredVerdict::Dead,
-                    &node.incident,
-                    context,
-                );
+                writes::hand_over(&work.pod, deployment.clone(), required, &node.incident, context);
                 (work.replace, work.offer) = (Write::Sent(context.now), Offer::Sent);
             }
         }

@@ -8,11 +8,12 @@ use crate::cache::Fresh;
 use crate::context::Context;
 use crate::decide::policy;
 use crate::decide::survey::Survey;
+use crate::planned;
 use crate::task::Moment;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::Pod;
+use detector_k8s::objects::{Owner, Pod};
 use detector_k8s::read::Read;
 
 /// The time from the verdict to the first list of a node, and between its further ones.
@@ -50,8 +51,10 @@ impl StrandedPods {
         };
         self.nodes.retain(|member, _| is_counted(*member));
         for (member, since) in context.suspected.iter().filter(|(member, _)| is_counted(*member)) {
-            let due_at = *since + INTERVAL;
-            self.nodes.entry(*member).or_insert(Count { pods: 0, due_at });
+            self.nodes.entry(*member).or_insert_with(|| Count {
+                pods: 0,
+                due_at: (*since + INTERVAL).max(planned::of(*member, context).grace_end(context)),
+            });
         }
         self.read(context);
         let next = self.nodes.iter().min_by_key(|(_, count)| count.due_at);
@@ -86,7 +89,19 @@ impl StrandedPods {
         }
         if let Some(count) = self.nodes.get_mut(member) {
             let survey = survey.as_ref().filter(|survey| !survey.has_failed());
-            let pods = survey.map(|survey| survey.pods().filter(|pod| is_stranded(pod, survey)).count());
+            // A Job that upgrades its own host could run nowhere else.
+            let is_host_job = |pod: &Pod| {
+                pod.owner.as_ref().is_some_and(Owner::is_job)
+                    && context
+                        .candidates(*member)
+                        .is_some_and(|candidates| candidates.is_bound(&pod.placement))
+            };
+            let pods = survey.map(|survey| {
+                survey
+                    .pods()
+                    .filter(|pod| is_stranded(pod, survey) && !is_host_job(pod))
+                    .count()
+            });
             count.pods = pods.unwrap_or(count.pods);
             count.due_at = if pods == Some(0) {
                 Instant::NEVER

@@ -272,7 +272,8 @@ impl PodWork {
             || policy::has_replacement(&self.pod)
             || matches!(self.action, Some(PodAction::HandOver(_)))
             || self.is_deleted_first();
-        if !node.is_confirmed() && (!gets_replacement || self.is_last_endpoint) {
+        let may_serve = !node.is_confirmed() || node.is_leaving();
+        if (may_serve && self.is_last_endpoint) || !(gets_replacement || node.is_confirmed()) {
             Instant::NEVER
         } else if self.pod.owner.as_ref().is_some_and(Owner::is_custom) {
             node.failed_at + OPERATOR_WAIT

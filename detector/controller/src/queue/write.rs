@@ -33,8 +33,8 @@ impl Write {
     }
 
     /// No try starts unless this precondition holds.
-    pub(crate) const fn only_if(mut self, precondition: Precondition) -> Self {
-        self.precondition = Some(precondition);
+    pub(crate) fn only_if(mut self, precondition: impl Into<Option<Precondition>>) -> Self {
+        self.precondition = precondition.into();
         self
     }
 

@@ -264,7 +264,7 @@ fn only_nodes_that_stewards_may_change_are_rehearsed() {
         |node| node.has_key = false,
         |node| node.is_observed = true,
         |node| node.is_lost = true,
-        |node| node.spared = detector_k8s::scope::spared_node(true, None, false, [].into_iter()),
+        |node| node.spared = detector_k8s::scope::spared_node(true, None, false),
         |node| {
             node.control_plane = true;
             node.taints.push(Taint {

@@ -9,11 +9,15 @@
 //!
 //! [`DegradedLimit`] limits how many nodes have the taint at once. A dead or leaving node is handled by other
 //! files. Its `degraded` taint then stays as it is until the node is back.
+//!
+//! A node with planned work needs no such taint, and its repair may need a new pod of a DaemonSet. A Node that stays Ready for
+//! minutes loses it too, as our own check is then likely to be wrong.
 
 use crate::context::Context;
 use crate::decide::policy::describe_hold;
 use crate::incident::Step;
 use crate::ledger::budget::DegradedLimit;
+use crate::planned::{self, Planned};
 use crate::queue::Event;
 use crate::rule::{Rule, Subject};
 use crate::schedule::{RETRY, SLOW_TURN};
@@ -34,9 +38,9 @@ pub(super) fn is_degraded(member: MemberId, context: &Context) -> bool {
         && applies_to(member, context)
 }
 
-/// An [evacuation](crate::evacuation) removes its taint itself.
+/// An [evacuation](crate::evacuation) removes its taint itself. A member of a static roster has no Node, and only gets the records.
 fn applies_to(member: MemberId, context: &Context) -> bool {
-    context.is_known(member) && !context.nodes.has_taint(member, OwnTaint::Evacuation)
+    context.members.contains_key(&member) && !context.nodes.has_taint(member, OwnTaint::Evacuation)
 }
 
 /// The rule that sets and removes the taint.
@@ -49,6 +53,10 @@ pub(super) struct DegradedTaint {
     has_taint: bool,
     /// Since when both have been so without a break.
     since: Instant,
+    /// Since when it is not known to start pods.
+    doubted_since: Option<Instant>,
+    /// Since when the taint would do no good, whatever the agent reports.
+    needless_since: Option<Instant>,
     /// Why the taint is not set, as it was recorded last, and when that is checked again.
     hold: Option<(Hold, Instant)>,
 }
@@ -67,9 +75,27 @@ impl Rule for DegradedTaint {
             return true;
         }
         let (id, turn) = (incident.id, self.since + SLOW_TURN * context.rank);
+        let is_needless = context.nodes.get(member).is_none()
+            || matches!(planned::of(member, context), Planned::Cordoned | Planned::Removal)
+            || self
+                .doubted_since
+                .is_some_and(|since| context.has_outlasted(member, since));
+        self.needless_since = is_needless.then(|| self.needless_since.unwrap_or(context.now));
+        let is_lift_due = self
+            .needless_since
+            .is_some_and(|since| context.reached(since.max(self.since) + RETRY + SLOW_TURN * context.rank));
         match (self.starts_no_pod, self.has_taint) {
+            (_, true) if is_lift_due => {
+                let note = format!(
+                    "it is cordoned or being removed, or has stayed Ready for minutes: incident {id}"
+                );
+                let event = Event::normal("NodeUntainted", note);
+                taints::write((OWN, TaintChange::Lift), Some(event), &incident, context);
+            }
             (Some(true), false)
-                if context.reached(turn + DEGRADED_TAINT_AFTER) && self.may_taint(&incident, context) =>
+                if !is_needless
+                    && context.reached(turn + DEGRADED_TAINT_AFTER)
+                    && self.may_taint(&incident, context) =>
             {
                 let causes = context.verdicts.causes(member);
                 let causes: Vec<String> = causes.iter().map(|cause| cause.to_string()).collect();
@@ -105,6 +131,7 @@ impl DegradedTaint {
     fn observe(&mut self, member: MemberId, context: &mut Context) -> Incident {
         let (now, starts_no_pod) = (context.now, context.verdicts.starts_no_pod(member));
         let has_taint = context.nodes.has_taint(member, OWN);
+        self.doubted_since = (starts_no_pod != Some(false)).then(|| self.doubted_since.unwrap_or(now));
         let boot = context.verdicts.get(member).map_or(BootId(0), |(boot, _)| boot);
         let taint = context.nodes.get(member).and_then(|node| node.own_taint(OWN));
         let of_taint = taint.map(|taint| taint.incident().unwrap_or_default());
@@ -195,7 +222,9 @@ fn count(task: Task, context: &Context) -> DegradedLimit {
         // A node that is only observed takes no place.
         let has_taint = (is_writing || context.nodes.has_taint(subject, OWN))
             && (context.is_dry_run() || !context.is_dry_run_on(subject));
-        if has_taint || context.verdicts.starts_no_pod(subject) == Some(true) {
+        let is_down = context.verdicts.starts_no_pod(subject) == Some(true)
+            && planned::of(subject, context) == Planned::Nothing;
+        if has_taint || is_down {
             limit.add_degraded();
         }
         if has_taint {

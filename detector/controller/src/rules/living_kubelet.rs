@@ -46,7 +46,7 @@ fn is_followed(member: MemberId, context: &Context) -> bool {
 }
 
 /// The members whose Leases may be read.
-fn followed(context: &Context) -> impl Iterator<Item = MemberId> {
+pub(super) fn followed(context: &Context) -> impl Iterator<Item = MemberId> {
     let suspected = context.suspected.iter().map(|(member, _)| *member);
     suspected.filter(|member| is_followed(*member, context))
 }

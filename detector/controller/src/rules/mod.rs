@@ -4,7 +4,10 @@
 mod condition;
 mod degraded;
 mod living_kubelet;
+mod ready_node;
 mod restore;
+mod retire;
+mod shutdown;
 
 use std::collections::BTreeMap;
 
@@ -36,6 +39,14 @@ const TABLE: &[(When, Start)] = &[
         start::<living_kubelet::LivingKubelet>,
     ),
     (
+        When::Reading(ready_node::is_needed),
+        start::<ready_node::ReadyNode>,
+    ),
+    (
+        When::Reading(shutdown::is_reported),
+        start::<shutdown::ShutdownReport>,
+    ),
+    (
         When::Failed(|node, context| restore::is_needed(node.incident.subject, context)),
         start::<restore::Restore>,
     ),
@@ -54,6 +65,7 @@ const TABLE: &[(When, Start)] = &[
         When::Member(degraded::is_degraded),
         start::<degraded::DegradedTaint>,
     ),
+    (When::Member(retire::has_left), start::<retire::Retire>),
 ];
 
 fn start<R: Rule + Default + 'static>() -> Box<dyn Rule> {

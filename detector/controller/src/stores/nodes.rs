@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detector_core::identity::MemberId;
+use detector_core::identity::{BootId, MemberId};
+use detector_core::time::Instant;
 use detector_k8s::objects::labels::LabelPool;
 use detector_k8s::objects::{Node, OwnTaint, is_older};
 
@@ -20,6 +21,8 @@ struct DryRun {
 pub(crate) struct Nodes {
     seen: BTreeMap<MemberId, Node>,
     labels: LabelPool,
+    /// The boot in which each Node is Ready, and since when without a break.
+    ready: BTreeMap<MemberId, (BootId, Instant)>,
     dry_run: BTreeMap<MemberId, DryRun>,
     /// Members whose Node is being read. If a new state arrives before the answer, the member is removed.
     reading: BTreeSet<MemberId>,
@@ -86,9 +89,27 @@ impl Nodes {
         self.seen.insert(subject, node);
     }
 
+    /// Notes whether the stored Node is Ready.
+    pub(crate) fn note_readiness(&mut self, subject: MemberId, now: Instant) {
+        let ready = self
+            .get(subject)
+            .filter(|node| !node.is_lost && !node.is_not_ready);
+        match (ready.and_then(|node| node.boot), self.ready(subject)) {
+            (Some(boot), Some((known, _))) if boot == known => {}
+            (Some(boot), _) => _ = self.ready.insert(subject, (boot, now)),
+            (None, _) => _ = self.ready.remove(&subject),
+        }
+    }
+
+    /// The boot in which Kubernetes finds a member healthy, and since when this steward sees that.
+    pub(crate) fn ready(&self, subject: MemberId) -> Option<(BootId, Instant)> {
+        self.ready.get(&subject).copied()
+    }
+
     /// Removes a Node that was deleted.
     pub(crate) fn remove(&mut self, subject: MemberId) {
         self.seen.remove(&subject);
+        self.ready.remove(&subject);
         self.dry_run.remove(&subject);
         self.reading.remove(&subject);
         self.any_version.remove(&subject);

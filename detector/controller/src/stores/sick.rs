@@ -64,6 +64,8 @@ pub(crate) struct SickNodes {
     signs: BTreeMap<(MemberId, Sickness), (Sign, Instant)>,
     /// The members whose kubelet's Lease is being read.
     pub(crate) followed: BTreeSet<MemberId>,
+    /// The members whose evacuation has begun and is not over. A cordoned one has no taint that would say so.
+    pub(crate) evacuated: BTreeSet<MemberId>,
 }
 
 impl SickNodes {
@@ -88,6 +90,7 @@ impl SickNodes {
     pub(crate) fn forget(&mut self, member: MemberId) {
         self.nodes.remove(&member);
         self.followed.remove(&member);
+        self.evacuated.remove(&member);
         self.signs.retain(|(of, _), _| *of != member);
     }
 

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::api::{Precondition, RequiredVerdict};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::judge::JudgeEvent;
+use detector_core::message::GoodbyeReason;
 use detector_core::profile::ALIVE_BY_API_VALID;
 use detector_core::time::Instant;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};
@@ -45,6 +46,8 @@ struct Row {
     vouched_until: Instant,
     /// Whether its silence may be a firewall that no agent reports, until its kubelet is found silent too.
     is_doubted: bool,
+    /// When this boot announced its shutdown, unless it has been found running since.
+    shutdown_at: Option<Instant>,
 }
 
 impl Row {
@@ -109,12 +112,20 @@ impl Verdicts {
                 verdict,
                 causes,
                 lasting,
+                farewell,
+                at,
                 ..
             } => {
-                let same_silence = table.by_member.get(&subject);
-                let same_silence = same_silence.filter(|old| old.boot == boot && !is_heard(verdict));
-                let has_no_agent =
-                    verdict == Verdict::Away || causes.iter().any(|cause| cause == Cause::Agent);
+                let same_boot = table.by_member.get(&subject).filter(|old| old.boot == boot);
+                let same_silence = same_boot.filter(|_| !is_heard(verdict));
+                let is_leaving = verdict == Verdict::Leaving;
+                let shutdown_at = same_boot
+                    .and_then(|old| old.shutdown_at)
+                    .filter(|_| !matches!(verdict, Verdict::Alive | Verdict::Degraded));
+                // The kubelet's report of a shutdown hides the verdict `Away`.
+                let is_away = verdict == Verdict::Away
+                    || (is_leaving && matches!(farewell, Some(GoodbyeReason::Restart { .. })));
+                let has_no_agent = is_away || causes.iter().any(|cause| cause == Cause::Agent);
                 let row = Row {
                     boot,
                     verdict,
@@ -122,6 +133,7 @@ impl Verdicts {
                     lasting,
                     vouched_until: same_silence.map_or(Instant(0), |old| old.vouched_until),
                     is_doubted: has_no_agent || same_silence.is_some_and(|old| old.is_doubted),
+                    shutdown_at: shutdown_at.or(is_leaving.then_some(at)),
                 };
                 table.by_member.insert(subject, row);
             }
@@ -172,6 +184,11 @@ impl Verdicts {
     /// answered, or the API server has heard it during this silence.
     pub(crate) fn is_doubted(&self, subject: MemberId) -> bool {
         self.row(subject).is_some_and(|row| row.is_doubted)
+    }
+
+    /// When this steward learned of the shutdown of a member.
+    pub(crate) fn shutdown_at(&self, subject: MemberId) -> Option<Instant> {
+        self.row(subject)?.shutdown_at
     }
 
     /// The kubelet of this member is silent too.

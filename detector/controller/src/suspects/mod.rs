@@ -13,6 +13,7 @@ use crate::decide::policy;
 use crate::failure::FailedNode;
 use crate::ledger::history::Suspect;
 use crate::ledger::history::{Replacement, Visit, YOUNG_MS};
+use crate::planned;
 use detector_core::names;
 use detector_k8s::objects::Pod;
 
@@ -65,9 +66,11 @@ fn is_young(pod: &Pod, visit: &Visit) -> bool {
     visit.died_ms.saturating_sub(pod.bound_ms) < YOUNG_MS
 }
 
-/// Stores a visit. A dry run causes no replacement, so it leaves no history.
+/// Stores a visit. A dry run causes no replacement, and no pod has caused a planned end, so these leave no history.
 fn put(visit: Visit, node: &FailedNode, context: &mut Context) {
-    if !context.is_dry_run_on(node.incident.subject) {
+    let member = node.incident.subject;
+    let is_planned = planned::of(member, context).ends_host() || node.is_rebooting();
+    if !is_planned && !context.is_dry_run_on(member) {
         context.ledger.history.put(visit, context.now);
     }
 }

@@ -104,7 +104,7 @@ impl RemediationHarness {
                 pod,
                 change: PodChange::HandOver { .. },
                 ..
-            } if find(pod).is_some_and(|pod| self.tainted(OwnTaint::Evacuation).contains(&&*pod.node)) => {}
+            } if find(pod).is_some_and(|pod| self.may_be_evacuated(&pod.node)) => {}
             Call::Mark { pod, .. } if let Some(pod) = find(pod) => {
                 self.assert_listed(&pod.node, "mark");
                 self.assert_tainted(pod, "marked");
@@ -185,6 +185,12 @@ impl RemediationHarness {
             confirmed_at <= self.now && self.now - confirmed_at <= CONFIRMATION_VALID + on_its_way,
             "{name} deleted without a valid confirmation"
         );
+    }
+
+    /// Whether this node has the taint of an evacuation, or a cordon in its place.
+    fn may_be_evacuated(&self, node: &str) -> bool {
+        self.tainted(OwnTaint::Evacuation).contains(&node)
+            || (!self.evacuate.is_empty() && self.api.nodes.get(node).is_some_and(|node| node.is_cordoned))
     }
 
     /// The remediation of a node writes nothing but the taint before the node is in the ledger.

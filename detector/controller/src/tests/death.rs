@@ -227,7 +227,7 @@ fn goodbye_stops_endpoints_and_reboot_delays_deletes() {
     harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::Reboot));
     harness.run(ms(5_000));
     assert_eq!((harness.count("taint"), harness.count("slice")), (1, 1));
-    assert_eq!(harness.count("mark"), 0);
+    assert_eq!((harness.count("mark"), harness.count("delete")), (3, 0));
     harness.verdict("n0", Verdict::Dead, None);
     harness.run(ms(100_000));
     assert_eq!(

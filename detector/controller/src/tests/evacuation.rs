@@ -799,3 +799,81 @@ fn restart_of_a_service_evacuates_nothing_until_the_agent_has_waited() {
         assert!(is_evacuated(&cluster), "{cause:?}");
     }
 }
+
+impl Cluster {
+    fn cordon(&mut self, name: &str, is_cordoned: bool) {
+        self.harness
+            .change_node(name, |node| node.is_cordoned = is_cordoned);
+        self.run(2_000);
+    }
+}
+
+#[test]
+fn cordon_stands_in_for_the_taint_and_gives_no_pod_back() {
+    let mut cluster = Cluster::new();
+    cluster.set_condition("n0", Some(0));
+    cluster.run(2_000);
+    for is_cordoned in [true, false, true] {
+        cluster.cordon("n0", is_cordoned);
+        assert_eq!(cluster.evacuated().is_empty(), is_cordoned);
+        cluster.run(30_000);
+    }
+    cluster.set_condition("n0", None);
+    cluster.run(9_000);
+    assert_eq!(
+        ["hand over", "give back"].map(|kind| cluster.harness.count(kind)),
+        [2, 0]
+    );
+    cluster.run(5_000);
+    assert_eq!(cluster.harness.count("give back"), 2);
+}
+
+#[test]
+fn stopped_kubelet_of_a_cordoned_node_releases_a_job_only_after_minutes() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+        harness.set_releases(Releases::AnnotatedPods);
+        harness.add_job(true).release = Some(true);
+    });
+    cluster.cordon("n0", true);
+    cluster.frozen.insert("n0");
+    cluster.sicken("n0", Cause::Kubelet, 180_000);
+    assert_eq!(
+        ["hand over", "fail", "degraded"].map(|kind| cluster.harness.count(kind)),
+        [2, 0, 0]
+    );
+    cluster.run(45_000);
+    assert_eq!(cluster.harness.count("force"), 1);
+}
+
+#[test]
+fn repair_of_one_node_stops_no_evacuation_of_another() {
+    let mut cluster = Cluster::new();
+    for node in ["n5", "n6"] {
+        cluster.cordon(node, true);
+        cluster.sicken(node, Cause::Runtime, 15_000);
+    }
+    cluster.sicken("n0", Cause::Runtime, 2_000);
+    cluster.replace_on(&["n7"]);
+    cluster.harness.verdict("n7", Verdict::Leaving, None);
+    cluster.run(5_000);
+    assert_eq!(
+        (cluster.evacuated(), cluster.stops("n0")),
+        (vec!["n0"], vec![None])
+    );
+    assert_eq!(cluster.harness.stewards[0].alarms, [""; 0]);
+}
+
+#[test]
+fn evacuation_ends_on_a_ready_node_whose_agent_never_returns() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+        harness.change_node("n0", |node| node.boot = Some(BOOT))
+    });
+    cluster.sicken("n0", Cause::Network, 2_000);
+    cluster.sicken("n0", Cause::Agent, 290_000);
+    assert_eq!(cluster.evacuated(), ["n0"]);
+    cluster.run(20_000);
+    assert_eq!(
+        (cluster.evacuated().len(), cluster.harness.count("give back")),
+        (0, 2)
+    );
+}

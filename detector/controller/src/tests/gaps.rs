@@ -98,12 +98,12 @@ fn endpoint_on_another_silent_node_is_no_substitute() {
 }
 
 #[test]
-fn leaving_and_deaf_nodes_lose_their_last_endpoints_at_once() {
-    for verdict in [Verdict::Leaving, Verdict::Deaf] {
+fn deaf_node_loses_its_last_endpoints_at_once_and_a_leaving_one_keeps_them() {
+    for (verdict, serves) in [(Verdict::Leaving, true), (Verdict::Deaf, false)] {
         let mut harness = cluster();
         harness.verdict("n0", verdict, None);
         harness.run(ms(20));
-        assert_eq!(harness.endpoint("db"), (false, false), "{verdict:?}");
+        assert_eq!(harness.endpoint("db"), (serves, serves), "{verdict:?}");
     }
 }
 

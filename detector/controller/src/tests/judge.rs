@@ -126,6 +126,8 @@ impl RemediationHarness {
             | JudgeRequest::InRemediation(_)
             | JudgeRequest::Gone(_)
             | JudgeRequest::Lost(_)
+            | JudgeRequest::Departing(_)
+            | JudgeRequest::Kubelet { .. }
             | JudgeRequest::PodTargets(_)
             | JudgeRequest::SharedIdentity(_)
             | JudgeRequest::SendStuckPods { .. }

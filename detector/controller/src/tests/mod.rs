@@ -21,6 +21,7 @@ mod kubelets;
 mod leases;
 mod limits;
 mod living_kubelet;
+mod maintenance;
 mod node_plan;
 mod placement;
 mod reads;

@@ -259,3 +259,28 @@ fn invalid_history_causes_one_alarm_and_stops_no_move() {
     assert!(!harness.visit("n1", SECOND));
     assert!(matches!(&harness.stewards[0].alarms[..], [alarm] if alarm.contains("\"workloads\"")));
 }
+
+#[test]
+fn planned_end_of_a_node_blames_no_workload() {
+    type Plan = fn(&mut RemediationHarness);
+    let plans: [(Plan, bool); 3] = [
+        (|harness| harness.taint_for_removal("n1"), false),
+        (|harness| harness.verdict("n1", Verdict::Leaving, None), false),
+        (
+            |harness| harness.change_node("n1", |node| node.is_cordoned = true),
+            true,
+        ),
+    ];
+    for (nth, (plan, is_blamed)) in plans.into_iter().enumerate() {
+        let mut harness = after_first_death();
+        harness.start_pod("n1");
+        plan(&mut harness);
+        harness.run(SECOND);
+        harness.bury("n1");
+        assert_eq!(
+            (harness.is_moved("n1"), harness.suspects().len()),
+            (!is_blamed, is_blamed.into()),
+            "{nth}"
+        );
+    }
+}

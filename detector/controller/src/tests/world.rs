@@ -48,6 +48,7 @@ pub(super) struct Steward {
     pub(super) alive: bool,
     pub(super) records: Vec<IncidentRecord>,
     pub(super) alarms: Vec<String>,
+    pub(super) retired: Vec<MemberId>,
     pub(super) dry_runs: Vec<(Duration, Call)>,
     pub(super) asks: Vec<JudgeRequest>,
     latency: Latency,
@@ -362,6 +363,7 @@ impl RemediationHarness {
                 release_leases: self.release_leases.clone(),
                 release_after: self.release_after,
                 force: self.force.clone(),
+                shutdown_grace: Duration::from_mins(15),
                 end_connections_after: Some(Duration::from_secs(10)),
                 ..Settings::default()
             },
@@ -373,6 +375,7 @@ impl RemediationHarness {
             alive: true,
             records: Vec::new(),
             alarms: Vec::new(),
+            retired: Vec::new(),
             dry_runs: Vec::new(),
             asks: Vec::new(),
             latency: Latency::default(),
@@ -493,6 +496,7 @@ impl RemediationHarness {
             Command::DryRun(request) => steward.dry_runs.push((at, request.call)),
             Command::Record(entry) => steward.records.push(entry),
             Command::Alarm(alarm) => steward.alarms.push(alarm),
+            Command::Retire(member) => steward.retired.push(member),
             Command::Ask(ask) => self.ask(n, &ask),
         }
     }
@@ -558,8 +562,23 @@ impl RemediationHarness {
 
     /// Kubernetes has noticed the death of this node.
     pub(super) fn lose_node(&mut self, name: &str) {
-        self.api.update_node(name, |node| node.is_lost = true).unwrap();
+        self.change_node(name, |node| node.is_lost = true);
+    }
+
+    pub(super) fn change_node(&mut self, name: &str, change: impl FnOnce(&mut Node)) {
+        self.api.update_node(name, change).unwrap();
         self.show_changes();
+    }
+
+    /// An autoscaler announces the end of this node.
+    pub(super) fn taint_for_removal(&mut self, name: &str) {
+        let taint = Taint {
+            key: "karpenter.sh/disrupted".into(),
+            value: None,
+            effect: "NoSchedule".into(),
+            time_added: None,
+        };
+        self.change_node(name, |node| node.taints.push(taint));
     }
 
     pub(super) fn entries(&self) -> Vec<ledger::LedgerEntry> {

@@ -129,6 +129,8 @@ pub(super) struct HostHealth {
     heartbeat: Option<ReceivedHeartbeat>,
     /// The last goodbye, unless a heartbeat has revoked it.
     goodbye: Option<ReceivedGoodbye>,
+    /// Whether the host has stayed up after its goodbye. Without an agent, its echoes go on announcing the shutdown.
+    is_shutdown_cancelled: bool,
     control_path: ControlPath,
 }
 
@@ -139,6 +141,7 @@ impl HostHealth {
         Self {
             heartbeat: None,
             goodbye: None,
+            is_shutdown_cancelled: false,
             control_path: ControlPath {
                 heard_at: now,
                 unanswered_since: None,
@@ -176,13 +179,20 @@ impl HostHealth {
     pub(super) fn note_heartbeat(&mut self, stamp: MessageStamp, health: u32) {
         self.goodbye = self.goodbye.filter(|goodbye| !stamp.replaces(&goodbye.stamp));
         self.heartbeat = Some(ReceivedHeartbeat { stamp, health });
+        self.is_shutdown_cancelled = false;
     }
 
     /// Notes a goodbye, unless a later one has overtaken it.
     pub(super) fn note_goodbye(&mut self, stamp: MessageStamp, reason: GoodbyeReason) {
         if self.goodbye.is_none_or(|old| stamp.replaces(&old.stamp)) {
             self.goodbye = Some(ReceivedGoodbye { stamp, reason });
+            self.is_shutdown_cancelled = false;
         }
+    }
+
+    /// Ends a goodbye that no agent has taken back.
+    pub(super) const fn cancel_shutdown(&mut self) {
+        self.is_shutdown_cancelled = true;
     }
 
     /// Whether the last heartbeat has overtaken this message of the same agent.
@@ -278,6 +288,7 @@ impl HostHealth {
     #[must_use]
     pub(super) fn goodbye_reason(&self, records: &ObserverRecords, now: Instant) -> Option<GoodbyeReason> {
         match self.valid_goodbye(records) {
+            _ if self.is_shutdown_cancelled => None,
             Some(goodbye) if goodbye.state(now) != GoodbyeState::Overdue => Some(goodbye.reason),
             _ => self
                 .has_bit(records, health::LEAVING)

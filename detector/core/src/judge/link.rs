@@ -63,6 +63,17 @@ pub struct PodSilence {
     pub observers: usize,
 }
 
+/// What Kubernetes shows of one boot of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KubeletReport {
+    /// Its kubelet reports a shutdown. The verdict is then at least `Leaving` for [`crate::profile::ALIVE_BY_API_VALID`].
+    ShuttingDown,
+    /// It is still Ready long after its goodbye, so its shutdown was cancelled.
+    StaysUp,
+    /// It is Ready, and its kubelet renews its Lease. A silent boot before it has ended, even if no agent says so.
+    NewBoot,
+}
+
 /// An event from the judge to the remediation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum JudgeEvent {
@@ -196,6 +207,17 @@ pub enum JudgeRequest {
     Gone(Vec<(MemberId, Instant)>),
     /// The members that Kubernetes does not hear either, and whose remediation is complete. They are no observers any more.
     Lost(Vec<MemberId>),
+    /// The members whose end was planned. While nobody hears one, it has left, and counts for no storm and no outage.
+    Departing(Vec<MemberId>),
+    /// News of a host from its kubelet. It is repeated while it holds, as a request can get lost.
+    Kubelet {
+        /// The member.
+        subject: MemberId,
+        /// The boot that its Node shows.
+        boot: BootId,
+        /// The news.
+        report: KubeletReport,
+    },
     /// The members whose hosts cannot be told from others. Their silence proves nothing, so no new `Dead` or `Deaf` is
     /// possible. They are `Degraded` instead.
     SharedIdentity(Vec<MemberId>),

@@ -341,6 +341,17 @@ impl Judge {
                 self.lost = members.iter().copied().filter(|id| !is_heard(id)).collect();
                 self.assign_observers(now);
             }
+            JudgeRequest::Departing(members) => self.departing = members.iter().copied().collect(),
+            JudgeRequest::Kubelet {
+                subject: id,
+                boot,
+                report,
+            } => {
+                if let Some(subject) = self.find_subject(*id) {
+                    subject.note_kubelet(*boot, *report, now);
+                    self.evaluate(*id, now);
+                }
+            }
             JudgeRequest::SharedIdentity(members) => {
                 let old = std::mem::replace(&mut self.shared, members.iter().copied().collect());
                 let changed: Vec<MemberId> = old.symmetric_difference(&self.shared).copied().collect();

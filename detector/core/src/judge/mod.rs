@@ -64,7 +64,9 @@ use crate::verdict::Hold;
 
 use dead::Requester;
 pub(crate) use health::reported_causes;
-pub use link::{Extent, JudgeEvent, JudgeRequest, ObserverReport, PingTarget, PodSilence, PodTargets};
+pub use link::{
+    Extent, JudgeEvent, JudgeRequest, KubeletReport, ObserverReport, PingTarget, PodSilence, PodTargets,
+};
 use peer::Peer;
 use pod_pings::PodPings;
 use records::ObserverRecord;
@@ -111,6 +113,8 @@ pub struct Judge {
     rings: Rings,
     /// Members that are no observers, see [`crate::judge::JudgeRequest::Lost`].
     lost: BTreeSet<MemberId>,
+    /// Members whose end was planned, see [`crate::judge::JudgeRequest::Departing`].
+    departing: BTreeSet<MemberId>,
     /// Subjects that can change without a new message. They are evaluated at each tick.
     ticking_subjects: BTreeSet<MemberId>,
     /// Members in remediation, according to the ledger.
@@ -152,6 +156,7 @@ impl Judge {
             members: BTreeMap::new(),
             rings: Rings::default(),
             lost: BTreeSet::new(),
+            departing: BTreeSet::new(),
             ticking_subjects: BTreeSet::new(),
             in_remediation: BTreeSet::new(),
             shared: BTreeSet::new(),
@@ -297,7 +302,7 @@ impl Judge {
         self.guard.all = Census::default();
         let mut silences = Vec::new();
         for (id, MemberEntry { peer, subject }) in &self.members {
-            if subject.has_said_goodbye {
+            if subject.is_absence_planned() {
                 continue;
             }
             let all = &mut self.guard.all;
@@ -352,7 +357,7 @@ impl Judge {
     /// The median of the times at which the members were last heard. Members in remediation count too, so that the first
     /// verdicts do not make a majority of a small side.
     fn find_majority_heard_at(&self) -> Instant {
-        let members = self.members.values();
+        let members = self.members.values().filter(|entry| !entry.subject.has_left);
         let mut times: Vec<Option<Instant>> = members.map(|entry| entry.peer.heard_at).collect();
         let Some(last) = times.len().checked_sub(1) else {
             return Instant(0);
@@ -434,10 +439,11 @@ impl Judge {
             return;
         };
         subject.deaf.set_unanswered_probes(unanswered);
+        subject.has_left = self.departing.contains(&id) && !subject.is_heard(now);
         let (was_silent, had_storm_silence) = (subject.is_silent, subject.storm_silence.is_some());
         let is_suspicious = subject.update_suspicion(&weighed, &self.profile, &self.guard, now);
         if subject.is_silent != was_silent {
-            if !subject.has_said_goodbye {
+            if !subject.is_absence_planned() {
                 self.guard
                     .count_silent(subject.is_silent, self.in_remediation.contains(&id));
             }

@@ -1,7 +1,6 @@
 //! The current boot of one subject: its suspicion, its incident, and the verdict that was last sent.
 
 use crate::identity::{BootId, IncidentId, MemberId};
-use crate::judge::JudgeEvent;
 use crate::judge::dead::{ConfirmationRound, DeadState, Requester, Suspicion};
 use crate::judge::deaf::DeafState;
 use crate::judge::health::HostHealth;
@@ -14,9 +13,12 @@ use crate::judge::status::SubjectStatus;
 use crate::judge::storm_guard::{Standing, StormGuard, StormSilence};
 use crate::judge::thresholds::Threshold;
 use crate::judge::weigh::WeighedEvidence;
+use crate::judge::{JudgeEvent, KubeletReport};
 use crate::long_window::LongWindow;
 use crate::message::GoodbyeReason;
-use crate::profile::{ALIVE_REPEAT, MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile};
+use crate::profile::{
+    AGENT_STALE, ALIVE_BY_API_VALID, ALIVE_REPEAT, MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile,
+};
 use crate::time::{Instant, nanos};
 use crate::verdict::{Cause, Causes, Hold, Verdict, VerdictInputs};
 
@@ -65,6 +67,8 @@ pub(super) struct Subject {
     pub(super) storm_silence: Option<StormSilence>,
     /// Its kubelet has not renewed its Lease since this time, see [`crate::judge::JudgeRequest::Gone`].
     pub(super) gone_since: Option<Instant>,
+    /// Until when its kubelet's report of a shutdown counts.
+    shuts_down_until: Instant,
     /// Whether the remediation knows of this suspicion.
     is_suspicion_sent: bool,
     /// The incident that the suspicion belongs to.
@@ -99,6 +103,8 @@ pub(super) struct Subject {
     pub(super) is_silent: bool,
     /// The host or its agent has said goodbye.
     pub(super) has_said_goodbye: bool,
+    /// Its end was planned, and nobody hears it.
+    pub(super) has_left: bool,
 }
 
 impl Subject {
@@ -119,6 +125,7 @@ impl Subject {
             suspicion: None,
             storm_silence: None,
             gone_since: None,
+            shuts_down_until: Instant(0),
             is_suspicion_sent: false,
             incident: None,
             last_loss_at: Instant::default(),
@@ -133,6 +140,7 @@ impl Subject {
             is_suspected: false,
             is_silent: false,
             has_said_goodbye: false,
+            has_left: false,
         }
     }
 
@@ -206,6 +214,30 @@ impl Subject {
         {
             self.start_boot(boot, now);
         }
+    }
+
+    /// Takes in what Kubernetes shows of a boot. It never overrules a boot that is heard.
+    pub(super) fn note_kubelet(&mut self, boot: BootId, report: KubeletReport, now: Instant) {
+        match (report, boot == self.boot) {
+            (KubeletReport::ShuttingDown, true) => self.shuts_down_until = now + ALIVE_BY_API_VALID,
+            (KubeletReport::StaysUp, true) => self.health.cancel_shutdown(),
+            (KubeletReport::NewBoot, false) if !self.is_heard(now) => {
+                self.start_boot(boot, now);
+                // If the Node was out of date, the next heartbeat corrects that.
+                (self.agent, self.awaited_since) = (None, None);
+            }
+            _ => {}
+        }
+    }
+
+    /// Whether anybody has heard the current boot in the last seconds.
+    pub(super) fn is_heard(&self, now: Instant) -> bool {
+        self.last_sign().is_some_and(|at| now.since(at) < AGENT_STALE)
+    }
+
+    /// Whether it has said goodbye or has left, so that its silence is no part of an outage.
+    pub(super) const fn is_absence_planned(&self) -> bool {
+        self.has_said_goodbye || self.has_left
     }
 
     /// Whether a quorum of observers has heard the current boot.
@@ -295,7 +327,7 @@ impl Subject {
 
     /// Whether it is silent without a goodbye. A `Dead` that is held back also counts while its observers rest.
     pub(super) const fn is_unheard(&self) -> bool {
-        (self.is_silent || self.dead.is_held_back()) && !self.has_said_goodbye
+        (self.is_silent || self.dead.is_held_back()) && !self.is_absence_planned()
     }
 
     /// Whether neither the observers nor the API server hear the host.
@@ -526,9 +558,10 @@ impl Subject {
             known: self.is_known() && self.awaited_since.is_none(),
             degraded: self.health.is_degraded(&self.records, now),
             away: goodbye_reason.is_some() && !is_leaving,
-            partial: self.dead.is_partial(now) && !self.is_awaited(now),
+            // All observers of a member may have left with it.
+            partial: (self.dead.is_partial(now) || self.has_left) && !self.is_awaited(now),
             deaf: self.deaf.is_deaf(),
-            leaving: is_leaving,
+            leaving: is_leaving || now < self.shuts_down_until,
             dead: self.dead.is_dead(),
             excused: self.health.excuses_silence(&self.records, now),
         };
@@ -589,7 +622,7 @@ impl Subject {
             window_ms: nanos(self.profile(profile).window) / 1_000_000,
             long_window: LongWindow::of(profile, self.health.word(&self.records)),
             suspected: self.suspicion.is_some(),
-            silent: self.is_silent && !self.has_said_goodbye,
+            silent: self.is_silent && !self.is_absence_planned(),
             hold: self.reported_hold,
             incident: self.incident,
             heard_by: self.records.heard_by(),

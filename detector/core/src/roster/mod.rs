@@ -48,14 +48,14 @@ pub struct Member {
     /// Failure domain: the Node's label `topology.kubernetes.io/zone`, or empty.
     #[serde(default)]
     pub zone: String,
-    /// Public key of its agent. `None`: no agent has run there yet, so the member gets no probes and no
-    /// verdict.
+    /// Public key of its agent. `None`: no agent has run there yet, or the member has left. It then gets no
+    /// probes and no verdict, and observes nobody.
     pub key: Option<PublicKey>,
     /// Whether it belongs to the control plane.
     #[serde(default)]
     pub control_plane: bool,
     /// Whether somebody removes the Node: it has a `deletionTimestamp`, or the mark of an autoscaler or a
-    /// shutdown. It is still observed, but gets no remediation.
+    /// shutdown. With this flag and without a key, the member has left the mesh.
     #[serde(default)]
     pub leaving: bool,
 }

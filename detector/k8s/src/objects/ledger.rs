@@ -70,6 +70,9 @@ pub struct LedgerEntry {
     /// the reboot.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reboot: bool,
+    /// The host or its kubelet announced a shutdown of any kind. Unlike [`Self::reboot`], this is never presumed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shutdown: bool,
     /// The host is deaf. Deaf hosts have a separate budget.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deaf: bool,
@@ -270,6 +273,7 @@ mod tests {
             steward: MemberId(3),
             progress: Progress::Condemned,
             reboot: false,
+            shutdown: false,
             deaf: false,
             waits: false,
             awaits_turn: false,

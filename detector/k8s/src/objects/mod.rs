@@ -167,7 +167,7 @@ pub struct Node {
     pub taints: Vec<Taint>,
     /// Value of the annotation [`names::ALIVE`].
     pub alive: Option<String>,
-    /// Why this Node is left alone: opt-out, deletion, or the taint of an autoscaler. A taint that says that its host
+    /// Why this Node is left alone: opt-out, deletion, or an option. A taint that says that its host
     /// is off counts only without the forced move.
     pub spared: Option<&'static str>,
     /// Whether an option limits the remediation to other Nodes. Writes about this one are then only recorded.
@@ -185,6 +185,10 @@ pub struct Node {
     pub not_ready_ms: Option<u64>,
     /// Whether `spec.unschedulable` is set.
     pub is_cordoned: bool,
+    /// Whether its kubelet says that the host is shutting down.
+    pub reports_shutdown: bool,
+    /// Whether a volume is attached to it.
+    pub has_volumes: bool,
     /// Whether an agent has written its key to the Node. Without a key, the node gets no verdict.
     pub has_key: bool,
     /// The boot whose kubelet wrote the status last.
@@ -442,6 +446,8 @@ pub struct Deployment {
     pub revision: String,
     /// Whether all its pods have this revision.
     pub is_complete: bool,
+    /// Whether its rollout is paused.
+    pub is_paused: bool,
     /// Time for which a pod must be ready before it counts.
     pub min_ready: Duration,
 }

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::resources::{Amounts, ResourceList};
@@ -17,6 +18,9 @@ use detector_core::roster::{MAX_ADDRESSES, Member, PublicKey};
 
 /// Label with the zone of a Node.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// During a graceful node shutdown, the kubelet puts this among the errors in the message of `Ready`.
+const SHUTDOWN: &str = "node is shutting down";
 
 /// `v1/Node`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -50,6 +54,7 @@ pub struct NodeSpec {
 pub struct NodeStatus {
     addresses: Vec<Address>,
     allocatable: ResourceList,
+    volumes_attached: Vec<IgnoredAny>,
     /// All conditions.
     pub conditions: Vec<ConditionView>,
     /// What the kubelet says about its host.
@@ -99,16 +104,18 @@ impl NodeView {
             .is_some_and(|ready| ready.status == "True")
     }
 
-    fn spared(&self) -> Option<&'static str> {
+    fn spared(&self, protects_removed: bool) -> Option<&'static str> {
+        let is_removed = scope::is_tainted_for_removal(&self.spec.taints);
         scope::spared_node(
-            self.metadata.deletion_timestamp.is_some(),
+            // Karpenter deletes a Node first, and its finalizer keeps it until the drain is over.
+            self.metadata.deletion_timestamp.is_some() && !is_removed,
             self.metadata
                 .annotations
                 .get(names::REMEDIATION)
                 .map(String::as_str),
             self.metadata.labels.contains_key(scope::EXCLUDE_DISRUPTION),
-            self.spec.taints.iter().map(|taint| taint.key.as_str()),
         )
+        .or((is_removed && protects_removed).then_some(scope::REMOVED_BY_OTHERS))
     }
 
     /// The Node for the remediation, whose options are in `scope`.
@@ -123,7 +130,7 @@ impl NodeView {
             labels: self.metadata.labels.clone().into(),
             taints: self.spec.taints.clone(),
             alive: self.metadata.annotations.get(names::ALIVE).cloned(),
-            spared: self.spared().or_else(|| {
+            spared: self.spared(scope.protects_removed).or_else(|| {
                 let is_protected = scope.protected_nodes.match_any(&self.metadata.labels);
                 is_protected.then_some("protected by the option --protect-nodes")
             }),
@@ -138,6 +145,9 @@ impl NodeView {
                 .filter(|ready| ready.status != "True")
                 .and_then(ConditionView::since_ms),
             is_cordoned: self.spec.unschedulable,
+            reports_shutdown: ready
+                .is_some_and(|ready| ready.status == "False" && ready.message.contains(SHUTDOWN)),
+            has_volumes: !self.status.volumes_attached.is_empty(),
             has_key: self.key().is_some(),
             boot: self.boot(),
             fence: self
@@ -183,7 +193,7 @@ impl NodeView {
     #[must_use]
     pub fn member(&self) -> Member {
         let is_off = |taint: &Taint| scope::OFF_TAINTS.contains(&taint.key.as_str());
-        let is_removed = self.spared().is_some() || self.spec.taints.iter().any(is_off);
+        let is_removed = self.spared(true).is_some() || self.spec.taints.iter().any(is_off);
         Member {
             name: self.metadata.name.clone(),
             uid: self.metadata.uid.clone(),
@@ -360,9 +370,38 @@ mod tests {
         assert!(out.node(&Scope::default()).spared.is_some() && !out.member().leaving);
         let going =
             with(json!({"spec": {"taints": [{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]}}));
-        assert!(going.node(&Scope::default()).spared.is_some() && going.member().leaving);
+        assert!(going.member().leaving);
         let deleted = with(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
         assert!(deleted.member().leaving);
+    }
+
+    #[test]
+    fn removal_taint_spares_a_node_only_with_the_option() {
+        let protects = Scope {
+            protects_removed: true,
+            ..Scope::default()
+        };
+        // Karpenter deletes the Node before it drains it.
+        for metadata in [json!({}), json!({"deletionTimestamp": "2026-01-01T00:00:00Z"})] {
+            let taints = json!([{"key": "karpenter.sh/disrupted", "effect": "NoSchedule"}]);
+            let node: NodeView = read(&json!({"metadata": metadata, "spec": {"taints": taints}}));
+            assert_eq!(node.node(&Scope::default()).spared, None);
+            assert!(node.node(&protects).spared.is_some());
+        }
+    }
+
+    #[test]
+    fn kubelet_reports_a_shutdown_among_its_other_errors() {
+        let reports = |message: &str| {
+            let ready = json!({"type": "Ready", "status": "False", "message": message});
+            read::<NodeView>(&json!({"status": {"conditions": [ready]}}))
+                .node(&Scope::default())
+                .reports_shutdown
+        };
+        assert!(
+            reports("node is shutting down") && reports("[container runtime is down, node is shutting down]")
+        );
+        assert!(!reports("container runtime is down"));
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub struct DeploymentView {
 struct Spec {
     replicas: u32,
     min_ready_seconds: u64,
+    paused: bool,
     strategy: Strategy,
     template: Template,
 }
@@ -160,6 +161,7 @@ impl DeploymentView {
             revision: revision(&self.metadata),
             is_complete: status.observed_generation >= self.metadata.generation
                 && status.updated_replicas == status.replicas,
+            is_paused: self.spec.paused,
             min_ready: Duration::from_secs(self.spec.min_ready_seconds),
         }
     }

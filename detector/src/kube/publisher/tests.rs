@@ -444,3 +444,52 @@ fn steward_that_is_cut_off_finds_nobody_silent() {
     }
     assert_eq!(listed(&publisher.poll(now + NEVER_HEARD * 2).unwrap()), [2]);
 }
+
+#[test]
+fn all_stewards_drop_the_key_of_a_retired_member_until_its_kubelet_is_back() {
+    let id = MemberId::of_node("uid-n7");
+    let start = |own, roster: Option<ConfigMapState>| {
+        let mut publisher = publisher(own, &[steward(1), steward(2), steward(3)]);
+        publisher.handle_map(names::ROSTER, roster, T);
+        let key = Some(PublicKey([7; 32]));
+        publisher.handle_member(
+            Member {
+                key,
+                ..node_of_steward(7, [10, 0, 0, 7])
+            },
+            T,
+        );
+        publisher.handle_lost(id, true, T);
+        publisher.handle_synced(T);
+        publisher
+    };
+    let has_key = |publisher: &mut Publisher| {
+        publisher
+            .take_roster()
+            .map(|roster| roster.members[&id].key.is_some())
+    };
+    let published = |publisher: &Publisher| {
+        Some(ConfigMapState {
+            resource_version: "9".into(),
+            text: shard::fit_members(&publisher.roster(), shard::MAX_SHARD)
+                .unwrap()
+                .pop(),
+        })
+    };
+    let (mut first, mut second) = (start(1, None), start(2, None));
+    assert_eq!([&mut first, &mut second].map(has_key), [Some(true); 2]);
+    let with_key = published(&first);
+    first.retire(id, T);
+    first.handle_map(names::ROSTER, with_key.clone(), T);
+    second.handle_map(names::ROSTER, published(&first), T);
+    let mut later = start(3, published(&first));
+    assert_eq!(
+        [&mut first, &mut second, &mut later].map(has_key),
+        [Some(false); 3]
+    );
+    // An older steward has put the key back.
+    second.handle_map(names::ROSTER, with_key, T);
+    later.handle_lost(id, false, T);
+    later.retire(id, T);
+    assert_eq!([&mut second, &mut later].map(has_key), [Some(true); 2]);
+}

@@ -32,6 +32,7 @@ const EVENTS: &[[&str; 4]] = &[
     ["PodReleased", "Warning", "Node", "A pod was [released](../jobs.md) without a proof."],
     ["LeaseReleased", "Warning", "Node", "The Lease of a dead [leader](../remediation.md#leaders), or one in the `force-lease-namespaces`, was released."],
     ["NodeReturned", "Normal", "Node", "The taint `dead` was removed."],
+    ["NodeReturnedUnheard", "Warning", "Node", "The taint `dead` was removed because Kubernetes finds the node healthy. Its agent or its port is still missing, so its next death may go unnoticed."],
     ["EndpointsMissing", "Warning", "Node", "12 s after `NodeReturned`, endpoints are still not ready. Restart these pods."],
     ["NodeTainted", "Warning", "Node", "The taint `degraded` was set."],
     ["NodeUntainted", "Normal", "Node", "The taint `degraded` was removed."],

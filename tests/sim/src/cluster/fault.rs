@@ -6,6 +6,7 @@ use std::rc::Rc;
 use detector_common::packet::health;
 use detector_controller::double::ApiFault;
 use detector_core::message::GoodbyeReason;
+use detector_k8s::objects::Node;
 
 use super::{Cluster, MS, PodReach, Program, ScheduledAction};
 use crate::members;
@@ -20,6 +21,10 @@ pub enum Fault {
     Crash(u32),
     /// The host gets power again: it starts a new boot with a new agent.
     Boot(u32),
+    /// The same, but only its kubelet starts.
+    BootWithoutAgent(u32),
+    /// Somebody else changes the Node of this host.
+    ChangeNode(u32, fn(&mut Node)),
     /// An operator runs `kubectl detector fence`, if the host is off.
     Fence(u32),
     /// The agent says goodbye for this reason. It runs until another fault ends it.
@@ -117,14 +122,20 @@ impl Cluster {
                 }
                 self.update_kubelets();
             }
-            Fault::Boot(host) => {
+            Fault::ChangeNode(host, change) => {
+                self.api_mut().change_node(&members::name(host), change);
+                self.send_watch_events();
+            }
+            Fault::Boot(host) | Fault::BootWithoutAgent(host) => {
                 let boot = members::boot(&mut self.rng);
                 self.world.boot(host, boot);
                 if let Some(api) = &mut self.api {
                     api.set_boot(&members::name(host), boot);
                 }
-                self.schedule
-                    .push(now + 300 * MS, ScheduledAction::StartAgent(host));
+                if matches!(fault, Fault::Boot(_)) {
+                    self.schedule
+                        .push(now + 300 * MS, ScheduledAction::StartAgent(host));
+                }
                 self.update_kubelets();
             }
             Fault::Fence(host) => {

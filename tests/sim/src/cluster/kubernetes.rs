@@ -1,6 +1,7 @@
 //! Connects hosts and stewards with the API server: kubelets, controllers and watches.
 
 use detector_controller::api::ApiEvent;
+use detector_core::identity::MemberId;
 
 use super::processes::stopped_until;
 use super::writer::TRY;
@@ -78,6 +79,14 @@ impl Cluster {
         };
         self.has_changed = true;
         for event in api.take_changes() {
+            if let ApiEvent::Node(node) = &event
+                && !node.is_lost
+                && let id = MemberId::of_node(&node.uid)
+                && self.roster.members.get(&id).is_some_and(|member| member.leaving)
+            {
+                self.schedule
+                    .push(self.world.now() + WATCH, ScheduledAction::SetRetired(id, false));
+            }
             for steward in 0..self.stewards.len() {
                 if self.stewards[steward].remediator.is_some() {
                     self.queue_watch_event(steward, event.clone());

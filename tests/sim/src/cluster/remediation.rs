@@ -75,6 +75,9 @@ impl Cluster {
                     self.results.incident_records.push((now, steward, record));
                 }
                 Command::Alarm(text) => self.results.alarms.push(text),
+                Command::Retire(member) => self
+                    .schedule
+                    .push(self.world.now(), ScheduledAction::SetRetired(member, true)),
             }
         }
         let host = self.stewards[steward].host;

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use detector_core::agent::AgentRoster;
+use detector_core::identity::MemberId;
 use detector_core::rings::Rings;
 use detector_core::roster::Roster;
 use detector_core::steward::StewardRoster;
@@ -22,6 +23,19 @@ impl Cluster {
         for steward in 0..self.stewards.len() {
             self.give_steward_roster(steward);
         }
+    }
+
+    /// Publishes a roster without the key of this member, or with it again.
+    pub(super) fn set_retired(&mut self, id: MemberId, is_retired: bool) {
+        let key = self
+            .host_of(id)
+            .filter(|_| !is_retired)
+            .map(|host| self.keys[host as usize]);
+        if let Some(member) = Rc::make_mut(&mut self.roster).members.get_mut(&id) {
+            (member.key, member.leaving) = (key, is_retired);
+        }
+        self.rings = Rc::new(Rings::new(&self.roster));
+        self.give_all_rosters();
     }
 
     /// Gives the current roster to this steward.

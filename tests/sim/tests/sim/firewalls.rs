@@ -289,13 +289,23 @@ fn death_behind_a_firewall_is_found() {
 fn renewal_revives_no_old_boot() {
     seeds::each(2, |seed| {
         let mut cluster = cluster(seed);
+        let old = cluster.world().host(5).boot;
         cluster.at(SETTLED, Fault::Crash(5));
         cluster.at(SETTLED, Fault::Firewall(5, CALICO));
         cluster.at(SETTLED + 2 * SECOND, Fault::Boot(5));
         cluster.at(SETTLED + 2_301 * MS, Fault::Cleanup(5));
         cluster.run(SETTLED + 30 * SECOND);
         assert_eq!(cluster.api().kubelet_silence("n5", SETTLED + 30 * SECOND), 0);
-        assert_eq!(cluster.results().last_verdict(0, 5), Some(Verdict::Dead));
+        let last_about = |boot| {
+            let mut verdicts = cluster.results().verdicts.iter();
+            Some(
+                verdicts
+                    .rfind(|record| (record.steward, record.boot) == (0, boot))?
+                    .verdict,
+            )
+        };
+        assert_eq!(last_about(old), Some(Verdict::Dead));
+        assert_eq!(last_about(cluster.world().host(5).boot), Some(Verdict::Unknown));
     });
 }
 

@@ -16,6 +16,7 @@ mod handover;
 mod keys;
 mod limit;
 mod loss;
+mod maintenance;
 mod membership;
 mod mesh_port;
 mod one_way;

@@ -7,6 +7,7 @@ mod jobs;
 mod off;
 mod races;
 mod release;
+mod shutdown;
 mod storage;
 mod suspects;
 mod volumes;

@@ -1,0 +1,297 @@
+//! Planned work, and the end of all that stewards put on a healthy node. The simulation has the scenes that need a real judge.
+
+use std::time::Duration;
+
+use super::judge::BOOT;
+use super::world::{RemediationHarness, id, ms, steps, uid};
+use crate::api::ApiEvent;
+use crate::incident::Step;
+use detector_core::message::GoodbyeReason;
+use detector_core::mode::Mode;
+use detector_core::roster::PublicKey;
+use detector_core::verdict::{Cause, Verdict};
+use detector_k8s::objects::{OwnTaint, Pod};
+
+type Change = fn(&mut RemediationHarness);
+
+/// Nine nodes with agents and the pods of a Deployment. Kubernetes finds `n0` healthy.
+fn cluster(change: Change) -> RemediationHarness {
+    let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
+    harness.set_deployment();
+    harness.api.nodes.get_mut("n0").unwrap().boot = Some(BOOT);
+    harness.api.heartbeats.insert("n0".into(), 0);
+    for member in &mut harness.members {
+        member.key = Some(PublicKey([7; 32]));
+    }
+    change(&mut harness);
+    for _ in 0..3 {
+        harness.add_steward();
+    }
+    harness.run(ms(100));
+    harness
+}
+
+/// The same when `n0` is heard again after a gap of 3 s.
+fn after_gap(change: Change) -> RemediationHarness {
+    let mut harness = cluster(change);
+    harness.kill_node("n0");
+    harness.run(ms(3_000));
+    assert_eq!(harness.pods_with(is_handed_over), 2);
+    harness.verdict("n0", Verdict::Alive, None);
+    harness
+}
+
+const fn is_handed_over(pod: &Pod) -> bool {
+    pod.handover.is_some()
+}
+
+impl RemediationHarness {
+    fn pods_with(&self, has: fn(&Pod) -> bool) -> usize {
+        self.api.pods.values().filter(|pod| has(pod)).count()
+    }
+
+    /// Lets so many seconds pass, while the kubelet of `n0` renews its Lease.
+    fn live(&mut self, seconds: u64) {
+        for _ in 0..seconds / 10 {
+            self.run(ms(10_000));
+            *self.api.heartbeats.get_mut("n0").unwrap() += 10_000;
+        }
+    }
+}
+
+#[test]
+fn node_without_a_runtime_is_recorded_with_and_without_kubernetes() {
+    for has_node in [true, false] {
+        let mut harness = cluster(|_| {});
+        if !has_node {
+            harness.show(&ApiEvent::NodeGone { uid: uid("n0") });
+        }
+        harness.run(ms(100));
+        harness.degrade("n0", &[Cause::Runtime]);
+        harness.run(ms(1_000));
+        harness.verdict("n0", Verdict::Alive, None);
+        harness.run(ms(1_000));
+        for steps in harness.stewards.iter().map(steps) {
+            assert!(
+                matches!(
+                    steps[..],
+                    [
+                        Step::Verdict {
+                            verdict: Verdict::Degraded,
+                            ..
+                        },
+                        Step::Closed
+                    ]
+                ),
+                "{has_node}: {steps:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn pods_return_although_their_rollout_never_ends() {
+    let rollouts: [(Change, u64); 4] = [
+        (|harness| harness.deployment().is_complete = false, 28_000),
+        (
+            |harness| {
+                harness.deployment().is_complete = false;
+                harness.api.pods.values_mut().for_each(|pod| pod.ready = false);
+            },
+            28_000,
+        ),
+        (
+            |harness| (harness.deployment().is_complete, harness.deployment().is_paused) = (false, true),
+            4_000,
+        ),
+        (
+            |harness| {
+                (harness.deployment().is_complete, harness.deployment().min_ready) =
+                    (false, Duration::from_hours(1))
+            },
+            28_000,
+        ),
+    ];
+    for (nth, (rollout, within_ms)) in rollouts.into_iter().enumerate() {
+        let mut harness = after_gap(rollout);
+        harness.good("n0", 50);
+        harness.run(ms(within_ms));
+        assert_eq!(harness.pods_with(is_handed_over), 0, "{nth}");
+    }
+}
+
+#[test]
+fn pod_returns_without_our_deletion_cost_to_a_node_with_planned_work() {
+    let plans: [(Change, usize); 3] = [
+        (|_| {}, 2),
+        (|harness| harness.taint_for_removal("n0"), 0),
+        (
+            |harness| harness.change_node("n0", |node| node.is_cordoned = true),
+            0,
+        ),
+    ];
+    for (plan, kept) in plans {
+        let mut harness = after_gap(plan);
+        harness.good("n0", 50);
+        harness.run(ms(5_000));
+        assert_eq!(
+            [is_handed_over, Pod::is_kept].map(|has| harness.pods_with(has)),
+            [0, kept]
+        );
+    }
+}
+
+#[test]
+fn deletion_cost_ends_although_the_surplus_does_not() {
+    let mut harness = after_gap(|harness| harness.replica_set().has_surplus = true);
+    harness.good("n0", 50);
+    harness.live(590);
+    assert_eq!(harness.pods_with(Pod::is_kept), 2);
+    harness.live(30);
+    assert_eq!(harness.pods_with(Pod::is_kept), 0);
+}
+
+#[test]
+fn taint_and_handovers_end_on_a_ready_node_that_no_quorum_hears() {
+    for verdict in [Verdict::Partial, Verdict::Away] {
+        let mut harness = after_gap(|_| {});
+        harness.run(ms(2_000));
+        harness.verdict("n0", verdict, None);
+        harness.live(290);
+        assert_eq!(harness.tainted(OwnTaint::Dead), ["n0"]);
+        harness.live(50);
+        assert!(harness.tainted(OwnTaint::Dead).is_empty() && harness.entries().is_empty());
+        assert_eq!(harness.pods_with(is_handed_over), 0, "{verdict:?}");
+    }
+}
+
+#[test]
+fn taint_stays_on_a_ready_node_whose_lease_stands_still() {
+    let mut harness = after_gap(|_| {});
+    harness.verdict("n0", Verdict::Partial, None);
+    harness.run(Duration::from_mins(20));
+    assert_eq!(harness.tainted(OwnTaint::Dead), ["n0"]);
+}
+
+#[test]
+fn taint_degraded_ends_if_kubernetes_finds_the_node_healthy() {
+    for (causes, is_ready) in [
+        (&[Cause::Kubelet][..], true),
+        (&[], true),
+        (&[Cause::Kubelet], false),
+    ] {
+        let mut harness = cluster(|_| {});
+        harness.change_node("n0", |node| node.is_not_ready = !is_ready);
+        harness.degrade("n0", &[Cause::Kubelet]);
+        harness.live(20);
+        harness.degrade("n0", causes);
+        harness.live(270);
+        assert_eq!(harness.tainted(OwnTaint::Degraded), ["n0"]);
+        harness.live(30);
+        assert_eq!(harness.tainted(OwnTaint::Degraded).is_empty(), is_ready);
+        harness.live(600);
+        assert_eq!(harness.count("degraded"), 1);
+    }
+}
+
+#[test]
+fn cordoned_node_needs_no_taint_degraded() {
+    let mut harness = cluster(|_| {});
+    harness.degrade("n0", &[Cause::Kubelet]);
+    for is_cordoned in [true, false, true] {
+        harness.change_node("n0", |node| node.is_cordoned = is_cordoned);
+        harness.live(20);
+        assert_eq!(harness.tainted(OwnTaint::Degraded).is_empty(), is_cordoned);
+    }
+}
+
+#[test]
+fn shutdown_hands_pods_over_and_its_end_undoes_that() {
+    let mut harness = cluster(|_| {});
+    harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::Reboot));
+    harness.run(ms(200));
+    assert_eq!(harness.pods_with(|pod| is_handed_over(pod) && !pod.ready), 2);
+    harness.live(60);
+    harness.verdict("n0", Verdict::Alive, None);
+    harness.good("n0", 50);
+    harness.live(30);
+    assert_eq!(
+        harness.pods_with(|pod| is_handed_over(pod) || pod.marked || pod.terminating),
+        0
+    );
+    assert!(harness.tainted(OwnTaint::Dead).is_empty());
+}
+
+#[test]
+fn last_endpoints_serve_until_their_node_is_down() {
+    let mut harness = cluster(|harness| harness.api.slices.retain(|_, slice| slice.name == "web-n0"));
+    harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::PowerOff));
+    harness.live(30);
+    assert_eq!(harness.pods_with(|pod| is_handed_over(pod) && pod.ready), 2);
+    assert_eq!(harness.count("slice"), 0);
+    harness.verdict("n0", Verdict::Dead, Some(GoodbyeReason::PowerOff));
+    harness.run(ms(500));
+    assert_eq!(harness.pods_with(|pod| is_handed_over(pod) && !pod.ready), 2);
+    assert_eq!(harness.count("slice"), 1);
+}
+
+#[test]
+fn node_retires_once_it_has_left_and_nothing_waits_on_it() {
+    let scenes: [(Change, bool); 5] = [
+        (|_| {}, true),
+        (
+            |harness| harness.change_node("n0", |node| node.is_lost = false),
+            false,
+        ),
+        (
+            |harness| harness.change_node("n0", |node| node.has_volumes = true),
+            false,
+        ),
+        (|harness| _ = harness.add_pod("n0", "db", "StatefulSet"), false),
+        (|harness| harness.verdict("n0", Verdict::Alive, None), false),
+    ];
+    for (nth, (scene, retires)) in scenes.into_iter().enumerate() {
+        let mut harness = cluster(|harness| harness.taint_for_removal("n0"));
+        for node in ["n0", "n1"] {
+            harness.kill_node(node);
+            harness.lose_node(node);
+        }
+        scene(&mut harness);
+        harness.run(Duration::from_mins(2));
+        assert_eq!(
+            harness.stewards[0].retired,
+            Vec::from_iter(retires.then(|| id("n0"))),
+            "{nth}"
+        );
+    }
+}
+
+#[test]
+fn restored_pod_stays_with_the_replica_set_that_has_adopted_it() {
+    let mut harness = after_gap(|_| {});
+    let pod = uid("n0-web-a");
+    harness.api.update_pod(&pod, |pod| {
+        let handover = pod.handover.as_mut().unwrap();
+        pod.owner = Some(handover.owner.clone());
+        handover.owner.uid = "from-the-backup".into();
+    });
+    harness.show_changes();
+    harness.good("n0", 50);
+    harness.run(ms(5_000));
+    let pod = &harness.api.pods[&pod];
+    assert_eq!(
+        (&pod.handover, &*pod.owner.as_ref().unwrap().uid),
+        (&None, "ReplicaSet")
+    );
+}
+
+#[test]
+fn job_that_is_bound_to_its_dead_host_is_not_stranded() {
+    let mut harness = cluster(|harness| {
+        harness.add_job(true).placement.node_name = "n0".into();
+        harness.add_pod("n0", "db", "StatefulSet");
+    });
+    harness.kill_node("n0");
+    harness.run(ms(35_000));
+    assert_eq!(harness.stewards[0].remediator.stranded_pods(), 1);
+}
