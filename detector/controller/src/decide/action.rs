@@ -142,11 +142,13 @@ pub enum StayReason {
     VolumeOnHost,
     /// It is young, and hosts have died soon after they got replacements of its workload.
     Suspect,
+    /// It asks its network plugin for a fixed IP or MAC address.
+    FixedAddress,
 }
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
@@ -173,6 +175,7 @@ impl StayReason {
         Self::BoundToHost,
         Self::VolumeOnHost,
         Self::Suspect,
+        Self::FixedAddress,
     ];
 
     /// Whether the pod is marked all the same. Otherwise nothing is written to it.
@@ -204,7 +207,8 @@ impl StayReason {
             | Self::ToleratesUnreachable
             | Self::BoundToHost
             | Self::VolumeOnHost
-            | Self::Suspect => true,
+            | Self::Suspect
+            | Self::FixedAddress => true,
         }
     }
 
@@ -256,6 +260,7 @@ impl StayReason {
             Self::BoundToHost => "bound to this host: it can run on no other node",
             Self::VolumeOnHost => "has a volume that is bound to this host",
             Self::Suspect => "its workload may kill its hosts",
+            Self::FixedAddress => "has a fixed IP or MAC address, which no second pod may have",
         }
     }
 

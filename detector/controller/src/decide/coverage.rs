@@ -13,7 +13,9 @@ use crate::decide::survey::{Survey, read_of_job};
 use crate::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::fence::Proof;
-use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, Volume, VolumeSource, placement};
+use detector_k8s::objects::{
+    AddressRequest, ForceConsent, HostContent, Owner, Pod, Volume, VolumeSource, placement,
+};
 
 /// Why a pod is not forced, or not covered. The texts follow the name of the pod.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -37,6 +39,10 @@ pub(crate) enum Blocker {
         force = names::FORCE
     )]
     SharedDisk(String),
+    #[error("has a fixed IP or MAC address, which no detach takes away")]
+    FixedAddress,
+    #[error("has a fixed IP or MAC address, and ARP passes a shut gate")]
+    AnswersArp,
     #[error("the claim {0} or its volume could not be read")]
     Unreadable(String),
     #[error("must run only once, and writes to no volume that could be taken from it")]
@@ -213,9 +219,9 @@ const fn has_volume(pod: &Pod) -> bool {
     !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume
 }
 
-/// Whether a pod has neither a volume nor a name that only a proof could move. No gate is worth its price for such a pod.
+/// Whether a pod has no volume, name or address that only a proof could move. No gate is worth its price for such a pod.
 pub(crate) fn is_stateless(pod: &Pod) -> bool {
-    !has_volume(pod) && !is_unique(pod)
+    !has_volume(pod) && !is_unique(pod) && !matches!(pod.address_request, AddressRequest::Fixed(_))
 }
 
 const fn is_shared_disk(volume: &Volume) -> bool {
@@ -280,6 +286,9 @@ impl PodSurvey<'_> {
         if self.pod.host_network {
             return Some(Blocker::HostNetwork);
         }
+        if self.has_fixed_address() && self.pod.force_consent < ForceConsent::Gate {
+            return Some(Blocker::AnswersArp);
+        }
         self.written()
             .find(|(_, volume)| volume.is_some_and(|(_, volume)| is_shared_disk(volume)))
             .filter(|_| self.pod.force_consent < ForceConsent::Gate)
@@ -297,6 +306,11 @@ impl PodSurvey<'_> {
             is_unique(pod) && self.host_path_claim().is_some()
         };
         has_data && is_evicted && !self.is_allowed()
+    }
+
+    /// Whether a replacement would get its address. A pod without a controller gets no replacement.
+    fn has_fixed_address(&self) -> bool {
+        self.pod.owner.is_some() && self.survey.fixed_address(self.pod).is_some()
     }
 
     const fn is_allowed(&self) -> bool {
@@ -324,6 +338,8 @@ impl PodSurvey<'_> {
         let writes = pod.writes_inline_volume || self.written().next().is_some();
         let waits = if policy::has_replacement(pod) {
             return Role::Replaced;
+        } else if self.has_fixed_address() {
+            true
         } else if !policy::replaces_at_once(owner) {
             let is_own = pod.id.namespace == names::NAMESPACE;
             (is_unique(pod) && !is_own) || is_exclusive || writes || pod.shared_volume
@@ -428,6 +444,7 @@ impl PodSurvey<'_> {
 
     fn cover(&self) -> Cover {
         match (self.count_revoked(), self.pod.force_consent) {
+            _ if self.has_fixed_address() => Cover::Missing(Blocker::FixedAddress),
             (Ok(1..), _) => Cover::Revoked,
             (Err(blocker), ForceConsent::True) if self.has_other_use_for_annotation() => {
                 Cover::Missing(Blocker::NotWaived(Box::new(blocker)))

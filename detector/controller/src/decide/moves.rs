@@ -40,6 +40,8 @@ pub(crate) fn action(
         PodAction::Stay(StayReason::BoundToHost)
     } else if (volume_nodes(pod, survey).flatten()).any(|nodes| candidates.selects_only_host(nodes)) {
         PodAction::Stay(StayReason::VolumeOnHost)
+    } else if survey.fixed_address(pod).is_some() {
+        PodAction::Stay(StayReason::FixedAddress)
     } else if policy::is_held_by_host_data(pod, set) {
         PodAction::Stay(StayReason::DataOnHost)
     } else {

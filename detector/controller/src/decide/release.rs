@@ -24,6 +24,8 @@ pub(crate) enum Obstacle {
     Stays(StayReason),
     #[error("a volume for one writer needs a proof")]
     OneWriter,
+    #[error("a fixed IP or MAC address needs a proof")]
+    FixedAddress,
     #[error("the annotation of a namespace covers no pod with a writable volume")]
     WritableVolume,
 }
@@ -64,6 +66,9 @@ pub(crate) fn obstacle(
     };
     if pod.has_inline_disk || !pod.claims.iter().all(is_for_many) {
         return Some(Obstacle::OneWriter);
+    }
+    if survey.fixed_address(pod).is_some() {
+        return Some(Obstacle::FixedAddress);
     }
     let writes = pod
         .claims

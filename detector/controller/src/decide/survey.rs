@@ -12,7 +12,9 @@ use crate::decide::release;
 use detector_k8s::objects::fence::left_claim;
 use detector_k8s::objects::job::Job;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::objects::{Attachment, Deployment, Labels, Pod, Releases, ReplicaSet, Volume};
+use detector_k8s::objects::{
+    AddressRequest, Attachment, Deployment, ForceConsent, Labels, Pod, Releases, ReplicaSet, Volume,
+};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -64,7 +66,7 @@ impl Survey {
         survey
     }
 
-    /// Starts a survey of which of these pods are released. Each namespace then calls for the claims that decide.
+    /// Starts a survey of which of these pods are released. Each namespace then calls for the objects that decide.
     pub(crate) fn for_release(pods: Vec<Pod>) -> Self {
         let mut survey = Self::default();
         survey.need(pods.iter().map(|pod| Read::namespace(&pod.id.namespace)));
@@ -158,7 +160,7 @@ impl Survey {
                 .filter(|pod| {
                     release::request(pod, *releases).is_some() && Read::namespace(&pod.id.namespace) == *read
                 })
-                .flat_map(reads_of_claims)
+                .flat_map(|pod| reads_of_claims(pod).chain(read_of_template(pod)))
                 .collect(),
             (Answer::Claim { shared: false, .. }, Goal::Moves) => Vec::new(),
             (Answer::Claim { volume, .. }, _) => volume.iter().map(|name| Read::volume(name)).collect(),
@@ -267,6 +269,19 @@ impl Survey {
         match self.answer(&read_of_job(pod)?)? {
             Answer::Job(job) => Some(job),
             _ => None,
+        }
+    }
+
+    /// The annotation that gives a pod an address which no twin may have. None: there is none, or its owner accepts the twin.
+    pub(crate) fn fixed_address<'a>(&'a self, pod: &'a Pod) -> Option<&'a str> {
+        match &pod.address_request {
+            _ if pod.force_consent == ForceConsent::Always => None,
+            AddressRequest::Fixed(key) => Some(key),
+            _ => match self.answer(&read_of_template(pod)?)? {
+                Answer::ReplicaSet(set) => set.fixed_address.as_deref(),
+                Answer::Job(job) => job.fixed_address.as_deref(),
+                _ => None,
+            },
         }
     }
 
@@ -382,6 +397,16 @@ impl Survey {
 
 fn read_of_owner(pod: &Pod) -> Option<Read> {
     owner::read_of(&pod.id.namespace, pod.owner.as_ref()?)
+}
+
+/// The read of the controller whose template tells whether the address of a pod is fixed. None: the pod itself tells.
+fn read_of_template(pod: &Pod) -> Option<Read> {
+    match pod.address_request {
+        AddressRequest::Ambiguous | AddressRequest::Indirect(_) => {
+            read_of_owner(pod).or_else(|| read_of_job(pod))
+        }
+        AddressRequest::Any | AddressRequest::Fixed(_) => None,
+    }
 }
 
 /// The read of the Job of a pod that may still run.

@@ -470,9 +470,18 @@ impl NodePlan {
                         .why_not_released(pod)
                         .filter(|why| why != reason.text() && !reason.needs_no_replacement());
                     let refusal = refusal.map(|why| format!("; not released: {why}"));
+                    let key = self.moves.as_ref()?.fixed_address(pod);
+                    let key = key
+                        .filter(|_| reason == StayReason::FixedAddress)
+                        .map(|key| format!(" ({key})"));
                     (
                         action,
-                        format!("{}{}", reason.text(), refusal.unwrap_or_default()),
+                        format!(
+                            "{}{}{}",
+                            reason.text(),
+                            key.unwrap_or_default(),
+                            refusal.unwrap_or_default()
+                        ),
                     )
                 }
             }

@@ -17,7 +17,7 @@ use crate::decide::release::{self, Obstacle, Request};
 use crate::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::placement::Placement;
-use detector_k8s::objects::{ForceConsent, Pod, Releases};
+use detector_k8s::objects::{AddressRequest, ForceConsent, HostContent, Pod, Releases};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -61,6 +61,23 @@ enum Change {
     RequestRelease,
     #[error("set its annotation {}: {}", names::FORCE, describe(*.0))]
     Consent(ForceConsent),
+    #[error(
+        "set its annotation {}: always, which accepts two pods with one address",
+        names::FORCE
+    )]
+    AcceptTwinAddress,
+    #[error(
+        "set its annotation {}: gate, provided that neither ARP nor BGP announces its address",
+        names::FORCE
+    )]
+    VouchForAddress,
+    #[error("set readOnly on the file shares in its volumes, as a container's mount proves nothing")]
+    ReadOnlyShares,
+    #[error(
+        "set its annotation {}: \"true\", provided that a second writer cannot harm its inline CSI volume",
+        names::MOVE_WITH_VOLUMES
+    )]
+    MoveWithVolumes,
 }
 
 /// A value of the annotation, and what its writer vouches for.
@@ -85,6 +102,10 @@ impl Change {
             Self::Unbind => pod.placement = Placement::default(),
             Self::LeaveHostNetwork => pod.host_network = false,
             Self::Consent(consent) => pod.force_consent = *consent,
+            Self::AcceptTwinAddress => pod.force_consent = ForceConsent::Always,
+            Self::VouchForAddress => pod.force_consent = ForceConsent::Gate,
+            Self::ReadOnlyShares => pod.shared_volume = false,
+            Self::MoveWithVolumes => pod.moves_with_volumes = Some(true),
             Self::RequestRelease => pod.release = Some(true),
             Self::OptNamespaceIn | Self::EnforceNamespace | Self::ListDriver(_) | Self::ReleasePods => {}
         }
@@ -105,7 +126,8 @@ impl Change {
     const fn replaces(&self, earlier: &Self) -> bool {
         matches!(
             (self, earlier),
-            (Self::Consent(_), Self::Consent(_)) | (Self::Consent(ForceConsent::Always), Self::ListDriver(_))
+            (Self::Consent(_) | Self::AcceptTwinAddress, Self::Consent(_))
+                | (Self::Consent(ForceConsent::Always), Self::ListDriver(_))
         )
     }
 }
@@ -134,7 +156,7 @@ enum Next {
 }
 
 /// Enough for all changes, one after the other.
-const MAX_TRIALS: usize = 12;
+const MAX_TRIALS: usize = 16;
 
 impl NodePlan {
     /// The way out for each pod that needs one, by namespace and name.
@@ -190,6 +212,14 @@ impl NodePlan {
                 format!("its replacement starts if you use a ResourceClaimTemplate in the place of the claim {claim}")
             }),
         });
+        if let AddressRequest::Indirect(key) = &pod.address_request
+            && self.is_replaced(pod)
+        {
+            parts.push(format!(
+                "stewards do not read what its annotation {key} names; if that fixes its address, keep the pod with the annotation {}: \"false\"",
+                names::MOVE_WITH_VOLUMES
+            ));
+        }
         if blocks {
             parts.extend(match self.search(pod, Self::towards_no_block, cache)? {
                 (same, End::Reached) if same == changes && !parts.is_empty() => {
@@ -294,8 +324,25 @@ impl NodePlan {
                 }
                 Some(None) => return Next::Try(Change::RequestRelease),
                 Some(Some(Obstacle::Stays(reason))) => return against_reason(reason, pod),
-                Some(Some(Obstacle::OneWriter | Obstacle::WritableVolume)) | None => {}
+                Some(Some(Obstacle::OneWriter | Obstacle::FixedAddress | Obstacle::WritableVolume))
+                | None => {}
             }
+        }
+        let writes_claim = pod
+            .claims
+            .iter()
+            .any(|claim| !pod.read_only_claims.contains(claim));
+        match reason {
+            StayReason::SharedVolume if !pod.has_inline_disk && !pod.writes_shared_volume => {
+                return Next::Try(Change::ReadOnlyShares);
+            }
+            // The annotation would cover claims and data on the host too.
+            StayReason::OnlyWriter | StayReason::PerhapsOnlyWriter
+                if !writes_claim && pod.host_content != HostContent::Data =>
+            {
+                return Next::Try(Change::MoveWithVolumes);
+            }
+            _ => {}
         }
         match self.assessed(pod).map(|assessed| assessed.role) {
             Some(Role::Waits | Role::Job { .. } | Role::OnlyOff) => Next::End(End::Proof),
@@ -349,6 +396,8 @@ fn against_blocker(blocker: &Blocker, pod: &Pod) -> Next {
     match blocker {
         Blocker::Stays(reason) => against_reason(*reason, pod),
         Blocker::HostPath(_) | Blocker::StartsEmpty => Next::Try(Change::Consent(ForceConsent::True)),
+        Blocker::FixedAddress => Next::Try(Change::AcceptTwinAddress),
+        Blocker::AnswersArp => Next::Try(Change::VouchForAddress),
         Blocker::HostNetwork => Next::Try(Change::LeaveHostNetwork),
         Blocker::SharedDisk(_) => Next::Try(Change::Consent(ForceConsent::Gate)),
         Blocker::Unlisted { driver, .. } if Force::is_unsafe_driver(driver) => {

@@ -14,7 +14,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Causes, Verdict};
 use detector_k8s::call::Call;
 use detector_k8s::objects::{
-    HostContent, OwnTaint, Pod, Releases, SickCondition, TEMPLATE_HASH, Toleration, Volume,
+    AddressRequest, HostContent, OwnTaint, Pod, Releases, SickCondition, TEMPLATE_HASH, Toleration, Volume,
 };
 use detector_k8s::read::Read;
 
@@ -737,6 +737,23 @@ fn pod_of_a_stateful_set_stays_if_its_eviction_could_do_harm() {
     cluster.set_condition("n0", Some(0));
     cluster.sicken("n0", Cause::Storage, 30_000);
     assert_eq!((cluster.evacuated(), cluster.counts()), (vec!["n0"], [0; 3]));
+}
+
+#[test]
+fn fixed_address_moves_only_after_its_pod_has_ended() {
+    let fix = |harness: &mut RemediationHarness| {
+        for pod in harness.api.pods.values_mut() {
+            pod.address_request = AddressRequest::Fixed("ip".into());
+        }
+    };
+    for (mut cluster, evictions) in [
+        (Cluster::with(Mode::Enforce, fix), 0),
+        (with_stateful(&["db"], fix), 1),
+    ] {
+        cluster.set_condition("n0", Some(0));
+        cluster.run(30_000);
+        assert_eq!(cluster.counts()[..2], [0, evictions]);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{Labels, Pod, Volume};
+use detector_k8s::objects::{AddressRequest, Labels, Pod, Volume};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -303,4 +303,22 @@ fn volume_without_an_answer_delays_only_its_own_pods() {
     harness.fault = |_, _| None;
     harness.run(ms(3_000));
     assert_eq!(harness.count("hand over"), 3);
+}
+
+#[test]
+fn pod_with_a_fixed_address_is_only_marked() {
+    for surges in [Some(true), Some(false), None] {
+        let mut harness = cluster(surges, 1, |pod| {
+            pod.address_request = AddressRequest::Fixed("ip".into())
+        });
+        harness.kill_node("n0");
+        harness.run(ms(50_000));
+        harness.lose_node("n0");
+        harness.run(ms(500));
+        assert_eq!(
+            (harness.count("hand over"), harness.terminating("n0").len()),
+            (0, 0)
+        );
+        assert!(harness.api.pods["uid-n0-web-a"].marked);
+    }
 }

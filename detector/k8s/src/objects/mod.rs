@@ -431,6 +431,8 @@ pub struct ReplicaSet {
     pub forbids_surge: bool,
     /// The Nodes that its template allows.
     pub template: Box<Placement>,
+    /// The annotation by which its template asks for a fixed IP or MAC address.
+    pub fixed_address: Option<String>,
 }
 
 /// The wishes of a Deployment for its pods.
@@ -534,6 +536,20 @@ pub enum HostContent {
     Unclear,
     /// Anything else.
     Data,
+}
+
+/// The IP or MAC address that a pod asks its network plugin for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum AddressRequest {
+    /// No annotation names one.
+    #[default]
+    Any,
+    /// An annotation has an address, which the plugin may have chosen. Only the pod's template can tell.
+    Ambiguous,
+    /// This annotation names a network or a pool, whose own object may fix the address.
+    Indirect(String),
+    /// This annotation fixes the address.
+    Fixed(String),
 }
 
 /// Value of the annotation [`names::FORCE`]. Each one allows all that those before it allow.
@@ -644,13 +660,15 @@ pub struct Pod {
     pub read_only_claims: Vec<String>,
     /// Those of the read-only claims that lack `readOnly` in the pod's `volumes`, so that the node mounts them for writing.
     pub read_only_mounts: Vec<String>,
-    /// Whether the pod can write to an inline CSI volume. Some drivers mount a bucket or a network share in this way.
+    /// Whether the pod has a writable inline CSI volume that may hold data, such as a bucket or a network share.
     pub writes_inline_volume: bool,
     /// Whether the pod has another volume that is neither a claim nor local to its node. Two nodes can write to such
-    /// a volume, and nothing locks it.
+    /// a volume, and nothing locks it. A file share with `readOnly` in the pod's `volumes` does not count.
     pub shared_volume: bool,
     /// Whether such a volume may be a disk, which bears only one writer. Only those of file protocols are none.
     pub has_inline_disk: bool,
+    /// Whether a container mounts such a volume for writing. If none does, the node still mounts it so.
+    pub writes_shared_volume: bool,
     /// What the pod keeps on its host.
     pub host_content: HostContent,
     /// The path of the `hostPath` volume with that content. Empty: it writes to none.
@@ -659,6 +677,8 @@ pub struct Pod {
     pub resource_claims: Vec<String>,
     /// Whether the pod uses the host's network.
     pub host_network: bool,
+    /// The address that it asks for.
+    pub address_request: AddressRequest,
     /// Value of the annotation [`names::FORCE`].
     pub force_consent: ForceConsent,
     /// Whether the pod was deleted with a grace period of 0. A finalizer keeps it, or that delete was cut off halfway.

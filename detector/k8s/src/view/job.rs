@@ -3,6 +3,7 @@
 use serde::Deserialize;
 
 use super::Meta;
+use super::address::TemplateMeta;
 use crate::objects::job::Job;
 
 /// The API server's default of `backoffLimit`. Saved manifests may lack it.
@@ -25,6 +26,13 @@ struct Spec {
     completion_mode: String,
     pod_replacement_policy: String,
     pod_failure_policy: Option<FailurePolicy>,
+    template: Template,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Template {
+    metadata: TemplateMeta,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -67,6 +75,7 @@ impl JobView {
                 || spec.pod_failure_policy.is_some()
                 || is_gang,
             has_operator,
+            fixed_address: spec.template.metadata.fixed_address(),
             retries: match self.action_on_disruption() {
                 Some("Ignore") => None,
                 Some("FailJob" | "FailIndex") => Some(0),

@@ -20,6 +20,7 @@ macro_rules! object {
     };
 }
 
+mod address;
 mod host_path;
 mod job;
 mod lease;

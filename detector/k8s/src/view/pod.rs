@@ -7,11 +7,11 @@ use serde::Deserialize;
 
 use super::host_path::HostPath;
 use super::resources::{Amounts, Requirements, ResourceList, combine};
-use super::{ConditionView, Meta, Object};
+use super::{ConditionView, Meta, Object, address};
 use crate::change;
 use crate::http::milliseconds;
 use crate::objects::placement::{Affinity, Placement, Spread};
-use crate::objects::{ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
+use crate::objects::{AddressRequest, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
 use detector_core::names;
 
 /// Annotation with the source from which the kubelet got the pod.
@@ -111,7 +111,25 @@ struct Volume {
     host_path: Option<HostPath>,
     /// All other sources.
     #[serde(flatten)]
-    source: BTreeMap<String, serde::de::IgnoredAny>,
+    source: BTreeMap<String, OtherSource>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(untagged, rename_all_fields = "camelCase")]
+enum OtherSource {
+    WithAccess { read_only: bool },
+    Any(serde::de::IgnoredAny),
+}
+
+impl Volume {
+    /// Whether a second node could write to it beside this one. `readOnly` does not count on a block device, because even
+    /// a read-only mount replays the journal.
+    fn is_shared(&self) -> bool {
+        self.source.iter().any(|(name, source)| match source {
+            OtherSource::WithAccess { read_only: true } if FILE_PROTOCOLS.contains(&name.as_str()) => false,
+            _ => !LOCAL.contains(&name.as_str()),
+        })
+    }
 }
 
 /// The other volume sources that are local to one host, that belong to one pod alone, or that no pod can write to.
@@ -129,6 +147,18 @@ const LOCAL: [&str; 8] = [
 /// The volume sources that are made for several writers.
 const FILE_PROTOCOLS: [&str; 5] = ["nfs", "cephfs", "glusterfs", "azureFile", "quobyte"];
 
+/// The CSI drivers whose inline volumes hold only secrets, certificates, sockets or the code of an agent.
+const DRIVERS_WITHOUT_DATA: [&str; 8] = [
+    "secrets-store.csi.k8s.io",
+    "secrets-store-gke.csi.k8s.io",
+    "csi.sharedresource.openshift.io",
+    "csi.cert-manager.io",
+    "spiffe.csi.cert-manager.io",
+    "csi.spiffe.io",
+    "k8s.csi.datadoghq.com",
+    "csi.oneagent.dynatrace.com",
+];
+
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct ClaimSource {
@@ -139,6 +169,7 @@ struct ClaimSource {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct CsiSource {
+    driver: String,
     read_only: bool,
 }
 
@@ -209,6 +240,14 @@ impl PodView {
     /// Whether a container can write to this volume, as far as the containers decide.
     fn is_written(&self, volume: &Volume) -> bool {
         self.writers(volume).next().is_some()
+    }
+
+    /// Whether a container uses this volume. The kubelet mounts no other.
+    fn is_mounted(&self, volume: &Volume) -> bool {
+        let containers = self.spec.containers.iter().chain(&self.spec.init_containers);
+        let mut uses =
+            containers.flat_map(|container| container.volume_mounts.iter().chain(&container.volume_devices));
+        uses.any(|used| used.name == volume.name)
     }
 
     /// Of the `hostPath` volumes that the pod can write to, the one that most likely has data: its content and its path.
@@ -422,17 +461,22 @@ impl PodView {
             read_only_mounts,
             writes_inline_volume: self.spec.volumes.iter().any(|volume| {
                 let csi = volume.csi.as_ref();
-                csi.is_some_and(|csi| !csi.read_only) && self.is_written(volume)
+                csi.is_some_and(|csi| !csi.read_only && !DRIVERS_WITHOUT_DATA.contains(&csi.driver.as_str()))
+                    && self.is_mounted(volume)
             }),
-            shared_volume: self.spec.volumes.iter().any(|volume| {
-                let mut sources = volume.source.keys();
-                sources.any(|source| !LOCAL.contains(&source.as_str()))
-            }),
+            shared_volume: self.spec.volumes.iter().any(Volume::is_shared),
+            writes_shared_volume: (self.spec.volumes.iter())
+                .any(|volume| volume.is_shared() && self.is_written(volume)),
             has_inline_disk: self.spec.volumes.iter().any(|volume| {
                 let mut sources = volume.source.keys().map(String::as_str);
                 sources.any(|source| !LOCAL.contains(&source) && !FILE_PROTOCOLS.contains(&source))
             }),
             host_network: self.spec.host_network,
+            address_request: if self.spec.host_network {
+                AddressRequest::Any
+            } else {
+                address::request(&meta.annotations)
+            },
             host_content,
             host_path: host_path.to_owned(),
             resource_claims: (self.spec.resource_claims.iter())
@@ -706,7 +750,8 @@ mod tests {
         let bucket = json!({"driver": "gcsfuse.csi.storage.gke.io"});
         assert!(!writes(secrets, json!({"name": "v"})));
         assert!(writes(bucket.clone(), json!({"name": "v"})));
-        assert!(!writes(bucket, json!({"name": "v", "readOnly": true})));
+        assert!(writes(bucket.clone(), json!({"name": "v", "readOnly": true})));
+        assert!(!writes(bucket, json!({"name": "other"})));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::address::TemplateMeta;
 use super::{ConditionView, Meta};
 use crate::objects::placement::Placement;
 use crate::objects::{Deployment, ReplicaSet};
@@ -46,6 +47,7 @@ struct Spec {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Template {
+    metadata: TemplateMeta,
     spec: Box<Placement>,
 }
 
@@ -133,6 +135,7 @@ impl ReplicaSetView {
             moves_with_volumes: self.metadata.moves_with_volumes(),
             forbids_surge: self.forbids_surge(),
             template: self.spec.template.spec.clone(),
+            fixed_address: self.spec.template.metadata.fixed_address(),
         }
     }
 

@@ -195,6 +195,10 @@ pub fn explain_spared(text: &str) -> Advice {
             "The pod is the only one of its owner, and it can write to a volume. It may be a database that still runs.",
             "If two of them at once do no harm, set the annotation node-failure-detector.io/move-with-volumes to true.",
         ),
+        StayReason::FixedAddress => (
+            "The pod asks for a fixed IP or MAC address. While it exists, a replacement would fail to start, or use the same address.",
+            "Make sure that the machine is off. Then delete its Node, or run `kubectl detector fence` with the option force: see deploy/databases.md.",
+        ),
         StayReason::DataOnHost => (
             "The pod is the only one of its owner, and it can write to a hostPath directory. Its replacement would start without that data.",
             "If it does not need the data, set the annotation node-failure-detector.io/move-with-volumes to true.",

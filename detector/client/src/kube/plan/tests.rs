@@ -5,7 +5,9 @@
 )]
 
 mod force;
+mod held_alone;
 mod placement;
+mod shop;
 mod ways_out;
 
 use super::*;

@@ -8,7 +8,9 @@ use detector_core::mode::Mode;
 use detector_core::names;
 use detector_k8s::call::Call;
 use detector_k8s::objects::fence::Proof;
-use detector_k8s::objects::{ForceConsent, HostContent, Pod, Toleration, Volume, VolumeSource};
+use detector_k8s::objects::{
+    AddressRequest, ForceConsent, HostContent, Pod, Toleration, Volume, VolumeSource,
+};
 
 type Change = fn(&mut RemediationHarness);
 
@@ -96,6 +98,21 @@ fn one_pod_that_is_not_covered_blocks_the_proof() {
             "{reason}: {}",
             harness.missing()
         );
+    }
+}
+
+#[test]
+fn fixed_address_blocks_the_proof_storage_and_moves_on_the_proof_off() {
+    for kind in ["ReplicaSet", "StatefulSet"] {
+        let mut harness = cluster(DISKS);
+        let pod = harness.add_pod("n0", "licence", kind);
+        (pod.address_request, pod.force_consent) = (AddressRequest::Fixed("ip".into()), ForceConsent::True);
+        harness.kill_for(ms(20_000));
+        assert_eq!(harness.forcing(), ["ask"]);
+        assert!(harness.missing().contains("n0-licence: has a fixed IP"));
+        harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
+        harness.run(ms(1_000));
+        assert!(!harness.has_pod("licence"));
     }
 }
 

@@ -7,7 +7,7 @@ use crate::tests::world::{RemediationHarness, ms, uid};
 use detector_core::mode::Mode;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::job::Job;
-use detector_k8s::objects::{HostContent, Pod, Releases, Toleration};
+use detector_k8s::objects::{AddressRequest, HostContent, Pod, Releases, Toleration};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -124,11 +124,25 @@ fn only_what_the_request_covers_is_released() {
         harness.api.claims.insert(key("shop", "files"), true);
         harness.train().claims = vec!["files".into()];
     }
+    fn ambiguous(harness: &mut RemediationHarness) {
+        harness.train().address_request = AddressRequest::Ambiguous;
+    }
     fn by_namespace(harness: &mut RemediationHarness) {
         harness.set_releases(Releases::AllPods);
         harness.train().release = None;
     }
-    let cases: [(&[Change], bool); 18] = [
+    let cases: [(&[Change], bool); 21] = [
+        (
+            &[|harness| harness.train().address_request = AddressRequest::Fixed("ip".into())],
+            false,
+        ),
+        (&[ambiguous], true),
+        (
+            &[ambiguous, |harness| {
+                harness.api.jobs.get_mut("shop/Job").unwrap().fixed_address = Some("ip".into());
+            }],
+            false,
+        ),
         (
             &[|harness| harness.train().owner.as_mut().unwrap().kind = "StatefulSet".into()],
             true,
