@@ -115,7 +115,7 @@ pub fn cluster_command() -> Command {
                 .default_value("table")
                 .value_parser(["table", "json"])
                 .ignore_case(true)
-                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, way_out, node_move_share and node_leases)"),
+                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, cannot_start, way_out, node_nothing_moves, node_move_share and node_leases)"),
         )
         .arg(config_file())
         .args(flags(|option| OPTIONS.contains(&option.name)))

@@ -613,7 +613,7 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
     };
     let owner = |kind: &str, name: &str| json!([{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true}]);
     let pod = |name: &str, owner: &Value, early: &str| {
-        json!({"apiVersion": "v1", "kind": "Pod", "spec": {"nodeName": "n1"},
+        json!({"apiVersion": "v1", "kind": "Pod", "spec": {"nodeName": "n1", "containers": [{"ports": [{"hostPort": 80}]}]},
             "metadata": {"name": name, "namespace": "shop", "ownerReferences": owner,
                 "annotations": {"node-failure-detector.io/move-early": early}}})
     };
@@ -655,13 +655,17 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
         ],
         "{output:?}"
     );
+    assert_fields(&json!(rows), "/1", &[("string", "cannot_start")]);
     for row in &rows {
         assert_fields(
             row,
             "",
             &[("string", "pod action why"), ("list or null", "node_leases")],
         );
-        assert_contains(row, &json!({"node_move_share": 0.75}));
+        assert_contains(
+            row,
+            &json!({"node_move_share": 0.75, "node_nothing_moves": "too_few_nodes"}),
+        );
     }
 }
 

@@ -1,8 +1,10 @@
 //! IO: `detector plan`. It reads what decides about the pods of a node, from an API server or from files.
 
 mod group;
+mod inventory;
 mod overview;
 mod report;
+mod room;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,19 +18,20 @@ use tokio::sync::OnceCell;
 use crate::kube::saved_objects::{SavedFiles, SavedObjects};
 use detector_controller::Force;
 use detector_controller::cache::Cache;
-use detector_controller::plan::{DecidingKind, NodePlan};
+use detector_controller::plan::{DecidingKind, NodePlan, Prospects};
 use detector_k8s::call::{Call, build_request};
 use detector_k8s::http::get;
-use detector_k8s::objects::Node;
 use detector_k8s::objects::lease::{LIST_PATH, Lease};
 use detector_k8s::objects::selector::NodeSelector;
-use detector_k8s::read::Read;
+use detector_k8s::objects::{Labels, Node};
+use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{LeaseView, NodeView, Page, ResourceClaimView};
+use detector_k8s::view::{LeaseView, NodeView, Page, PodView, ResourceClaimView, SliceView};
 use detector_options::plan::{PlanConfig, Subject};
 use detector_support::operator::OperatorApi;
-use group::{GroupPlan, Inventory};
+use group::GroupPlan;
+use inventory::{Inventory, Offer};
 pub use report::PlanReport;
 
 /// Number of requests at once.
@@ -44,7 +47,8 @@ const RESOURCE_VERSIONS: [&str; 3] = ["v1", "v1beta2", "v1beta1"];
 #[derive(Default)]
 struct Reads {
     cache: Cache,
-    nodes: OnceCell<Option<Vec<Node>>>,
+    nodes: OnceCell<Option<Vec<Offer>>>,
+    inventory: Option<Inventory>,
     leases: OnceCell<Option<Vec<Lease>>>,
 }
 
@@ -71,6 +75,51 @@ impl Reads {
         }
     }
 
+    /// None: the Nodes could not be read.
+    async fn offers(&self, source: &impl Source, scope: &Scope) -> anyhow::Result<Option<&[Offer]>> {
+        let offer = |view: &NodeView| (view.node(scope), view.allocatable());
+        let read = async || {
+            anyhow::Ok(
+                source
+                    .nodes()
+                    .await?
+                    .map(|views| views.iter().map(offer).collect()),
+            )
+        };
+        Ok(self.nodes.get_or_try_init(read).await?.as_deref())
+    }
+
+    /// Empty: they could not be read.
+    async fn nodes(&self, source: &impl Source, scope: &Scope) -> anyhow::Result<Vec<Node>> {
+        let offers = self.offers(source, scope).await?.unwrap_or_default();
+        Ok(offers.iter().map(|(node, _)| node.clone()).collect())
+    }
+
+    /// Reads all Nodes and pods, unless that was done.
+    async fn inventory<S: Source>(&mut self, source: &S, scope: &Scope) -> anyhow::Result<&Inventory> {
+        if let Some(inventory) = self.inventory.take() {
+            return Ok(self.inventory.insert(inventory));
+        }
+        let nodes = self.offers(source, scope).await?.unwrap_or_default();
+        let mut inventory = Inventory::new(nodes, source.pods().await?, S::HAS_ALL_NODES);
+        let names = inventory.needed_namespaces();
+        let read_all = |cache: &Cache| {
+            let reads = names.iter().map(|name| Read::namespace(name));
+            let missing = Vec::from_iter(reads.filter(|read| cache.last(read).is_none()));
+            if missing.is_empty() { Ok(()) } else { Err(missing) }
+        };
+        self.complete(source, scope, read_all).await?;
+        for name in names {
+            let mut labels = match self.cache.last(&Read::namespace(&name)) {
+                Some(Outcome::Done(Answer::Namespace { labels, .. })) => labels.clone(),
+                _ => Labels::new(),
+            };
+            labels.insert("kubernetes.io/metadata.name".to_owned(), name.clone());
+            inventory.namespaces.insert(name, labels);
+        }
+        Ok(self.inventory.insert(inventory))
+    }
+
     /// The resources that a proof depends on, and that could not be read.
     fn refused(&self) -> BTreeSet<&'static str> {
         let resources = self.cache.refused().filter_map(|read| match read {
@@ -92,10 +141,13 @@ trait Source {
     async fn read(&self, call: &Call, scope: &Scope) -> anyhow::Result<Outcome>;
 
     /// None: they could not be read.
-    async fn nodes(&self, scope: &Scope) -> anyhow::Result<Option<Vec<Node>>>;
+    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>>;
 
-    /// What a plan for several nodes needs.
-    async fn inventory(&self) -> anyhow::Result<Inventory>;
+    /// The same for the pods of all nodes.
+    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>>;
+
+    /// The same for EndpointSlices.
+    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>>;
 
     /// The Nodes that can use the devices of a ResourceClaim. None: it could not be read.
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>>;
@@ -107,8 +159,18 @@ trait Source {
     fn hint(&self, node: &str, kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String>;
 }
 
+/// How far the plan for one node looks.
+#[derive(Clone, Copy)]
+enum Extent<'a> {
+    /// The actions, if these nodes are lost too.
+    Actions(&'a BTreeSet<String>),
+    /// Also whether stewards could act, and the replacements start. This lists all pods.
+    Prospects,
+}
+
 async fn make<S: Source>(
     node: &str,
+    extent: Extent<'_>,
     source: &S,
     scope: &Scope,
     force: Option<&Force>,
@@ -123,9 +185,27 @@ async fn make<S: Source>(
     }
     let mut lacks_nodes = false;
     if plan.needs_nodes() {
-        let nodes = reads.nodes.get_or_try_init(|| source.nodes(scope)).await?;
-        lacks_nodes = nodes.is_none();
-        plan.set_nodes(nodes.clone().unwrap_or_default());
+        let mut nodes = reads.nodes(source, scope).await?;
+        if let Extent::Actions(lost) = extent {
+            for node in &mut nodes {
+                node.is_lost |= lost.contains(&node.name);
+            }
+        }
+        lacks_nodes = nodes.is_empty();
+        plan.set_nodes(nodes);
+    }
+    let (replacements, mut standstill, mut room_hint) = (plan.replacements(), None, None);
+    if matches!(extent, Extent::Prospects) && !replacements.is_empty() {
+        let (inventory, lost) = (
+            reads.inventory(source, scope).await?,
+            BTreeSet::from([node.to_owned()]),
+        );
+        let findings = room::check(inventory, &lost, &replacements);
+        (standstill, room_hint) = (inventory.survivors(&lost).standstill(), findings.hint);
+        plan.set_prospects(Prospects {
+            nothing_moves: standstill.is_some(),
+            obstacles: findings.obstacles,
+        });
     }
     let mut kinds = plan.unreadable_kinds();
     if !lacks_nodes && S::HAS_ALL_NODES {
@@ -135,7 +215,9 @@ async fn make<S: Source>(
     let ways_out = reads
         .complete(source, scope, |cache| plan.ways_out(cache))
         .await?;
-    let report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
+    let hint = lines(hint.as_deref().into_iter().chain(room_hint));
+    let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
+    (report.standstill, report.is_certain) = (standstill, S::HAS_ALL_NODES);
     let leases = reads.leases.get_or_try_init(|| source.leases()).await?;
     Ok(report.with_leases(
         leases.as_deref(),
@@ -144,43 +226,53 @@ async fn make<S: Source>(
     ))
 }
 
+/// The texts that are not empty, each on a line. None: there is none.
+fn lines<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let texts = Vec::from_iter(texts.into_iter().filter(|text| !text.is_empty()));
+    (!texts.is_empty()).then(|| texts.join("\n"))
+}
+
 /// The texts of `plan --all-nodes`.
 async fn make_all(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(String, String)> {
     let (scope, mut reads, mut plans) = (&config.scope, Reads::default(), Vec::new());
-    let nodes = reads.nodes.get_or_try_init(|| source.nodes(scope)).await?;
-    let names: Vec<String> = nodes.iter().flatten().map(|node| node.name.clone()).collect();
+    let nodes = reads.nodes(source, scope).await?;
+    let names: Vec<String> = nodes.into_iter().map(|node| node.name).collect();
     ensure!(
         !names.is_empty(),
         "no Node could be read; --all-nodes needs the output of `kubectl get nodes -o json`, or the right to run it"
     );
     for name in names {
-        let plan = make(&name, source, scope, config.force.as_ref(), &mut reads).await?;
+        let plan = make(
+            &name,
+            Extent::Prospects,
+            source,
+            scope,
+            config.force.as_ref(),
+            &mut reads,
+        )
+        .await?;
         plans.push((name, plan));
     }
     Ok(overview::texts(&plans, config.json)?)
 }
 
 /// The texts of a plan for several nodes at once.
-async fn make_group(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(String, String)> {
-    let inventory = source.inventory().await?;
-    let lost = inventory.select(&config.subject)?;
-    let nodes = inventory.nodes_without(&lost, &config.scope);
-    let mut reads = Reads {
-        nodes: OnceCell::from(Some(nodes.clone())),
-        ..Reads::default()
-    };
-    let mut plans = Vec::new();
-    for name in lost {
-        let plan = make(&name, source, &config.scope, None, &mut reads).await?;
-        plans.push((name, plan));
+async fn make_group<S: Source>(source: &S, config: &PlanConfig) -> anyhow::Result<(String, String)> {
+    let (scope, mut reads, mut plans) = (&config.scope, Reads::default(), Vec::new());
+    let lost = group::select(&reads.nodes(source, scope).await?, &config.subject)?;
+    for name in &lost {
+        let plan = make(name, Extent::Actions(&lost), source, scope, None, &mut reads).await?;
+        plans.push((name.clone(), plan));
     }
-    let plan = GroupPlan::new(&plans, &nodes, &inventory);
+    let slices = source.slices().await?;
+    let plan = GroupPlan::new(&plans, reads.inventory(source, scope).await?, slices.as_deref());
     let output = if config.json {
         plan.json()?
     } else {
-        plan.text(&config.subject)
+        plan.text(&config.subject, S::HAS_ALL_NODES)
     };
-    Ok((output, overview::hints(&plans)))
+    let hints = lines([&overview::hints(&plans), plan.hint.unwrap_or_default()]);
+    Ok((output, hints.unwrap_or_default()))
 }
 
 /// What `plan --from` prints: the text for standard output, and that for standard error.
@@ -210,7 +302,8 @@ pub async fn texts_from_cluster(
 ) -> anyhow::Result<(String, String)> {
     match &config.subject {
         Subject::Node(node) => {
-            let plan = from_cluster(node, api, &config.scope, config.force.as_ref()).await?;
+            let (scope, force, reads) = (&config.scope, config.force.as_ref(), &mut Reads::default());
+            let plan = make(node, Extent::Prospects, &Cluster(api), scope, force, reads).await?;
             Ok(plan.texts(config.json)?)
         }
         Subject::EachNode => make_all(&Cluster(api), config).await,
@@ -246,10 +339,24 @@ pub fn from_files(
             .map(|remark| format!("\n{remark}"))
             .collect::<String>()
     );
-    at_once(make(node, &saved, scope, force, &mut Reads::default()))
+    let mut report = at_once(make(
+        node,
+        Extent::Prospects,
+        &saved,
+        scope,
+        force,
+        &mut Reads::default(),
+    ))?;
+    if saved.lacks_node(node) {
+        report.remark = Some(format!(
+            "{node} was not checked, as its Node could not be read. If it has an agent and no opt-out, and two other nodes are left, stewards would do this:"
+        ));
+    }
+    Ok(report)
 }
 
 /// Makes the plan for a node from the present objects of the cluster. `scope` and `force` have the stewards' own options.
+/// It does not look for room for the replacements, because a fence must not wait for a list of all pods.
 ///
 /// # Errors
 /// The API server does not answer, or there is no such Node.
@@ -259,7 +366,15 @@ pub async fn from_cluster(
     scope: &Scope,
     force: Option<&Force>,
 ) -> anyhow::Result<PlanReport> {
-    make(node, &Cluster(api), scope, force, &mut Reads::default()).await
+    make(
+        node,
+        Extent::Actions(&BTreeSet::new()),
+        &Cluster(api),
+        scope,
+        force,
+        &mut Reads::default(),
+    )
+    .await
 }
 
 impl Source for SavedObjects<'_> {
@@ -269,18 +384,16 @@ impl Source for SavedObjects<'_> {
         self.answer(call, scope).map_err(anyhow::Error::msg)
     }
 
-    async fn nodes(&self, scope: &Scope) -> anyhow::Result<Option<Vec<Node>>> {
-        self.nodes(scope).map(Some).map_err(anyhow::Error::msg)
+    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>> {
+        self.node_views().map(Some).map_err(anyhow::Error::msg)
     }
 
-    async fn inventory(&self) -> anyhow::Result<Inventory> {
-        let nodes = self.node_views().map_err(anyhow::Error::msg)?;
-        let (pods, slices) = (self.pod_views(), self.slice_views());
-        Ok(Inventory {
-            nodes,
-            pods: pods.map_err(anyhow::Error::msg)?,
-            slices: slices.map_err(anyhow::Error::msg)?,
-        })
+    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>> {
+        self.pod_views().map_err(anyhow::Error::msg)
+    }
+
+    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>> {
+        self.slice_views().map_err(anyhow::Error::msg)
     }
 
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {
@@ -291,7 +404,9 @@ impl Source for SavedObjects<'_> {
         self.leases().map_err(anyhow::Error::msg)
     }
 
-    fn hint(&self, node: &str, kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String> {
+    fn hint(&self, node: &str, mut kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String> {
+        kinds.extend(self.lacks_node(node).then_some(DecidingKind::Node));
+        kinds.extend(self.lacks_namespaces().then_some(DecidingKind::Namespace));
         let missing = resources(&kinds, others);
         let hint = if !self.has_pods() {
             Some(format!(
@@ -306,8 +421,7 @@ impl Source for SavedObjects<'_> {
                  `kubectl get {missing} -A -o json`, and add this file to --from."
             ))
         };
-        let lines = self.remarks().into_iter().chain(hint);
-        lines.reduce(|all, next| all + "\n" + &next)
+        lines(self.remarks().iter().chain(&hint).map(String::as_str))
     }
 }
 
@@ -320,17 +434,16 @@ impl<A: OperatorApi> Source for Cluster<'_, A> {
         ask(self.0, call, scope).await
     }
 
-    async fn nodes(&self, scope: &Scope) -> anyhow::Result<Option<Vec<Node>>> {
-        let nodes = list::<NodeView>(self.0, NODES_PATH).await?;
-        Ok(nodes.map(|nodes| nodes.iter().map(|view| view.node(scope)).collect()))
+    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>> {
+        list(self.0, NODES_PATH).await
     }
 
-    async fn inventory(&self) -> anyhow::Result<Inventory> {
-        Ok(Inventory {
-            nodes: list(self.0, NODES_PATH).await?.unwrap_or_default(),
-            pods: list(self.0, "/api/v1/pods?limit=500").await?,
-            slices: list(self.0, "/apis/discovery.k8s.io/v1/endpointslices?limit=500").await?,
-        })
+    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>> {
+        list(self.0, "/api/v1/pods?limit=500").await
+    }
+
+    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>> {
+        list(self.0, "/apis/discovery.k8s.io/v1/endpointslices?limit=500").await
     }
 
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {

@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use detector_k8s::call::{Call, build_request};
-use detector_k8s::objects::Node;
 use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::placement::HOSTNAME;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
@@ -59,8 +59,6 @@ pub struct SavedObjects<'a> {
     resource_claims: BTreeMap<String, SavedObject<'a>>,
     /// VolumeAttachments by name.
     attachments: BTreeMap<String, SavedObject<'a>>,
-    /// Whether there is a `NodeList`. `kubectl cluster-info dump` starts with one, and `kubectl get` prints none.
-    has_node_list: bool,
     has_namespaces: bool,
     /// The errors of files in directories.
     left_out: Vec<String>,
@@ -140,7 +138,6 @@ impl<'a> SavedObjects<'a> {
             .items
             .filter(|_| own.kind.is_empty() || own.kind.ends_with("List"))
         {
-            self.has_node_list |= own.kind == "NodeList";
             // The items of a `List` have their own types.
             let kind = own.kind.trim_end_matches("List").to_owned();
             let of_items = ObjectType { kind, ..own };
@@ -207,9 +204,16 @@ impl<'a> SavedObjects<'a> {
         Ok(())
     }
 
-    /// Whether the objects are from `kubectl cluster-info dump`, which saves no Namespaces.
-    const fn is_dump(&self) -> bool {
-        self.has_node_list && !self.has_namespaces
+    /// Whether there are pods, but no Namespace. Neither `kubectl get all` nor `kubectl cluster-info dump` saves any.
+    #[must_use]
+    pub fn lacks_namespaces(&self) -> bool {
+        self.has_pods() && !self.has_namespaces
+    }
+
+    /// Whether the Node with this name is in no file.
+    #[must_use]
+    pub fn lacks_node(&self, name: &str) -> bool {
+        !self.nodes.contains_key(name)
     }
 
     /// What a user should know about the files.
@@ -219,12 +223,10 @@ impl<'a> SavedObjects<'a> {
             let number = self.left_out.len();
             format!("Files that were left out, wholly or in part: {number}. The first is {first}.")
         });
-        let dump = self.is_dump().then(|| {
-            "A dump has no Namespaces, so their labels and an opt-out of a namespace could not be checked. Save them with \
-             `kubectl get namespaces -o json`, and add this file to --from."
-                .to_owned()
+        let namespaces = self.lacks_namespaces().then(|| {
+            "The files have no Namespaces, so their labels and an opt-out of a namespace could not be checked.".to_owned()
         });
-        left_out.into_iter().chain(dump).collect()
+        left_out.into_iter().chain(namespaces).collect()
     }
 
     /// Whether there is a pod on any node.
@@ -237,20 +239,6 @@ impl<'a> SavedObjects<'a> {
     #[must_use]
     pub fn has_node(&self, name: &str) -> bool {
         self.nodes.contains_key(name) || self.pods.values().any(|(node, _)| node == name)
-    }
-
-    /// All Nodes.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
-    pub fn nodes(&self, scope: &Scope) -> Result<Vec<Node>, String> {
-        let mut nodes = Vec::new();
-        for name in self.nodes.keys().cloned() {
-            if let Outcome::Done(Answer::Node(node)) = self.answer(&Call::Read(Read::Node { name }), scope)? {
-                nodes.push(*node);
-            }
-        }
-        Ok(nodes)
     }
 
     /// All Nodes, with the fields that stewards do not keep.
@@ -306,7 +294,8 @@ impl<'a> SavedObjects<'a> {
         Ok(view.map(ResourceClaimView::nodes))
     }
 
-    /// Answers a read. An object that is in no file counts as unreadable, as it may exist.
+    /// Answers a read. An object that is in no file counts as unreadable, as it may exist. A plain one stands in for a
+    /// Node, and for each Namespace if none was saved, because no pod would move without them.
     ///
     /// # Errors
     /// A field of an object has another type than in Kubernetes. The error names the file, the object and the cure.
@@ -333,7 +322,7 @@ impl<'a> SavedObjects<'a> {
                 }
                 Ok(Outcome::Done(Answer::Attachments(all)))
             }
-            Call::Read(Read::Namespace { name }) if self.is_dump() => {
+            Call::Read(Read::Namespace { name }) if self.lacks_namespaces() => {
                 let labels = json!({"kubernetes.io/metadata.name": name});
                 read_json(
                     call,
@@ -341,6 +330,11 @@ impl<'a> SavedObjects<'a> {
                     scope,
                 )
             }
+            Call::Read(Read::Node { name }) if self.lacks_node(name) => read_json(
+                call,
+                &json!({"metadata": {"name": name, "labels": {HOSTNAME: name}}}),
+                scope,
+            ),
             _ => {
                 let path = build_request(call, "").path;
                 match self.others.get(&path) {

@@ -69,7 +69,10 @@ pub(crate) fn fit(pod: &Pod, survey: &Survey, candidates: Candidates<'_>) -> Fit
 }
 
 /// The node affinity of each volume of a pod, where it could be read. A claim without a volume has none to yield.
-fn volume_nodes<'a>(pod: &'a Pod, survey: &'a Survey) -> impl Iterator<Item = Option<&'a NodeSelector>> {
+pub(crate) fn volume_nodes<'a>(
+    pod: &'a Pod,
+    survey: &'a Survey,
+) -> impl Iterator<Item = Option<&'a NodeSelector>> {
     let is_unbound = |claim: &str| survey.is_shared(pod, claim) && survey.volume_name(pod, claim).is_none();
     let bound = pod.claims.iter().filter(move |claim| !is_unbound(claim));
     bound.map(|claim| survey.volume(pod, claim).map(|(_, volume)| &volume.nodes))

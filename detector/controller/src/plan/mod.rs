@@ -4,6 +4,7 @@
 //! server or from saved lists.
 
 mod release;
+mod replacement;
 mod way_out;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,7 @@ use detector_k8s::objects::{Node, Pod, placement};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
+pub use replacement::{Cause, Prospects, Replacement};
 pub use way_out::WayOut;
 
 /// The action of the stewards on a pod. Users read these words in JSON.
@@ -76,6 +78,9 @@ pub struct PlannedPod {
     /// What the forced move would do. None: it is off, or has nothing to do with this pod.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force: Option<PlannedForce>,
+    /// Why its replacement cannot start, for people. None: it gets none, or no obstacle is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cannot_start: Option<String>,
 }
 
 /// The plan of the forced move for one pod.
@@ -202,6 +207,7 @@ pub struct NodePlan {
     has_other_nodes: bool,
     /// The Nodes that can use each ResourceClaim, by its namespace and name. None: it could not be read.
     resource_claims: BTreeMap<(String, String), Option<NodeSelector>>,
+    prospects: Prospects,
 }
 
 impl NodePlan {
@@ -391,6 +397,11 @@ impl NodePlan {
             let name = assessed.pod.id.to_string();
             if let Some(planned) = planned.iter_mut().find(|planned| planned.pod == name) {
                 planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate, wants_gate);
+                if let (Some(force), Some(obstacle)) = (&mut planned.force, &planned.cannot_start)
+                    && planned.stay_reason.is_some()
+                {
+                    force.why = format!("{}; its replacement cannot start: {obstacle}", force.why);
+                }
             }
         }
         planned.sort_by(|a, b| a.pod.cmp(&b.pod));
@@ -432,6 +443,7 @@ impl NodePlan {
 
     fn plan_pod(&self, pod: &Pod) -> Option<PlannedPod> {
         let (mut wait, mut stay_reason) = (None, None);
+        let cannot_start = self.cannot_start(pod);
         let (action, mut why) = if let Some(reason) = self.left_alone {
             let why = format!("the whole node is left alone: {reason}");
             (PlannedAction::Ignore, why)
@@ -443,7 +455,7 @@ impl NodePlan {
             (PlannedAction::Delete, self.why_released(pod))
         } else {
             match self.action(pod)? {
-                PodAction::HandOver(deployment) if self.binding_resource_claim(pod).is_some() => (
+                PodAction::HandOver(deployment) if cannot_start.is_some() => (
                     PlannedAction::Move,
                     format!("handed over to Deployment {}", deployment.name),
                 ),
@@ -486,10 +498,8 @@ impl NodePlan {
                 }
             }
         };
-        if let Some(claim) = self.binding_resource_claim(pod) {
-            why = format!(
-                "{why}, but its replacement cannot start: the old pod keeps the ResourceClaim {claim} allocated on this node"
-            );
+        if let Some(obstacle) = cannot_start.as_ref().filter(|_| stay_reason.is_none()) {
+            why = format!("{why}, but its replacement cannot start: {obstacle}");
         }
         if let Some((kind, name)) = self.unreadable_object(pod) {
             why = format!("{why} (not read: {kind:?} {name})");
@@ -503,6 +513,7 @@ impl NodePlan {
             stay_reason,
             wait,
             force: None,
+            cannot_start,
         })
     }
 
@@ -510,6 +521,7 @@ impl NodePlan {
     fn prospect(&self, pod: &Pod) -> Option<&'static str> {
         let candidates = self.candidates()?;
         Some(match moves::fit(pod, self.moves.as_ref()?, candidates) {
+            _ if self.prospects.nothing_moves => "but only if stewards could act",
             Fit::Nowhere if self.has_other_nodes => "but no other Node fits: its replacement waits for one",
             Fit::OtherDomain => "and replaced at once, in another domain of its spread if that allows it",
             Fit::OtherNode | Fit::Nowhere | Fit::Unknown => "and replaced at once",

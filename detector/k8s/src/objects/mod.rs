@@ -1,6 +1,7 @@
 //! The parts of Kubernetes objects that the remediation needs. They are few, as the Nodes and EndpointSlices of
 //! the whole cluster are held in memory.
 
+pub mod demands;
 pub mod fence;
 pub mod gate_webhooks;
 pub mod job;

@@ -10,6 +10,7 @@ use super::resources::{Amounts, Requirements, ResourceList, combine};
 use super::{ConditionView, Meta, Object, address};
 use crate::change;
 use crate::http::milliseconds;
+use crate::objects::demands::{Demands, PodTerm, Port};
 use crate::objects::placement::{Affinity, Placement, Spread};
 use crate::objects::{AddressRequest, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
 use detector_core::names;
@@ -59,13 +60,30 @@ struct PodSpec {
     termination_grace_period_seconds: Option<i64>,
     tolerations: Vec<Toleration>,
     node_selector: BTreeMap<String, String>,
-    affinity: Affinity,
+    affinity: Affinities,
+    priority: i32,
     topology_spread_constraints: Vec<Spread>,
     /// Whether the pod uses the network of its host.
     host_network: bool,
     volumes: Vec<Volume>,
     readiness_gates: Vec<ReadinessGate>,
     resource_claims: Vec<ResourceClaimUse>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Affinities {
+    #[serde(flatten)]
+    to_nodes: Affinity,
+    pod_affinity: PodAffinity,
+    pod_anti_affinity: PodAffinity,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct PodAffinity {
+    #[serde(rename = "requiredDuringSchedulingIgnoredDuringExecution")]
+    required: Vec<PodTerm>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -88,6 +106,7 @@ struct Container {
     name: String,
     /// `Always` makes an init container a sidecar.
     restart_policy: String,
+    ports: Vec<Port>,
     volume_mounts: Vec<VolumeUse>,
     /// Volumes that the container uses as block devices. It can write to them.
     volume_devices: Vec<VolumeUse>,
@@ -344,7 +363,7 @@ impl PodView {
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         let bound = Some(self.spec.node_name.as_str()).filter(|name| !name.is_empty());
-        bound.or_else(|| self.spec.affinity.named_node())
+        bound.or_else(|| self.spec.affinity.to_nodes.named_node())
     }
 
     /// Whether the condition `Ready` is `True`.
@@ -353,28 +372,28 @@ impl PodView {
         self.condition("Ready", "True").is_some()
     }
 
+    /// The containers and sidecars.
+    fn lasting_containers(&self) -> impl Iterator<Item = &Container> {
+        let sidecars = (self.spec.init_containers.iter()).filter(|init| init.restart_policy == "Always");
+        self.spec.containers.iter().chain(sidecars)
+    }
+
     /// Whether all containers, sidecars and readiness gates are ready. The kubelet computes `Ready` from these.
     fn are_parts_ready(&self) -> bool {
         let is_ready = |container: &Container| {
             self.container_statuses()
                 .any(|status| status.name == container.name && status.ready)
         };
-        let sidecars = self
-            .spec
-            .init_containers
-            .iter()
-            .filter(|init| init.restart_policy == "Always");
         let mut gates = self.spec.readiness_gates.iter();
-        self.spec.containers.iter().chain(sidecars).all(is_ready)
+        self.lasting_containers().all(is_ready)
             && gates.all(|gate| self.condition(&gate.condition_type, "True").is_some())
     }
 
     /// What the scheduler reserves for it. An init container runs beside the sidecars before it.
-    #[must_use]
-    pub fn requests(&self) -> Amounts {
+    pub(super) fn requests(&self) -> Amounts {
         let (mut running, mut starting) = (Amounts::new(), Amounts::new());
         for init in &self.spec.init_containers {
-            let mut requests = init.resources.requests.amounts();
+            let mut requests = init.resources.of_container();
             combine(&mut requests, running.clone(), |a, b| a + b);
             if init.restart_policy == "Always" {
                 running = requests;
@@ -383,13 +402,28 @@ impl PodView {
             }
         }
         for container in &self.spec.containers {
-            combine(&mut running, container.resources.requests.amounts(), |a, b| a + b);
+            combine(&mut running, container.resources.of_container(), |a, b| a + b);
         }
         combine(&mut running, starting, f64::max);
         running.extend(self.spec.resources.requests.amounts());
         combine(&mut running, self.spec.overhead.amounts(), |a, b| a + b);
         running.insert(String::from("pods"), 1.0);
         running
+    }
+
+    /// What it demands of a Node and of other pods.
+    #[must_use]
+    pub fn demands(&self) -> Demands {
+        let ports = self.lasting_containers().flat_map(|container| &container.ports);
+        Demands {
+            requests: self.requests(),
+            host_ports: ports
+                .filter_map(|port| port.on_host(self.spec.host_network))
+                .collect(),
+            affinity: self.spec.affinity.pod_affinity.required.clone(),
+            anti_affinity: self.spec.affinity.pod_anti_affinity.required.clone(),
+            priority: self.spec.priority,
+        }
     }
 
     /// The pod for the remediation.
@@ -491,7 +525,7 @@ impl PodView {
             placement: Placement {
                 node_name: self.chosen_node(),
                 node_selector: self.spec.node_selector.clone(),
-                affinity: self.spec.affinity.clone(),
+                affinity: self.spec.affinity.to_nodes.clone(),
                 topology_spread_constraints: self.spec.topology_spread_constraints.clone(),
             },
             addresses: self.addresses(),

@@ -51,6 +51,16 @@ impl ResourceList {
 #[serde(default)]
 pub(super) struct Requirements {
     pub(super) requests: ResourceList,
+    limits: ResourceList,
+}
+
+impl Requirements {
+    /// The requests of a container. A limit stands in for a missing one, as in the API server.
+    pub(super) fn of_container(&self) -> Amounts {
+        let mut amounts = self.limits.amounts();
+        amounts.extend(self.requests.amounts());
+        amounts
+    }
 }
 
 fn parse(text: &str) -> Option<f64> {

@@ -2,12 +2,12 @@
 apiVersion: v1
 kind: List
 items:
-- {apiVersion: v1, kind: Node, metadata: {name: node-1, uid: n1}, status: {conditions: [{type: Ready, status: "True"}]}}
+- {apiVersion: v1, kind: Node, metadata: {name: node-1, uid: n1, annotations: {node-failure-detector.io/public-key: abababababababababababababababababababababababababababababababab}}, status: {conditions: [{type: Ready, status: "True"}]}}
 - apiVersion: v1
   kind: Node
   metadata: {name: node-2, uid: n2, annotations: {node-failure-detector.io/public-key: abababababababababababababababababababababababababababababababab}}
   status: {conditions: [{type: Ready, status: "True"}]}
-- {apiVersion: v1, kind: Node, metadata: {name: node-3, uid: n3}, status: {conditions: [{type: Ready, status: "True"}]}}
+- {apiVersion: v1, kind: Node, metadata: {name: node-3, uid: n3, annotations: {node-failure-detector.io/public-key: abababababababababababababababababababababababababababababababab}}, status: {conditions: [{type: Ready, status: "True"}]}}
 - {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
 - {apiVersion: coordination.k8s.io/v1, kind: Lease, metadata: {name: node-2, namespace: kube-node-lease}}
 - apiVersion: apps/v1

@@ -5,26 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{bail, ensure};
 use serde::Serialize;
 
-use super::PlanReport;
+use super::inventory::{Instances, Inventory, Standstill};
+use super::report::section;
+use super::{PlanReport, room};
 use detector_controller::plan::PlannedAction;
-use detector_core::names;
 use detector_core::profile::STORM_DIVISOR;
-use detector_k8s::objects::placement::{admits, domain_keys};
+use detector_k8s::objects::placement::domain_keys;
 use detector_k8s::objects::{EndpointSlice, Node, Pod};
-use detector_k8s::scope::Scope;
-use detector_k8s::view::{Amounts, NodeView, PodView, SliceView, ZONE};
+use detector_k8s::view::{SliceView, ZONE};
 use detector_options::plan::Subject;
 use detector_support::text::{self, list, printable};
-
-/// The label of the nodes that run etcd in k3s and RKE2.
-const ETCD_ROLE: &str = "node-role.kubernetes.io/etcd";
-
-/// All objects of some kinds. None: they could not be read.
-pub(super) struct Inventory {
-    pub(super) nodes: Vec<NodeView>,
-    pub(super) pods: Option<Vec<PodView>>,
-    pub(super) slices: Option<Vec<SliceView>>,
-}
 
 /// What stewards would do about so many silent nodes. Users read these words in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -34,15 +24,8 @@ enum Reaction {
     AtOnce,
     /// Only what can be undone, once the kubelets are silent too.
     AfterLeases,
-    /// Nothing, as more than half are silent, no steward is left, or etcd has no majority.
+    /// Nothing, because of a [`Standstill`].
     None,
-}
-
-/// How many instances of a component there are, and how many would be left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-struct Instances {
-    all: usize,
-    left: usize,
 }
 
 /// The plan for a group of nodes. `--output json` prints it as it is.
@@ -52,6 +35,7 @@ pub(super) struct GroupPlan {
     /// Number of all nodes with an agent, or of all nodes if none has one.
     members: usize,
     reaction: Reaction,
+    nothing_moves: Option<Standstill>,
     /// Numbers of pods that would get a replacement without a proof, and of the others that need one.
     moved_pods: usize,
     staying_pods: usize,
@@ -62,89 +46,64 @@ pub(super) struct GroupPlan {
     services_without_endpoints: Option<Vec<String>>,
     /// Moved pods for which no other node has room. None: the pods could not be read.
     pods_without_room: Option<Vec<String>>,
+    /// The reason for each of them.
+    cannot_start: BTreeMap<String, String>,
     /// Moved pods that a hard spread ties to the lost nodes.
     pinned_pods: Vec<String>,
+    #[serde(skip)]
+    pub(super) hint: Option<&'static str>,
 }
 
-impl Inventory {
-    /// The names of the nodes that the user means.
-    pub(super) fn select(&self, subject: &Subject) -> anyhow::Result<BTreeSet<String>> {
-        ensure!(
-            !self.nodes.is_empty(),
-            "no Node could be read; a plan for several nodes needs the output of `kubectl get nodes -o json`, or the right to run it"
-        );
-        let all = self.nodes.iter().map(|node| &node.metadata);
-        match subject {
-            Subject::Zone(zone) => {
-                let in_zone = all.clone().filter(|node| node.labels.get(ZONE) == Some(zone));
-                let names: BTreeSet<String> = in_zone.map(|node| node.name.clone()).collect();
-                if names.is_empty() {
-                    let zones = BTreeSet::from_iter(all.filter_map(|node| node.labels.get(ZONE)));
-                    let zones = if zones.is_empty() {
-                        format!("none, as no Node has the label {ZONE}")
-                    } else {
-                        list(&Vec::from_iter(zones))
-                    };
-                    bail!("--zone: no Node is in zone {zone:?}; allowed: {zones}");
-                }
-                Ok(names)
+/// The names of the nodes that the user means.
+pub(super) fn select(nodes: &[Node], subject: &Subject) -> anyhow::Result<BTreeSet<String>> {
+    ensure!(
+        !nodes.is_empty(),
+        "no Node could be read; a plan for several nodes needs the output of `kubectl get nodes -o json`, or the right to run it"
+    );
+    let all = nodes.iter();
+    match subject {
+        Subject::Zone(zone) => {
+            let in_zone = all.clone().filter(|node| node.labels.get(ZONE) == Some(zone));
+            let names: BTreeSet<String> = in_zone.map(|node| node.name.clone()).collect();
+            if names.is_empty() {
+                let zones = BTreeSet::from_iter(all.filter_map(|node| node.labels.get(ZONE)));
+                let zones = if zones.is_empty() {
+                    format!("none, as no Node has the label {ZONE}")
+                } else {
+                    list(&Vec::from_iter(zones))
+                };
+                bail!("--zone: no Node is in zone {zone:?}; allowed: {zones}");
             }
-            Subject::Nodes(names) => {
-                let known: BTreeSet<&String> = all.map(|node| &node.name).collect();
-                match names.iter().find(|name| !known.contains(name)) {
-                    Some(name) => bail!("there is no Node {name:?}; `kubectl get nodes` lists the names"),
-                    None => Ok(names.iter().cloned().collect()),
-                }
+            Ok(names)
+        }
+        Subject::Nodes(names) => {
+            let known: BTreeSet<&String> = all.map(|node| &node.name).collect();
+            match names.iter().find(|name| !known.contains(name)) {
+                Some(name) => bail!("there is no Node {name:?}; `kubectl get nodes` lists the names"),
+                None => Ok(names.iter().cloned().collect()),
             }
-            Subject::Node(_) | Subject::EachNode => Ok(BTreeSet::new()),
         }
-    }
-
-    /// The Nodes after the loss of these.
-    pub(super) fn nodes_without(&self, lost: &BTreeSet<String>, scope: &Scope) -> Vec<Node> {
-        let mut nodes: Vec<Node> = self.nodes.iter().map(|view| view.node(scope)).collect();
-        for node in &mut nodes {
-            node.is_lost |= lost.contains(&node.name);
-        }
-        nodes
+        Subject::Node(_) | Subject::EachNode => Ok(BTreeSet::new()),
     }
 }
 
 impl GroupPlan {
-    /// `plans` has the plan for each lost node, and `nodes` all Nodes after the loss.
-    pub(super) fn new(plans: &[(String, PlanReport)], nodes: &[Node], inventory: &Inventory) -> Self {
-        let is_left = |name: &str| nodes.iter().any(|node| node.name == name && !node.is_lost);
-        let pods: Vec<(Pod, Amounts)> = inventory
-            .pods
-            .iter()
-            .flatten()
-            .map(|view| (view.pod(), view.requests()))
-            .collect();
-        let hosts_of = |namespace: &str, label: &str, value: &str| {
-            let found = pods.iter().map(|(pod, _)| pod).filter(|pod| {
-                pod.id.namespace == namespace
-                    && pod.labels.get(label).is_some_and(|found| found == value)
-                    && pod.ready
-                    && !pod.terminating
-            });
-            Instances::on(found.map(|pod| is_left(&pod.node)))
-        };
-        let stewards = hosts_of(names::NAMESPACE, "app.kubernetes.io/component", "steward");
-        let with_role = nodes.iter().filter(|node| node.labels.get(ETCD_ROLE).is_some());
-        let etcd = hosts_of("kube-system", "component", "etcd")
-            .or_else(|| Instances::on(with_role.map(|node| !node.is_lost)));
-
-        let has_agents = nodes.iter().any(|node| node.has_key);
-        let members = || nodes.iter().filter(|node| node.has_key || !has_agents);
-        let (all, silent) = (members().count(), members().filter(|node| node.is_lost).count());
-        let can_write = stewards.is_none_or(|stewards| stewards.left > 0)
-            && etcd.is_none_or(|etcd| etcd.left * 2 > etcd.all);
-        let reaction = if silent * 2 > all || !can_write {
-            Reaction::None
-        } else if silent * STORM_DIVISOR > all {
-            Reaction::AfterLeases
-        } else {
-            Reaction::AtOnce
+    /// `plans` has the plan for each lost node. `slices` is None if they could not be read.
+    pub(super) fn new(
+        plans: &[(String, PlanReport)],
+        inventory: &Inventory,
+        slices: Option<&[SliceView]>,
+    ) -> Self {
+        let lost: BTreeSet<String> = plans.iter().map(|(node, _)| node.clone()).collect();
+        let is_left = |name: &str| inventory.is_left(name, &lost);
+        let survivors = inventory.survivors(&lost);
+        let (all, left) = survivors
+            .members
+            .map_or((0, 0), |members| (members.all, members.left));
+        let reaction = match survivors.standstill() {
+            Some(_) => Reaction::None,
+            None if (all - left) * STORM_DIVISOR > all => Reaction::AfterLeases,
+            None => Reaction::AtOnce,
         };
 
         let rows = plans.iter().flat_map(|(_, plan)| &plan.pods);
@@ -160,26 +119,30 @@ impl GroupPlan {
             )
         });
         let names: BTreeSet<&str> = moved.iter().map(|row| row.pod.as_str()).collect();
-        let replaced = pods
-            .iter()
-            .filter(|(pod, _)| names.contains(pod.id.to_string().as_str()));
-        let (pinned, free): (Vec<_>, Vec<_>) = replaced.partition(|(pod, _)| is_pinned(pod, nodes));
-        let slices = inventory.slices.as_ref();
+        let replacements = plans.iter().flat_map(|(_, plan)| &plan.replacements);
+        let replacements =
+            replacements.filter(|replacement| names.contains(replacement.of.to_string().as_str()));
+        let findings = room::check(inventory, &lost, replacements);
+        let pinned = (inventory.tenants_of(&lost).into_values())
+            .filter(|tenant| is_pinned(&tenant.pod, inventory, is_left))
+            .map(|tenant| tenant.pod.id.to_string());
         Self {
             nodes: plans.iter().map(|(node, _)| node.clone()).collect(),
             members: all,
             reaction,
+            nothing_moves: survivors.standstill(),
             moved_pods: moved.len(),
             staying_pods: staying.len(),
-            stewards,
-            etcd,
+            stewards: survivors.stewards,
+            etcd: survivors.etcd,
             services_without_endpoints: slices
                 .map(|slices| services_without_endpoints(slices.iter().map(SliceView::slice), is_left)),
             pods_without_room: inventory
-                .pods
-                .as_ref()
-                .map(|_| without_room(free, &pods, nodes, inventory)),
-            pinned_pods: pinned.iter().map(|(pod, _)| pod.id.to_string()).collect(),
+                .has_pods
+                .then(|| findings.obstacles.keys().cloned().collect()),
+            cannot_start: findings.obstacles,
+            pinned_pods: pinned.filter(|name| names.contains(name.as_str())).collect(),
+            hint: findings.hint,
         }
     }
 
@@ -188,22 +151,20 @@ impl GroupPlan {
         Ok(text::json(&serde_json::to_string(self)?))
     }
 
-    /// The plan for people.
-    pub(super) fn text(&self, subject: &Subject) -> String {
+    /// The plan for people. `is_certain`: the whole cluster was read.
+    pub(super) fn text(&self, subject: &Subject, is_certain: bool) -> String {
         let share = format!("{} of {} nodes", self.nodes.len(), self.members);
         let loss = match subject {
             Subject::Zone(zone) => format!("zone {} is lost, with {share}", printable(zone)),
             _ => format!("{share} are lost"),
         };
-        let reaction = match self.reaction {
-            Reaction::AtOnce => {
+        let reaction = match self.nothing_moves {
+            Some(standstill) => &standstill.text(is_certain),
+            None if self.reaction == Reaction::AtOnce => {
                 "They lose their traffic at once, and their pods move as those of one node do."
             }
-            Reaction::AfterLeases => {
+            None => {
                 "More than a third are silent then. Stewards wait about 11 s for the Leases of the kubelets, and then only hand pods over."
-            }
-            Reaction::None => {
-                "Stewards do nothing then, because more than half of the nodes are silent, no steward is left, or etcd has no majority."
             }
         };
         let stewards = match self.stewards {
@@ -249,7 +210,11 @@ impl GroupPlan {
                 check(
                     self.pods_without_room.as_ref(),
                     "pods",
-                    "the requests of the replacements fit on the other nodes",
+                    if self.moved_pods == 0 {
+                        "no replacement needs any"
+                    } else {
+                        "the replacements fit on the other nodes"
+                    },
                     "no other node has room for",
                 ),
             ),
@@ -269,17 +234,15 @@ impl GroupPlan {
             .iter()
             .map(|(name, found)| format!("{name:<10}{found}\n"))
             .collect();
-        format!("If {loss}: {}\n{reaction}\n\n{rows}", list(&self.nodes))
-    }
-}
-
-impl Instances {
-    /// Counts instances by whether each is left. None: there is none.
-    fn on(are_left: impl Iterator<Item = bool>) -> Option<Self> {
-        let (all, left) = are_left.fold((0, 0), |(all, left), is_left| {
-            (all + 1, left + usize::from(is_left))
-        });
-        (all > 0).then_some(Self { all, left })
+        let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for (pod, why) in &self.cannot_start {
+            by_reason.entry(why).or_default().push(pod);
+        }
+        let reasons = by_reason
+            .iter()
+            .map(|(why, pods)| format!("{}: {why}", list(pods)));
+        let reasons = section("\nReplacements that cannot start:", reasons);
+        format!("If {loss}: {}\n{reaction}\n\n{rows}{reasons}", list(&self.nodes))
     }
 }
 
@@ -304,61 +267,11 @@ fn services_without_endpoints(
 }
 
 /// Whether no node is left in a domain of the pod's hard spread. The scheduler still counts that domain.
-fn is_pinned(pod: &Pod, nodes: &[Node]) -> bool {
-    let host = nodes.iter().find(|node| node.name == pod.node);
+fn is_pinned(pod: &Pod, inventory: &Inventory, is_left: impl Fn(&str) -> bool) -> bool {
+    let host = inventory.nodes.get(&pod.node);
     domain_keys(pod).any(|key| {
-        let domain = host.and_then(|host| host.labels.get(key));
-        !nodes
-            .iter()
-            .any(|node| !node.is_lost && node.labels.get(key) == domain)
+        let domain = host.and_then(|(host, _)| host.labels.get(key));
+        let mut nodes = inventory.nodes.values();
+        !nodes.any(|(node, _)| node.labels.get(key) == domain && is_left(&node.name))
     })
-}
-
-/// Places the replacements on the first node with room, the largest first. Returns those for which there is none.
-fn without_room(
-    mut replaced: Vec<&(Pod, Amounts)>,
-    pods: &[(Pod, Amounts)],
-    nodes: &[Node],
-    inventory: &Inventory,
-) -> Vec<String> {
-    let offers = nodes
-        .iter()
-        .zip(&inventory.nodes)
-        .filter(|(node, _)| !node.is_lost && !node.is_not_ready);
-    let mut free: BTreeMap<&str, (&Node, Amounts)> = offers
-        .map(|(node, view)| (node.name.as_str(), (node, view.allocatable())))
-        .collect();
-    let take = |free: &mut Amounts, requests: &Amounts| {
-        for (name, amount) in requests {
-            *free.entry(name.clone()).or_default() -= amount;
-        }
-    };
-    for (pod, requests) in pods.iter().filter(|(pod, _)| !pod.finished) {
-        if let Some((_, free)) = free.get_mut(pod.node.as_str()) {
-            take(free, requests);
-        }
-    }
-    let size = |requests: &Amounts, name| requests.get(name).copied().unwrap_or_default();
-    replaced.sort_by(|(_, a), (_, b)| {
-        size(b, "memory")
-            .total_cmp(&size(a, "memory"))
-            .then(size(b, "cpu").total_cmp(&size(a, "cpu")))
-    });
-    replaced.retain(|(pod, requests)| {
-        let selectors = pod.placement.selectors();
-        let fits = |node: &Node, free: &Amounts| {
-            // Sums of thousandths are not exact.
-            let has_room = |(name, amount): (&String, &f64)| {
-                *amount == 0.0 || free.get(name).is_some_and(|free| free + 1e-6 >= *amount)
-            };
-            requests.iter().all(has_room)
-                && admits(node, pod)
-                && selectors.iter().all(|selector| selector.selects(node))
-        };
-        let found = free.values_mut().find(|(node, free)| fits(node, free));
-        found.map(|(_, free)| take(free, requests)).is_none()
-    });
-    let mut names: Vec<String> = replaced.iter().map(|(pod, _)| pod.id.to_string()).collect();
-    names.sort_unstable();
-    names
 }

@@ -22,7 +22,10 @@ pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json
 
 /// The hints of all plans, each once.
 pub(super) fn hints(plans: &[(String, PlanReport)]) -> String {
-    let hints = plans.iter().filter_map(|(_, plan)| plan.hint.as_deref());
+    let hints = plans
+        .iter()
+        .filter_map(|(_, plan)| plan.hint.as_deref())
+        .flat_map(str::lines);
     Vec::from_iter(BTreeSet::from_iter(hints)).join("\n")
 }
 
@@ -40,12 +43,21 @@ fn row(node: &str, plan: &PlanReport) -> [String; 6] {
         .remark
         .as_deref()
         .and_then(|remark| remark.strip_prefix(node)?.split(". ").next());
+    let mut remarks = Vec::from_iter(remark.map(|remark| remark.trim().to_owned()));
+    let mut counts = [moved, forced.len(), staying.len()];
+    if let Some(standstill) = plan.standstill {
+        counts = [0, 0, counts.iter().sum()];
+        remarks.push(format!("nothing would move, because {}", standstill.reason()));
+    } else if let pods @ 1.. = plan.count_pending() {
+        remarks.push(format!("replacements that cannot start: {pods}"));
+    }
+    let [moved, forced, staying] = counts.map(|count| count.to_string());
     [
         node.to_owned(),
         plan.pods.len().to_string(),
-        moved.to_string(),
-        forced.len().to_string(),
-        staying.len().to_string(),
-        remark.unwrap_or_default().trim().to_owned(),
+        moved,
+        forced,
+        staying,
+        remarks.join("; "),
     ]
 }

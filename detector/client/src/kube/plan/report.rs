@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use anyhow::Context;
 use serde::Serialize;
 
-use detector_controller::plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, WayOut};
+use super::inventory::Standstill;
+use detector_controller::plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, Replacement, WayOut};
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::lease::Lease;
 use detector_support::text::{self, printable, table};
@@ -25,6 +26,11 @@ pub struct PlanReport {
     pub leases: Option<Vec<String>>,
     /// Whether the forced move is part of the plan.
     has_force: bool,
+    pub(super) replacements: Vec<Replacement>,
+    /// Why stewards could not act. The rows then show what they would do otherwise.
+    pub(super) standstill: Option<Standstill>,
+    /// Whether the whole cluster was read.
+    pub(super) is_certain: bool,
 }
 
 /// One line of JSON. Each line is about a pod, so each repeats what holds for the node.
@@ -36,6 +42,8 @@ struct Line<'a> {
     pod: &'a PlannedPod,
     #[serde(skip_serializing_if = "Option::is_none")]
     way_out: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node_nothing_moves: Option<Standstill>,
     /// The share of the node's pods with the action `move` or `delete`, from 0 to 1.
     node_move_share: f64,
     node_leases: Option<&'a [String]>,
@@ -66,6 +74,9 @@ impl PlanReport {
             hint,
             leases: None,
             has_force,
+            replacements: plan.replacements(),
+            standstill: None,
+            is_certain: false,
         })
     }
 
@@ -154,8 +165,41 @@ impl PlanReport {
         self.pods.iter().filter(|row| row.action == action).count()
     }
 
+    /// The number of replacements that cannot start.
+    pub(super) fn count_pending(&self) -> usize {
+        self.pods.iter().filter(|row| row.cannot_start.is_some()).count()
+    }
+
+    /// What holds for the whole node.
+    fn remarks(&self) -> Vec<String> {
+        let standstill = self.standstill.map(|standstill| {
+            standstill.text(self.is_certain) + " The rows show what stewards would do otherwise."
+        });
+        standstill.into_iter().chain(self.remark.clone()).collect()
+    }
+
+    fn summary(&self) -> String {
+        if self.standstill.is_some() {
+            return String::from("\nNo pod would move.\n");
+        }
+        let (moved, deleted) = (self.count(PlannedAction::Move), self.count(PlannedAction::Delete));
+        let pending = match self.count_pending() {
+            0 => String::new(),
+            pods => format!(" Replacements that cannot start: {pods}."),
+        };
+        format!(
+            "\n{} of {} pods would move ({:.0} %): {moved} handed over, {deleted} deleted.{pending}\n",
+            moved + deleted,
+            self.pods.len(),
+            self.move_share() * 100.0
+        )
+    }
+
     /// The share of the pods for which stewards would cause a replacement.
     fn move_share(&self) -> f64 {
+        if self.standstill.is_some() && self.is_certain {
+            return 0.0;
+        }
         (self.count(PlannedAction::Move) + self.count(PlannedAction::Delete)) as f64
             / self.pods.len().max(1) as f64
     }
@@ -166,11 +210,11 @@ impl PlanReport {
     /// # Errors
     /// A row cannot be encoded.
     pub fn texts(&self, is_json: bool) -> serde_json::Result<(String, String)> {
-        let mut errors: Vec<&str> = self.hint.iter().map(String::as_str).collect();
+        let mut errors = Vec::from_iter(self.hint.clone());
         if !is_json {
             return Ok((self.table(), errors.concat()));
         }
-        errors.splice(0..0, self.remark.as_deref());
+        errors.splice(0..0, self.remarks());
         let lines = self.json_lines(None).collect::<Result<Vec<_>, _>>()?;
         Ok((lines.join("\n"), errors.join("\n")))
     }
@@ -183,6 +227,7 @@ impl PlanReport {
                 node,
                 pod,
                 way_out: self.ways_out.get(&pod.pod).map(|way| way.text.as_str()),
+                node_nothing_moves: self.standstill,
                 node_move_share,
                 node_leases,
             };
@@ -194,7 +239,7 @@ impl PlanReport {
     #[must_use]
     pub fn table(&self) -> String {
         let mut text = String::new();
-        if let Some(remark) = &self.remark {
+        for remark in &self.remarks() {
             text += &format!("{}\n\n", printable(remark));
         }
         if self.pods.is_empty() {
@@ -205,13 +250,7 @@ impl PlanReport {
                 .iter()
                 .map(|row| [&row.pod, row.action.word(), &row.why]);
             text += &pod_table(["POD", "ACTION", "WHY"], rows);
-            let (moved, deleted) = (self.count(PlannedAction::Move), self.count(PlannedAction::Delete));
-            text += &format!(
-                "\n{} of {} pods would move ({:.0} %): {moved} handed over, {deleted} deleted.\n",
-                moved + deleted,
-                self.pods.len(),
-                self.move_share() * 100.0
-            );
+            text += &self.summary();
             text += &self.force_table();
         }
         let ways = self
@@ -235,7 +274,7 @@ fn pod_table<'a>(header: [&'a str; 3], rows: impl Iterator<Item = [&'a str; 3]>)
 }
 
 /// A heading, and below it one indented line for each item. Empty: there is no item.
-fn section(heading: &str, items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub(super) fn section(heading: &str, items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let lines = items
         .into_iter()
         .map(|item| format!("  {}\n", printable(item.as_ref())));

@@ -7,6 +7,7 @@
 mod force;
 mod held_alone;
 mod placement;
+mod room;
 mod shop;
 mod ways_out;
 
@@ -83,6 +84,7 @@ fn objects() -> Vec<Value> {
         pod("db-0", "worker-1", &owner("StatefulSet", "db"), &claim("disk")),
         // Other programs have objects of the same kind.
         json!({"apiVersion": "longhorn.io/v1beta2", "kind": "Node", "metadata": {"name": "worker-1"}, "spec": []}),
+        pod("other", "worker-3", &none, &none),
     ]
 }
 

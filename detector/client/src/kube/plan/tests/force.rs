@@ -23,7 +23,9 @@ pub(super) fn with_disk(pods: &[Value]) -> Vec<Value> {
 
 pub(super) fn plan_with(objects: &[Value], drivers: Option<&[&str]>) -> PlanReport {
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), list(objects).to_string()).unwrap();
+    // A verdict needs two other nodes.
+    let others = ["worker-2", "worker-3"].map(|node| pod(node, node, &json!([]), &json!([])));
+    std::fs::write(file.path(), list(&[objects, &others].concat()).to_string()).unwrap();
     let force = drivers.map(|drivers| Force {
         drivers: drivers.iter().map(|name| (*name).to_owned()).collect(),
         ..Force::default()

@@ -1,0 +1,206 @@
+//! All Nodes and pods of a cluster, and whether stewards could act after the loss of some nodes. This file does no IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use detector_core::names;
+use detector_k8s::objects::demands::Demands;
+use detector_k8s::objects::{Labels, Node, Pod, PodRef};
+use detector_k8s::view::{Amounts, PodView};
+
+/// The label of the nodes that run etcd in k3s and RKE2.
+const ETCD_ROLE: &str = "node-role.kubernetes.io/etcd";
+
+/// One observer alone gives no verdict.
+const MIN_OBSERVERS: usize = 2;
+
+/// A Node, and what it offers to pods. A saved one may not say that.
+pub(super) type Offer = (Node, Amounts);
+
+/// A pod that has a node, and has not ended.
+pub(super) struct Tenant {
+    pub(super) pod: Pod,
+    pub(super) demands: Demands,
+}
+
+/// The cluster before the loss.
+#[derive(Default)]
+pub(super) struct Inventory {
+    pub(super) nodes: BTreeMap<String, Offer>,
+    /// The pods by the name of their node, whose Node may be missing.
+    pub(super) tenants: BTreeMap<String, Vec<Tenant>>,
+    /// The labels of the namespaces, if a term selects by them.
+    pub(super) namespaces: BTreeMap<String, Labels>,
+    /// Whether the pods could be read.
+    pub(super) has_pods: bool,
+    /// The nodes that only saved pods name.
+    unsaved: BTreeSet<String>,
+    /// Whether a user may have saved the pods of one node only.
+    lacks_other_pods: bool,
+    /// The node of each steward, and of each member of etcd.
+    stewards: Vec<String>,
+    etcd: Vec<String>,
+}
+
+/// Why stewards would move nothing. Users read these words in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Standstill {
+    TooFewNodes,
+    MostNodesSilent,
+    NoSteward,
+    NoEtcdMajority,
+}
+
+/// How many instances of a component there are, and how many would be left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Instances {
+    pub(super) all: usize,
+    pub(super) left: usize,
+}
+
+/// What is left after a loss. None: no instance was found.
+pub(super) struct Survivors {
+    /// The nodes with an agent, or all nodes if none has one.
+    pub(super) members: Option<Instances>,
+    pub(super) stewards: Option<Instances>,
+    pub(super) etcd: Option<Instances>,
+}
+
+impl Inventory {
+    /// `is_whole`: the lists are those of an API server, and no selection of a user.
+    pub(super) fn new(nodes: &[Offer], pods: Option<Vec<PodView>>, is_whole: bool) -> Self {
+        let mut all = Self {
+            nodes: nodes
+                .iter()
+                .map(|offer| (offer.0.name.clone(), offer.clone()))
+                .collect(),
+            has_pods: pods.is_some(),
+            ..Self::default()
+        };
+        for view in pods.into_iter().flatten() {
+            let (pod, demands) = (view.pod(), view.demands());
+            if !pod.finished && !pod.node.is_empty() {
+                all.tenants
+                    .entry(pod.node.clone())
+                    .or_default()
+                    .push(Tenant { pod, demands });
+            }
+        }
+        if !is_whole {
+            let unsaved = all.tenants.keys().filter(|name| !all.nodes.contains_key(*name));
+            all.unsaved = unsaved.cloned().collect();
+            all.lacks_other_pods = all.tenants.len() < 2;
+        }
+        if !all.lacks_other_pods {
+            all.stewards = all.hosts_of(names::NAMESPACE, "app.kubernetes.io/component", "steward");
+            all.etcd = all.hosts_of("kube-system", "component", "etcd");
+        }
+        if all.etcd.is_empty() {
+            let with_role = nodes
+                .iter()
+                .filter(|(node, _)| node.labels.get(ETCD_ROLE).is_some());
+            all.etcd = with_role.map(|(node, _)| node.name.clone()).collect();
+        }
+        all
+    }
+
+    fn hosts_of(&self, namespace: &str, label: &str, value: &str) -> Vec<String> {
+        let found = self.all_tenants().map(|tenant| &tenant.pod).filter(|pod| {
+            pod.id.namespace == namespace
+                && pod.labels.get(label).is_some_and(|found| found == value)
+                && pod.ready
+                && !pod.terminating
+        });
+        found.map(|pod| pod.node.clone()).collect()
+    }
+
+    pub(super) fn all_tenants(&self) -> impl Iterator<Item = &Tenant> {
+        self.tenants.values().flatten()
+    }
+
+    /// The pods on these nodes.
+    pub(super) fn tenants_of(&self, nodes: &BTreeSet<String>) -> BTreeMap<&PodRef, &Tenant> {
+        let tenants = nodes.iter().filter_map(|node| self.tenants.get(node)).flatten();
+        tenants.map(|tenant| (&tenant.pod.id, tenant)).collect()
+    }
+
+    /// The namespaces whose labels may decide where a pod can run.
+    pub(super) fn needed_namespaces(&self) -> BTreeSet<String> {
+        let demands = self.all_tenants().map(|tenant| &tenant.demands);
+        let mut terms = demands.flat_map(|demands| demands.affinity.iter().chain(&demands.anti_affinity));
+        let is_needed = terms.any(|term| term.needs_namespaces());
+        let tenants = self.all_tenants().filter(|_| is_needed);
+        tenants.map(|tenant| tenant.pod.id.namespace.clone()).collect()
+    }
+
+    /// Whether Nodes or pods seem to be missing.
+    pub(super) fn is_partial(&self) -> bool {
+        self.nodes.is_empty() || self.lacks_other_pods || !self.unsaved.is_empty()
+    }
+
+    /// Whether this node still runs after the loss.
+    pub(super) fn is_left(&self, name: &str, lost: &BTreeSet<String>) -> bool {
+        let node = self.nodes.get(name);
+        !lost.contains(name) && node.map_or_else(|| self.unsaved.contains(name), |(node, _)| !node.is_lost)
+    }
+
+    pub(super) fn survivors(&self, lost: &BTreeSet<String>) -> Survivors {
+        let count = |hosts: Vec<&String>| {
+            let (all, left) = (
+                hosts.len(),
+                hosts.iter().filter(|host| self.is_left(host, lost)).count(),
+            );
+            (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left })
+        };
+        let nodes = self.nodes.values().map(|(node, _)| node);
+        let has_agents = nodes.clone().any(|node| node.has_key);
+        let members = nodes.filter(|node| node.has_key || !has_agents);
+        Survivors {
+            members: count(members.map(|node| &node.name).chain(&self.unsaved).collect()),
+            stewards: count(self.stewards.iter().collect()),
+            etcd: count(self.etcd.iter().collect()),
+        }
+    }
+}
+
+impl Survivors {
+    /// None: nothing is known that would stop the stewards.
+    pub(super) fn standstill(&self) -> Option<Standstill> {
+        let members = self.members?;
+        if members.left < MIN_OBSERVERS {
+            Some(Standstill::TooFewNodes)
+        } else if members.left * 2 < members.all {
+            Some(Standstill::MostNodesSilent)
+        } else if self.stewards.is_some_and(|stewards| stewards.left == 0) {
+            Some(Standstill::NoSteward)
+        } else {
+            (self.etcd.is_some_and(|etcd| etcd.left * 2 <= etcd.all)).then_some(Standstill::NoEtcdMajority)
+        }
+    }
+}
+
+impl Standstill {
+    /// The end of a sentence with "because".
+    pub(super) const fn reason(self) -> &'static str {
+        match self {
+            Self::TooFewNodes => {
+                "the cluster is too small for a verdict, which needs two other nodes with an agent"
+            }
+            Self::MostNodesSilent => "more than half of the nodes would be silent",
+            Self::NoSteward => "no steward would be left",
+            Self::NoEtcdMajority => "etcd would have no majority",
+        }
+    }
+
+    /// Whole sentences. `is_certain`: the whole cluster was read.
+    pub(super) fn text(self, is_certain: bool) -> String {
+        let assumption = if is_certain {
+            ""
+        } else {
+            " This assumes that the files have all Nodes and pods."
+        };
+        format!("Nothing would move, because {}.{assumption}", self.reason())
+    }
+}

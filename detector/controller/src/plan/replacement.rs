@@ -1,0 +1,93 @@
+//! The replacements that a plan would cause. Whether they can start depends on the whole cluster, which only the client reads.
+
+use std::collections::BTreeMap;
+
+use super::NodePlan;
+use crate::decide::moves;
+use crate::decide::survey::Survey;
+use detector_k8s::objects::selector::NodeSelector;
+use detector_k8s::objects::{Pod, PodRef};
+
+/// A new pod with the specification of an old one.
+#[derive(Clone, Debug)]
+pub struct Replacement {
+    /// The old pod.
+    pub of: PodRef,
+    /// What causes it.
+    pub cause: Cause,
+    /// The Nodes that each of its volumes and ResourceClaims allows.
+    pub selectors: Vec<NodeSelector>,
+}
+
+/// What causes a replacement, in the order of time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// A handover or a plain delete. No kubelet ends the old pod, so the scheduler still counts it.
+    Move,
+    /// A release, which ends the old pod.
+    Release,
+    /// A forced move, which ends it too.
+    Proof,
+}
+
+/// What the rest of the cluster means for the replacements.
+#[derive(Clone, Debug, Default)]
+pub struct Prospects {
+    /// Whether stewards could not act at all.
+    pub nothing_moves: bool,
+    /// Why a replacement finds no Node, by namespace and name of the old pod.
+    pub obstacles: BTreeMap<String, String>,
+}
+
+impl NodePlan {
+    /// The replacements, with those that wait for a proof.
+    #[must_use]
+    pub fn replacements(&self) -> Vec<Replacement> {
+        let coverage = self.coverage();
+        let is_forced =
+            |pod: &Pod| (coverage.0.iter()).any(|one| one.pod.id == pod.id && one.moves_by_force());
+        let replacements = self.listed().iter().filter_map(|pod| {
+            if self.is_released(pod) {
+                Some(self.replacement(pod, Cause::Release, self.moves.as_ref()?))
+            } else if self.is_replaced(pod) {
+                Some(self.replacement(pod, Cause::Move, self.moves.as_ref()?))
+            } else {
+                is_forced(pod).then(|| self.replacement(pod, Cause::Proof, &self.proof))
+            }
+        });
+        replacements.collect()
+    }
+
+    fn replacement(&self, pod: &Pod, cause: Cause, survey: &Survey) -> Replacement {
+        let allocated = pod.resource_claims.iter().filter(|_| cause == Cause::Move);
+        let devices = allocated.map(|name| {
+            self.resource_claims
+                .get(&(pod.id.namespace.clone(), name.clone()))?
+                .as_ref()
+        });
+        Replacement {
+            of: pod.id.clone(),
+            cause,
+            selectors: moves::volume_nodes(pod, survey)
+                .chain(devices)
+                .flatten()
+                .cloned()
+                .collect(),
+        }
+    }
+
+    /// Sets what becomes of the [replacements](Self::replacements). It changes no action.
+    pub fn set_prospects(&mut self, prospects: Prospects) {
+        self.prospects = prospects;
+    }
+
+    /// Why the replacement of this pod cannot start.
+    pub(super) fn cannot_start(&self, pod: &Pod) -> Option<String> {
+        match self.binding_resource_claim(pod) {
+            Some(claim) => Some(format!(
+                "the old pod keeps the ResourceClaim {claim} allocated on this node"
+            )),
+            None => self.prospects.obstacles.get(&pod.id.to_string()).cloned(),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! What a pod demands of a Node and of the pods around it. Only `plan` checks this, because stewards do not watch all pods.
+
+use serde::Deserialize;
+
+use crate::objects::selector::Selector;
+use crate::objects::{Labels, Pod};
+use crate::view::Amounts;
+
+/// The demands of one pod.
+#[derive(Clone, Debug)]
+pub struct Demands {
+    /// What the scheduler reserves for it.
+    pub requests: Amounts,
+    /// The ports of the host that it takes.
+    pub host_ports: Vec<Port>,
+    /// It must be near a pod that all these terms select.
+    pub affinity: Vec<PodTerm>,
+    /// It must not be near a pod that one of these terms selects.
+    pub anti_affinity: Vec<PodTerm>,
+    /// It may preempt pods with a lower priority.
+    pub priority: i32,
+}
+
+/// A port of a container, in the API's format.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Port {
+    /// The number on the host. 0: it has none.
+    pub host_port: i32,
+    container_port: i32,
+    protocol: Option<String>,
+    #[serde(rename = "hostIP")]
+    host_ip: String,
+}
+
+impl Port {
+    /// This port, if it is one of the host. In the host's network, each one is.
+    pub(crate) fn on_host(&self, has_host_network: bool) -> Option<Self> {
+        let host_port = match self.host_port {
+            0 if has_host_network => self.container_port,
+            port => port,
+        };
+        (host_port > 0).then(|| Self {
+            host_port,
+            ..self.clone()
+        })
+    }
+
+    /// Whether the scheduler keeps the two off one host.
+    #[must_use]
+    pub fn collides_with(&self, other: &Self) -> bool {
+        let is_any = |port: &Self| matches!(port.host_ip.as_str(), "" | "0.0.0.0");
+        self.host_port == other.host_port
+            && self.protocol.as_deref().unwrap_or("TCP") == other.protocol.as_deref().unwrap_or("TCP")
+            && (self.host_ip == other.host_ip || is_any(self) || is_any(other))
+    }
+}
+
+/// A term of the affinity or anti-affinity between pods, in the API's format.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PodTerm {
+    /// Two pods are near each other if their Nodes have the same value in this label.
+    pub topology_key: String,
+    label_selector: Option<Selector>,
+    match_label_keys: Vec<String>,
+    mismatch_label_keys: Vec<String>,
+    namespaces: Vec<String>,
+    namespace_selector: Option<Selector>,
+}
+
+impl PodTerm {
+    /// Whether the labels of namespaces decide which pods it selects.
+    #[must_use]
+    pub fn needs_namespaces(&self) -> bool {
+        (self.namespace_selector.as_ref()).is_some_and(|selector| *selector != Selector::default())
+    }
+
+    /// Whether this term of `holder` selects `other`, whose namespace has these labels.
+    #[must_use]
+    pub fn selects(&self, holder: &Pod, other: &Pod, of_namespace: &Labels) -> bool {
+        let is_in_scope = self.namespaces.contains(&other.id.namespace)
+            || match &self.namespace_selector {
+                Some(selector) => selector.selects(of_namespace),
+                None => self.namespaces.is_empty() && holder.id.namespace == other.id.namespace,
+            };
+        // A key that the holder lacks is ignored.
+        let is_same = |key: &String| Some(other.labels.get(key) == Some(holder.labels.get(key)?));
+        is_in_scope
+            && (self.label_selector.as_ref()).is_some_and(|selector| selector.selects(&other.labels))
+            && self
+                .match_label_keys
+                .iter()
+                .all(|key| is_same(key) != Some(false))
+            && self
+                .mismatch_label_keys
+                .iter()
+                .all(|key| is_same(key) != Some(true))
+    }
+}
