@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use detector::cli::{Action, DiagnoseConfig, PlanConfig, action, command, environment};
-use detector::host::saved_log::{Diagnosis, SavedMounts};
+use detector::host::mounts::{MAX_TABLE, Mounts};
+use detector::host::saved_log::{self, Diagnosis};
 use detector::kube::agent::AgentApi;
 use detector::kube::client::Servers;
 use detector::{datapath, disk, doctor, gate, refusals, status};
@@ -144,8 +145,6 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
 
 /// Runs `detector diagnose`.
 fn diagnose(config: DiagnoseConfig) -> anyhow::Result<()> {
-    /// Limit of a table of mounts, in bytes. A host with 100,000 mounts fits.
-    const MAX_MOUNTS: u64 = 64 << 20;
     let name = if config.log == Path::new(saved_file::STANDARD_INPUT) {
         anyhow::ensure!(
             !io::stdin().is_terminal(),
@@ -153,11 +152,14 @@ fn diagnose(config: DiagnoseConfig) -> anyhow::Result<()> {
         );
         "standard input".to_owned()
     } else {
-        config.log.display().to_string()
+        let name = config.log.display().to_string();
+        let size = config.log.metadata().map_or(0, |file| file.len());
+        saved_log::check_size(size).with_context(|| name.clone())?;
+        name
     };
     let mounts = config.mounts.map(|path| {
-        let table = saved_file::read(&path, MAX_MOUNTS).map_err(|error| error.to_string());
-        let mounts = table.and_then(|table| SavedMounts::parse(&table));
+        let table = saved_file::read(&path, MAX_TABLE).map_err(|error| error.to_string());
+        let mounts = table.and_then(|table| Mounts::parse(&table));
         mounts.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))
     });
     let mut diagnosis = Diagnosis::new(config.user_rules, config.rules, mounts.transpose()?);

@@ -44,7 +44,7 @@ pub(super) fn command() -> Command {
             Arg::new("mounts")
                 .long("mounts")
                 .value_parser(clap::value_parser!(PathBuf))
-                .help("Copy of /proc/1/mountinfo, or else of /proc/mounts. It tells volumes of pods from file systems of the host."),
+                .help("Copy of /proc/1/mountinfo, or else of /proc/mounts. It tells the disks that the node needs from all others."),
         )
         .arg(config_file())
         .args(flags(|option| OPTIONS.contains(&option.name)))

@@ -4,6 +4,7 @@
     reason = "this file does IO: a thread checks at fixed times"
 )]
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
@@ -11,8 +12,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::ipamd::IpamdLog;
+use super::mounts::live::{linked_directories, mounts};
 use super::problems::HostProblem;
-use super::processes::{HOST_ROOT, mounts};
+use super::processes::HOST_ROOT;
 use super::pstore::{Crash, last_crash};
 use super::xfs;
 use crate::clock;
@@ -30,6 +32,8 @@ pub struct DiskFindings {
     pub problems: Vec<HostProblem>,
     /// The crash of an earlier boot.
     pub crash: Option<Crash>,
+    /// Where the symbolic links among the directories of the node lead.
+    pub linked: BTreeSet<String>,
 }
 
 /// Time since the host has booted.
@@ -58,7 +62,14 @@ fn run(root: &Path, findings: &watch::Sender<DiskFindings>) {
     let (mut fragmented, mut xfs_due) = (Vec::new(), Instant(0));
     while !findings.is_closed() {
         if clock::now() >= xfs_due {
-            fragmented = xfs::check(root, &mounts());
+            // A link to a failed file system cannot be followed any more, so none is forgotten.
+            let linked = linked_directories(root);
+            findings.send_if_modified(|findings| {
+                let has_changed = !linked.is_subset(&findings.linked);
+                findings.linked.extend(linked.clone());
+                has_changed
+            });
+            fragmented = xfs::check(root, mounts(&linked).unwrap_or_default().all());
             xfs_due = clock::now() + XFS_INTERVAL;
         }
         let mut problems = fragmented.clone();

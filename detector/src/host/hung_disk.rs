@@ -1,24 +1,12 @@
-//! Finds a disk of the kubelet or the container runtime that has stopped answering. It only reads counters of the kernel, and
+//! Finds a disk that the node needs, and that has stopped answering. It only reads counters of the kernel, and
 //! never the disk itself.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
 
+use super::mounts::Mounts;
 use super::problems::HostProblem;
 use super::rules::Problem;
-use super::storage::Mount;
-
-/// Where kubelets and container runtimes keep their programs and data, also in k3s, RKE2 and k0s.
-const DIRECTORIES: [&str; 7] = [
-    "/",
-    "/var/lib/kubelet",
-    "/var/lib/containerd",
-    "/var/lib/containers/storage",
-    "/var/lib/docker",
-    "/var/lib/rancher",
-    "/var/lib/k0s",
-];
 
 /// The requests of a block device.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +29,7 @@ impl Requests {
     }
 }
 
-/// A disk that the kubelet or the runtime needs.
+/// A disk that the node needs.
 #[derive(Debug)]
 struct Disk {
     point: String,
@@ -55,16 +43,14 @@ pub struct HungDisks(BTreeMap<String, Disk>);
 
 impl HungDisks {
     /// Selects the disks among the host's mounts.
-    pub fn handle_mounts(&mut self, mounts: &[Mount]) {
+    pub fn handle_mounts(&mut self, mounts: &Mounts) {
         let old = std::mem::take(&mut self.0);
-        for directory in DIRECTORIES.map(Path::new) {
-            let around = mounts.iter().filter(|mount| directory.starts_with(&mount.point));
-            if let Some(mount) = around.max_by_key(|mount| mount.point.len()) {
-                self.0.entry(mount.device.clone()).or_insert_with(|| Disk {
-                    point: mount.point.clone(),
-                    requests: old.get(&mount.device).and_then(|disk| disk.requests),
-                });
-            }
+        for mount in mounts.needed() {
+            let disk = Disk {
+                point: mount.point.clone(),
+                requests: old.get(&mount.device).and_then(|disk| disk.requests),
+            };
+            self.0.insert(mount.device.clone(), disk);
         }
     }
 
@@ -104,13 +90,11 @@ mod tests {
     use super::*;
 
     fn disks(mounts: &[(&str, &str)]) -> HungDisks {
-        let mounts = mounts.iter().map(|(device, point)| Mount {
-            device: (*device).to_owned(),
-            point: (*point).to_owned(),
-            ..Mount::default()
-        });
+        let lines = mounts
+            .iter()
+            .map(|(device, point)| format!("/dev/{device} {point} xfs rw 0 0\n"));
         let mut disks = HungDisks::default();
-        disks.handle_mounts(&Vec::from_iter(mounts));
+        disks.handle_mounts(&Mounts::parse(&String::from_iter(lines)).expect("these are mounts"));
         disks
     }
 

@@ -34,11 +34,13 @@ enum Sign {
 pub enum FileSystemState {
     /// It became read-only after errors, or was shut down.
     Failed,
+    /// Its journal, transaction or pool has given up, so it takes no more writes. No other message may follow.
+    Aborted,
     /// It was mounted again.
     Mounted,
 }
 
-use FileSystemState::{Failed, Mounted};
+use FileSystemState::{Aborted, Failed, Mounted};
 use Sign::{Event, FileSystem, Harmless, Sequel};
 
 /// Each pattern must match at the start of a message. Its group, if it has one, is the object of the problem. The first
@@ -98,8 +100,12 @@ const RULES: &[(Sign, &str)] = &[
     (Sequel(InterfaceHung), r"mlx5_core (\S+): (?:\S+ \d+\): )?(?:Fatal error \d+ detected|device's health compromised|PCI slot is unavailable)"),
     (Sequel(InterfaceHung), r"mlx4_core (\S+): device is going to be reset"),
 
-    // A program causes these errors, and the GPU goes on working. An Event about one would hide a real fault that follows.
+    // A program causes these errors, and the GPU goes on working.
     (Harmless, r"NVRM: Xid \([^)]*\): (?:13|31|43|45|68)\b"),
+    // The driver itself calls these not fatal, or needs no recovery any more. A switch adds two lines of details to each error.
+    (Harmless, r"NVRM: Xid \([^)]*\): (?:\d+, |(?:14[4-9]|150), pid=[^,]*, name=[^,]*, ) *(?:\w+ +)?(?i:non-?fatal)\b"),
+    (Harmless, r"NVRM: Xid \([^)]*\): 154, .* to 0x0 \(None\)$"),
+    (Harmless, r"nvidia-nvswitch\d+: SXid \([^)]*\): \d+, (?:Non-?fatal|Severity \d|Data \{)"),
     (Event(GpuError), r"(?:NVRM: |nvidia-nvswitch\d+: S)Xid \((?:PCI:)?([0-9a-fA-F:.]+)\)"),
     (Event(GpuError), r"NVRM: GPU (?:at )?(?:PCI:)?(\S+?):? (?:.*fallen off the bus|RmInitAdapter failed)"),
     // This message has three lines, and only it ends the first one after the address.
@@ -116,13 +122,21 @@ const RULES: &[(Sign, &str)] = &[
     (Event(FilesystemError), r"Lustre: \S+ Connection to (\S+) \(at \S+\) was lost"),
     (Event(FilesystemError), r"WARNING: Pool '([^']+)' has encountered an uncorrectable I/O failure"),
     (Event(FilesystemError), r"WARNING: MMP writes to pool '([^']+)' have not succeeded"),
+    (FileSystem(Aborted), r"WARNING: (?:P|MMP writes to p)ool '([^']+)' .*(?:has been suspended|suspending pool)"),
+    (FileSystem(Mounted), r"WARNING: Pool '([^']+)' was suspended and is being resumed"),
 
     (FileSystem(Failed), r"EXT[234]-fs \((\S+)\): (?:error: r|R)emounting filesystem read-only"),
-    (FileSystem(Mounted), r"EXT[234]-fs \((\S+)\): (?:re-mounted|mounted filesystem)"),
+    // When its disk disappears, a recent kernel shuts ext4 down and does not remount it.
+    (FileSystem(Failed), r"EXT4-fs \((\S+)\): shut down requested"),
+    (FileSystem(Aborted), r"(?:Aborting journal on device|JBD2: .* when updating journal superblock for) (\S+)-\d+\.?$"),
+    (FileSystem(Aborted), r"EXT[34]-fs error \(device (\S+)\)(?:: ext._journal_\w+:.* Detected aborted journal| in \S+ Journal has aborted)"),
+    // Newer kernels write a UUID after "re-mounted". There, a remount can succeed and leave the file system dead.
+    (FileSystem(Mounted), r"EXT[234]-fs \((\S+)\): (?:re-mounted\.|mounted filesystem)"),
     (Event(FilesystemError), r"EXT[234]-fs error \(device ([^\s)]+)"),
     // The number after the device is the inode of the journal.
     (Sequel(FilesystemError), r"Aborting journal on device (\S+)-\d+\.$"),
     (FileSystem(Failed), r"XFS \((\S+)\): .*(?:Shutting down filesystem|has been shut down)"),
+    (FileSystem(Failed), r"XFS \((\S+)\): (?:xfs_do_force_shutdown\(|User initiated shutdown|Please un?mount the filesystem|xfs_log_force: error -?5 )"),
     (FileSystem(Mounted), r"XFS \((\S+)\): Mounting V"),
     (Event(FilesystemError), r"XFS \((\S+)\): .*(?:[Cc]orruption (?:detected|warning)|(?i:metadata I/O error))"),
     (Event(FilesystemError), r"XFS \((\S+)\): (?:Metadata CRC error|Internal error|log I/O error)"),
@@ -130,14 +144,20 @@ const RULES: &[(Sign, &str)] = &[
     (Sequel(FilesystemError), r"XFS \((\S+)\): Unmount and run xfs_repair"),
     // btrfs adds its state: "sdb: state EA", or "sdb state EA" in newer kernels.
     (FileSystem(Failed), r"BTRFS info \(device ([^\s):]+).*forced readonly"),
-    (FileSystem(Mounted), r"BTRFS info \(device ([^\s):]+).*\): first mount of filesystem"),
+    (FileSystem(Failed), r"BTRFS \w+ \(device ([^\s):]+)[^)]*\): emergency shutdown"),
+    (FileSystem(Aborted), r"BTRFS:? (?:error|critical) \(device ([^\s):]+)(?::? state E|[^)]*\)(?: in \S+ errno=|: Transaction aborted))"),
+    (FileSystem(Mounted), r"BTRFS info \(device ([^\s):]+).*\): (?:first mount of filesystem|has skinny extents|using .* checksum algorithm)"),
     (Event(FilesystemError), r"BTRFS(?::? error| critical) \(device ([^\s):]+)"),
+    (FileSystem(Failed), r"F2FS-fs \((\S+)\): (?:Remounting filesystem read-only|Stopped filesystem due to )"),
+    (FileSystem(Mounted), r"F2FS-fs \((\S+)\): Mounted with checkpoint"),
 
     // A healthy disk may refuse these requests. The kernel then writes the zeroes itself, or the old data stays in unused
     // blocks.
-    (Harmless, r".* error, dev .*:\((?:WRITE_ZEROES|DISCARD|SECURE_ERASE)\)"),
-    // An empty floppy or CD drive reports an error at each access.
-    (Harmless, r".* error(?:,| on) dev(?:ice)? (?:fd|sr)\d"),
+    (Harmless, r".* error, dev .*:\((?:WRITE_ZEROES|WRITE_SAME|DISCARD|SECURE_ERASE)\)"),
+    // An empty floppy or CD drive reports an error at each access, and so does the protected partition of an eMMC.
+    (Harmless, r".* error(?:,| on) dev(?:ice)? (?:(?:fd|sr)\d|mmcblk\d+rpmb)"),
+    // While a loop device is attached or detached, as for a snap, a flush without data or the first read-ahead can fail.
+    (Harmless, r".* error, dev loop\d+, sector 0 op (?:0x[12]:\S+ flags \S+ phys_seg 0|0x0:\(READ\) flags 0x80700)\b"),
     (Event(DiskError), r"(?:\w+: )?[A-Za-z/ ]+ error, dev (\S+), sector "),
     (Event(DiskError), r"Buffer I/O error on dev(?:ice)? (\S+), logical block "),
     (Event(DiskError), r"nvme (nvme\d+): (?:I/O .*QID \d+ timeout, (?:abort|reset|disable)|controller is down)"),
@@ -183,6 +203,42 @@ const RULES: &[(Sign, &str)] = &[
     (Event(DiskError), r"drbd \S+ (drbd\d+): (?:Local IO failed|.*quorum\( yes -> no \))"),
 ];
 
+/// The ways in which a message names a disk, also one that has no rule. The first pattern that matches counts.
+#[rustfmt::skip]
+const DISKS: &[&str] = &[
+    r"(?:\w+-fs|XFS|BTRFS|bcachefs|erofs):?(?: \w+)? \((?:device )?([^\s):]+)",
+    r"[\w:/ ]+ error(?:,| on) dev(?:ice)? ([^\s,]+),",
+    r"lost page write due to I/O error on (\S+)",
+    r"(?:Aborting journal on device |JBD2: .* (?:for|on) |(?:INFO: )?task jbd2/)(\S+)-\d+\b",
+    r"(?:INFO: )?task (?:xfsaild/([^\s:]+)|(md\d+)_)",
+    r"s[dr] \S+ \[(\w+)\]",
+    r"(?:sd|scsi|nvme|block|rbd:|drbd \S+) (\d+:\d+:\d+:\d+|[a-z]\w+):",
+    r"((?:nvme|mmc|mmcblk|ata|md|dm-|loop|nbd|rbd)\d\w*|(?:sd|vd|xvd)[a-z]{1,2}\d*)(?:\.\d+)?: ",
+    r"md(?:/(?:raid\d*|linear))?:? ?(md\w+):",
+    r"device-mapper: \w+: (?:Failing path )?(\d+:\d+)",
+    r"WARNING: (?:P|MMP writes to p)ool '([^']+)'|zio pool=(\S+)",
+];
+
+/// The device, controller or pool that a message is about.
+pub(super) fn disk(message: &str) -> Option<&str> {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| compile(&DISKS.join("|")));
+    first_group(&PATTERN, message)
+}
+
+/// Tells faults of one object apart, so that the Event of a mild one does not hide a grave one: the number of an Xid, or
+/// the word that says how grave an error of the hardware is. Empty: any other fault.
+pub(super) fn variety(problem: Problem, message: &str) -> &str {
+    static PATTERN: LazyLock<Regex> = LazyLock::new(|| {
+        compile(
+            r"\S+ S?Xid \([^)]*\): (\d+)|.*\b(?:(UE) |(?i:(uncorrect|fatal|critical|memory failure)))|.*\b(CE) ",
+        )
+    });
+    match problem {
+        GpuError | HardwareError => first_group(&PATTERN, message).unwrap_or_default(),
+        _ => "",
+    }
+}
+
 /// All patterns in one automaton, so that a message is read once.
 static ALL: LazyLock<RegexSet> = LazyLock::new(|| {
     RegexSetBuilder::new(RULES.iter().map(|(_, pattern)| at_start(pattern)))
@@ -196,6 +252,21 @@ static SINGLE: [OnceLock<Regex>; RULES.len()] = [const { OnceLock::new() }; RULE
 
 fn at_start(pattern: &str) -> String {
     format!("^(?:{pattern})")
+}
+
+fn compile(pattern: &str) -> Regex {
+    let built = RegexBuilder::new(&at_start(pattern)).unicode(false).build();
+    built.expect("the patterns of the table are valid")
+}
+
+fn first_group<'a>(pattern: &Regex, message: &'a str) -> Option<&'a str> {
+    let group = pattern
+        .captures(message.as_bytes())?
+        .iter()
+        .skip(1)
+        .flatten()
+        .next()?;
+    message.get(group.range())
 }
 
 /// What the rules say about a message.
@@ -216,14 +287,7 @@ pub fn meaning(message: &str) -> Meaning<'_> {
     let matched = ALL.matches(message.as_bytes());
     let rules = RULES.iter().zip(&SINGLE).enumerate();
     for (_, ((sign, pattern), single)) in rules.filter(|(row, _)| matched.matched(*row)) {
-        let object = || {
-            let single = single.get_or_init(|| {
-                let built = RegexBuilder::new(&at_start(pattern)).unicode(false).build();
-                built.expect("the patterns of the table are valid")
-            });
-            let group = single.captures(message.as_bytes()).and_then(|all| all.get(1));
-            group.and_then(|group| message.get(group.range())).unwrap_or(HOST)
-        };
+        let object = || first_group(single.get_or_init(|| compile(pattern)), message).unwrap_or(HOST);
         match *sign {
             Harmless => break,
             Event(_) | Sequel(_) if meaning.event.is_some() => {}
@@ -235,6 +299,7 @@ pub fn meaning(message: &str) -> Meaning<'_> {
                     note: message.to_owned(),
                 });
             }
+            FileSystem(_) if meaning.file_system.is_some() => {}
             FileSystem(state) => meaning.file_system = Some((object(), state)),
         }
     }

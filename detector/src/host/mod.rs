@@ -6,7 +6,7 @@
 //!  kubelet (its healthz) ─────────────────────────────────────────▶ a bit for the mesh
 //! ```
 //!
-//! [`rules`] lists all problems. These modules do IO: [`hung_disk`], [`kernel_log`], [`kubelet`], [`processes`], [`systemd`], and
+//! [`rules`] lists all problems. These modules do IO: [`hung_disk`], [`kernel_log`], [`kubelet`], [`mounts::live`], [`processes`], [`systemd`], and
 //! [`disk_checks`] with [`ipamd`], [`pstore`] and [`xfs`].
 
 use std::fmt;
@@ -18,6 +18,7 @@ pub mod ipamd;
 pub mod kernel_log;
 pub mod kubelet;
 pub mod log_rules;
+pub mod mounts;
 pub mod pids;
 pub mod pod_checks;
 pub mod problems;

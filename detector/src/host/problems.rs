@@ -5,10 +5,12 @@
 //! of transition does not. All problems clear by themselves.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use serde::Serialize;
 
+use super::log_rules::variety;
 use super::pstore::Crash;
 use super::rules::{HostPart, Problem, Rule, Severity};
 use detector_core::time::Instant;
@@ -84,15 +86,34 @@ fn rule_of(configured: &BTreeMap<Problem, Rule>, problem: Problem) -> Rule {
     configured.unwrap_or_else(|| problem.rule())
 }
 
+/// The problems that need an Event.
+#[derive(Debug, Default)]
+struct Events {
+    new: Vec<HostProblem>,
+    /// Time of the last Event about each [`variety`] of a problem.
+    sent_at: BTreeMap<(ProblemKey, String), Instant>,
+}
+
+impl Events {
+    fn add_unless_sent(&mut self, found: HostProblem, now: Instant) {
+        let variety = variety(found.problem, &found.note).to_owned();
+        if let Entry::Vacant(entry) = self
+            .sent_at
+            .entry(((found.problem, found.about.clone()), variety))
+        {
+            entry.insert(now);
+            self.new.push(found);
+        }
+    }
+}
+
 /// Current problems of this host, and their reports.
 #[derive(Debug, Default)]
 pub struct Problems {
     /// Configured rules. All other problems follow [`Problem::rule`].
     rules: BTreeMap<Problem, Rule>,
     active: BTreeMap<ProblemKey, ActiveProblem>,
-    /// Time of the last Event about each problem.
-    event_sent_at: BTreeMap<ProblemKey, Instant>,
-    new_problems: Vec<HostProblem>,
+    events: Events,
     /// The note about the crash of an earlier boot.
     crash: Option<String>,
 }
@@ -133,7 +154,7 @@ impl Problems {
         let is_new = self.crash.replace(crash.note()).is_none();
         let is_ignored = rule_of(&self.rules, Problem::KernelOops).severity == Severity::Ignore;
         if is_new && !is_ignored && uptime < JUST_BOOTED {
-            self.new_problems.push(HostProblem {
+            self.events.new.push(HostProblem {
                 problem: Problem::KernelOops,
                 about: "last boot".to_owned(),
                 note: crash.note(),
@@ -163,26 +184,28 @@ impl Problems {
         // note has another number each time.
         if !active.is_reported {
             active.note.clone_from(&found.note);
+        } else if variety(found.problem, &found.note) != variety(found.problem, &active.note) {
+            self.events.add_unless_sent(found.clone(), now);
         }
     }
 
     /// Reports and removes the problems that are due.
     pub fn handle_timeout(&mut self, now: Instant) {
         let rule = |problem: &Problem| rule_of(&self.rules, *problem);
-        self.event_sent_at.retain(|_, at| now.since(*at) < EVENT_INTERVAL);
+        self.events
+            .sent_at
+            .retain(|_, at| now.since(*at) < EVENT_INTERVAL);
         for (key, active) in &mut self.active {
             if active.is_reported || !active.is_due(&rule(&key.0), now) {
                 continue;
             }
             active.is_reported = true;
-            if !self.event_sent_at.contains_key(key) {
-                self.event_sent_at.insert(key.clone(), now);
-                self.new_problems.push(HostProblem {
-                    problem: key.0,
-                    about: key.1.clone(),
-                    note: active.note.clone(),
-                });
-            }
+            let found = HostProblem {
+                problem: key.0,
+                about: key.1.clone(),
+                note: active.note.clone(),
+            };
+            self.events.add_unless_sent(found, now);
         }
         self.active.retain(|(problem, _), active| match active.ended_at {
             // A problem that ended before its report is forgotten.
@@ -209,7 +232,7 @@ impl Problems {
 
     /// Takes the problems that need an Event.
     pub fn take_new_problems(&mut self) -> Vec<HostProblem> {
-        std::mem::take(&mut self.new_problems)
+        std::mem::take(&mut self.events.new)
     }
 
     /// Returns the condition of each part.
@@ -276,6 +299,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::{Crash, EVENT_INTERVAL, HostCondition, HostProblem, Problem, Problems, Rule, Severity};
+    use crate::host::log_rules::meaning;
     use detector_core::time::Instant;
 
     const START: Instant = Instant(1_000_000_000_000);
@@ -308,6 +332,32 @@ mod tests {
         let conditions = problems.conditions().into_iter();
         let down = conditions.filter(|condition| !condition.ready);
         down.map(|HostCondition { reason, .. }| reason).collect()
+    }
+
+    #[test]
+    fn mild_fault_does_not_hide_a_grave_one() {
+        let xid = |words| format!("NVRM: Xid (PCI:0000:01:00): {words}");
+        let memory = |kind| format!("EDAC MC0: 1 {kind} memory read error on DIMM#0");
+        let firmware = |kind| format!("{{1}}[Hardware Error]: event severity: {kind}");
+        for [mild, grave] in [
+            ["94, Contained: SM (0x1)", "79, GPU has fallen off the bus."].map(xid),
+            ["CE", "UE"].map(memory),
+            ["corrected", "fatal"].map(firmware),
+        ] {
+            // The mild problem still lasts, or only its Event is remembered.
+            for pause in [1, 100] {
+                let mut problems = Problems::default();
+                for (message, step) in [&mild, &mild, &grave, &grave, &mild].into_iter().zip(0..) {
+                    let found = meaning(message).event.expect("it is a problem");
+                    problems.handle_happened(&found, at(step * pause));
+                }
+                let events = problems.take_new_problems();
+                assert_eq!(
+                    Vec::from_iter(events.iter().map(|event| &event.note)),
+                    [&mild, &grave]
+                );
+            }
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! IO: reads the host's processes, its mounts, and its room for new processes from `/proc`.
+//! IO: reads the host's processes and its room for new processes from `/proc`.
 //!
 //! This needs the host's PID namespace (`hostPID: true`). In a PID namespace of its own, an agent sees only itself.
 
@@ -8,12 +8,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use rustix::fs::{major, minor};
-
 use super::Process;
 use super::pids::{PidLimit, PidUsage};
 use super::services::{Running, is_group};
-use super::storage::Mount;
 
 /// The host's root directory, with all its mounts. So the agent needs no volume to read a file of the host.
 pub(super) const HOST_ROOT: &str = "/proc/1/root";
@@ -248,42 +245,6 @@ pub fn host_room(runtimes: &BTreeSet<u32>) -> PidUsage {
         groups: None,
         runtime: limits_around(runtimes),
     }
-}
-
-/// Returns the file systems of disks that are mounted on the host.
-#[must_use]
-pub fn mounts() -> Vec<Mount> {
-    let table = fs::read_to_string("/proc/1/mountinfo").unwrap_or_default();
-    let name = |device: &str| {
-        let number = if device.starts_with('/') {
-            let number = fs::metadata(format!("{HOST_ROOT}{device}")).ok()?.rdev();
-            format!("{}:{}", major(number), minor(number))
-        } else {
-            device.to_owned()
-        };
-        let device = fs::read_link(Path::new("/sys/dev/block").join(number)).ok()?;
-        Some(device.file_name()?.to_string_lossy().into_owned())
-    };
-    table.lines().filter_map(|line| mount(line, name)).collect()
-}
-
-/// Reads a line of proc_pid_mountinfo(5). `name` finds the kernel's name of a device by its number or by its path.
-fn mount(line: &str, name: impl Fn(&str) -> Option<String>) -> Option<Mount> {
-    let (place, kind) = line.split_once(" - ")?;
-    let mut place = place.split(' ').skip(2);
-    let (number, point) = (place.next()?, place.nth(1)?);
-    let (kind, rest) = kind.split_once(' ')?;
-    let (source, options) = rest.split_once(' ')?;
-    let short_name = source.strip_prefix("/dev/")?;
-    Some(Mount {
-        // btrfs uses numbers that belong to no device. The path may be a link, such as those of encrypted disks.
-        device: name(number)
-            .or_else(|| name(source))
-            .unwrap_or_else(|| short_name.to_owned()),
-        point: point.to_owned(),
-        kind: kind.to_owned(),
-        read_only: options.split(',').next() == Some("ro"),
-    })
 }
 
 /// Deepest level of the search for a group. The kubelet's containers are at the fifth or sixth level.

@@ -194,11 +194,11 @@ problems! {
     /// No interface has the Node's address any more.
     NodeAddressMissing: "NodeAddressMissing", Networking, condition(10, 5);
 
-    /// A file system of the host became read-only after errors.
+    /// A file system that the node needs became read-only after errors, or was shut down.
     // The file system does not recover by itself.
     FilesystemReadOnly: "FilesystemReadOnly", Storage, condition(0, 5);
 
-    /// The disk of the kubelet or the container runtime has requests in flight, and completes none.
+    /// A disk that the node needs has requests in flight, and completes none.
     // It is found after 2 s. The kernel's drivers give up on a request after 30 s, and reset the device.
     DiskHung: "DiskHung", Storage, condition(28, 5);
 
@@ -263,7 +263,7 @@ problems! {
     /// A file system has errors, or has lost its server.
     FilesystemError: "FilesystemError", Storage, event(0, 60);
 
-    /// A pod's volume became read-only after errors.
+    /// A pod's volume, or another file system that the node does not need, became read-only or was shut down.
     VolumeReadOnly: "VolumeReadOnly", Storage, event(0, 5);
 
     /// The free space of an XFS of the host is so fragmented that new files may fail.

@@ -6,7 +6,6 @@
 
 mod header;
 mod messages;
-mod mounts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
@@ -14,12 +13,12 @@ use std::io::{self, BufRead};
 use serde::Serialize;
 
 use super::log_rules::{FileSystemState, meaning};
+use super::mounts::{Mounts, Owner, Place, failure};
 use super::problems::HostProblem;
 use super::rules::{Problem, Rule, Severity};
 use super::user_rules::UserRules;
+pub use messages::check_size;
 use messages::{LineCounts, MAX_LINE, Message};
-use mounts::Place;
-pub use mounts::SavedMounts;
 
 /// The messages about one fault are at most so many lines apart. An oops has about 50.
 const SEQUEL_LINES: usize = 100;
@@ -39,7 +38,7 @@ pub struct SavedProblem {
     pub object: String,
     /// `event`, or `condition` if the condition of a part of the host becomes False.
     pub severity: &'static str,
-    /// Number of the line in the log, from 1.
+    /// Number of the line in the log, from 1. 0: only the mounts show the problem.
     pub line: usize,
     /// Description for people.
     pub message: String,
@@ -51,7 +50,7 @@ pub struct Diagnosis {
     user_rules: UserRules,
     rules: BTreeMap<Problem, Rule>,
     /// None: each file system counts as one of the host.
-    mounts: Option<SavedMounts>,
+    mounts: Option<Mounts>,
     /// Devices that are read-only, and were reported.
     failed: BTreeSet<String>,
     /// The last event of the table: its problem, object and line.
@@ -65,7 +64,7 @@ pub struct Diagnosis {
 impl Diagnosis {
     /// Takes the options of an agent, and the mounts of the host.
     #[must_use]
-    pub fn new(user_rules: UserRules, rules: BTreeMap<Problem, Rule>, mounts: Option<SavedMounts>) -> Self {
+    pub fn new(user_rules: UserRules, rules: BTreeMap<Problem, Rule>, mounts: Option<Mounts>) -> Self {
         Self {
             user_rules,
             rules,
@@ -88,7 +87,13 @@ impl Diagnosis {
                 .into_iter()
                 .try_for_each(&mut report)
         })?;
-        Ok(())
+        let shown = self
+            .mounts
+            .iter()
+            .flat_map(|mounts| mounts.shown_failures(self.failed.iter()));
+        let shown: Vec<_> = shown.filter_map(|found| self.report(found, 0)).collect();
+        self.problems += shown.len();
+        shown.into_iter().try_for_each(report)
     }
 
     /// Says what was read.
@@ -130,12 +135,26 @@ impl Diagnosis {
             });
             repeated = (meaning.is_sequel && follows).then_some(*problem);
         }
-        let mut found = self.user_rules.handle_message(&message.text, meaning.event);
+        let mut remark = None;
+        let mut found = self.user_rules.handle_message(&message.text, meaning.event, |disk| {
+            let owner = self.mounts.as_ref().map(|mounts| mounts.owner(disk));
+            remark = match owner {
+                None => Some(format!("{disk:?} is counted as a disk of the host; --mounts tells whether it is one")),
+                Some(Owner::Unknown) => Some(format!("the mounts do not show whether the node needs {disk:?}; if so, an agent reports a condition")),
+                Some(Owner::Node | Owner::Other) => None,
+            };
+            owner.unwrap_or(Owner::Node)
+        });
+        self.add_remark(remark);
         // A rule of the user may know a message that we do not.
         self.kernel_lines += message.kernel_lines.max(usize::from(!found.is_empty()));
         found.retain(|event| Some(event.problem) != repeated);
         match meaning.file_system {
-            Some((device, FileSystemState::Failed)) => found.extend(self.handle_failure(device)),
+            // Each volume that is torn away logs this, so it takes the mounts to make more of it than an Event.
+            Some((_, FileSystemState::Aborted)) if self.mounts.is_none() => {}
+            Some((device, FileSystemState::Failed | FileSystemState::Aborted)) => {
+                found.extend(self.handle_failure(device))
+            }
             Some((device, FileSystemState::Mounted)) => _ = self.failed.remove(device),
             None => {}
         }
@@ -155,33 +174,31 @@ impl Diagnosis {
         if !self.failed.insert(device.to_owned()) {
             return None;
         }
-        let unplaced = |problem| HostProblem {
-            problem,
-            about: device.to_owned(),
-            note: format!("a file system of the host or of a pod ({device}) became read-only after errors"),
-        };
-        let (found, remark) = match self.mounts.as_ref().map(|mounts| mounts.place(device)) {
-            None => (
-                Some(unplaced(Problem::FilesystemReadOnly)),
+        let remark = match self.mounts.as_ref().map(|mounts| mounts.place(device)) {
+            None => Some(
                 "is counted as a file system of the host; --mounts tells whether it is a pod's volume"
                     .to_owned(),
             ),
-            Some(Place::Known(mount)) => return Some(mount.read_only_problem(device)),
-            Some(Place::Likely(mount)) => (
-                Some(mount.read_only_problem(device)),
-                format!("is taken for {:?}, as no other mount fits", mount.device),
-            ),
-            Some(Place::Ambiguous) => (
-                Some(unplaced(Problem::FilesystemError)),
-                "may be one of several mounts; /proc/1/mountinfo has their device numbers".to_owned(),
-            ),
-            Some(Place::Nowhere) => (None, "is not among the mounts, so it is not reported".to_owned()),
+            Some(Place::Known(_)) => None,
+            Some(Place::Likely(mount)) => {
+                Some(format!("is taken for {:?}, as no other mount fits", mount.device))
+            }
+            Some(Place::Ambiguous(_)) => {
+                Some("may be one of several mounts; /proc/1/mountinfo has their device numbers".to_owned())
+            }
+            Some(Place::Nowhere) => Some("is not among the mounts, so it is not reported".to_owned()),
         };
-        if self.remarks.len() < MAX_REMARKS {
-            self.remarks
-                .insert(format!("{device:?} became read-only, and {remark}"));
+        self.add_remark(remark.map(|remark| format!("{device:?} became read-only, and {remark}")));
+        match &self.mounts {
+            Some(mounts) => mounts.failure(device),
+            None => Some(failure(device, Owner::Node, None)),
         }
-        found
+    }
+
+    fn add_remark(&mut self, remark: Option<String>) {
+        if self.remarks.len() < MAX_REMARKS {
+            self.remarks.extend(remark);
+        }
     }
 
     fn report(&self, found: HostProblem, line: usize) -> Option<SavedProblem> {

@@ -1,59 +1,15 @@
-//! Follows the file systems that the kernel's log reports as read-only. This file does no IO.
-//!
-//! A problem with a pod's volume causes an Event, but does not change the health of the host.
+//! Follows the file systems that the kernel's log or the mounts report as failed. This file does no IO.
 
 use std::collections::BTreeMap;
 
 use super::Process;
 use super::log_rules::{FileSystemState, meaning};
+use super::mounts::{MountState, Mounts, Place};
 use super::problems::HostProblem;
 use super::rules::Problem;
 
 /// Number of processes in the description of a hung task. Any of them may be the one that hangs.
 const MAX_NAMED: usize = 5;
-
-/// A mounted file system.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mount {
-    /// Name of the device in the kernel's messages, such as `sda1` or `dm-0`.
-    pub device: String,
-    /// Mount point.
-    pub point: String,
-    /// Type of the file system, such as `xfs`.
-    pub kind: String,
-    /// Whether the file system is read-only at all its mount points.
-    pub read_only: bool,
-}
-
-impl Mount {
-    /// Whether this is the volume of a pod. The kubelet mounts volumes in its own directory. This is
-    /// `/var/lib/kubelet`, or another one with the same directories in it.
-    pub(super) fn is_pod_volume(&self) -> bool {
-        let after_uid = self
-            .point
-            .split_once("/pods/")
-            .and_then(|(_, pod)| pod.split_once('/'));
-        after_uid.is_some_and(|(_, path)| path.starts_with("volume"))
-            || self.point.contains("/plugins/kubernetes.io/")
-            || self.point.contains("/kubelet/plugins/")
-    }
-
-    /// The problem if this file system fails. `device` is its name in the kernel's log.
-    pub(super) fn read_only_problem(&self, device: &str) -> HostProblem {
-        HostProblem {
-            problem: if self.is_pod_volume() {
-                Problem::VolumeReadOnly
-            } else {
-                Problem::FilesystemReadOnly
-            },
-            about: device.to_owned(),
-            note: format!(
-                "the file system at {} ({device}) became read-only after errors",
-                self.point
-            ),
-        }
-    }
-}
 
 /// File systems with problems.
 #[derive(Debug, Default)]
@@ -71,7 +27,7 @@ impl Storage {
     pub fn handle_message(&mut self, message: &str) -> Option<HostProblem> {
         let meaning = meaning(message);
         match meaning.file_system {
-            Some((device, FileSystemState::Failed)) => {
+            Some((device, FileSystemState::Failed | FileSystemState::Aborted)) => {
                 self.has_changed |= self.failed.insert(device.to_owned(), false).is_none();
             }
             Some((device, FileSystemState::Mounted)) => {
@@ -82,12 +38,6 @@ impl Storage {
         meaning.event
     }
 
-    /// Whether no device is read-only. Then the mounts need no check.
-    #[must_use]
-    pub fn is_well(&self) -> bool {
-        self.failed.is_empty()
-    }
-
     /// Whether the log has reported a change, so that the mounts need a check now.
     #[must_use]
     pub const fn needs_mounts(&self) -> bool {
@@ -95,23 +45,22 @@ impl Storage {
     }
 
     /// Returns the current problems of these mounts.
-    pub fn handle_mounts(&mut self, mounts: &[Mount]) -> Vec<HostProblem> {
-        let mut problems = Vec::new();
+    pub fn handle_mounts(&mut self, mounts: &Mounts) -> Vec<HostProblem> {
         self.has_changed = false;
-        self.failed.retain(|device, shown| {
-            let of_it = mounts.iter().filter(|mount| mount.device == *device);
-            let read_only = of_it.clone().any(|mount| mount.read_only);
-            // The host's own mounts come first.
-            let Some(first) = of_it.min_by_key(|mount| mount.is_pod_volume()) else {
-                return false;
-            };
-            if std::mem::replace(shown, read_only) && !read_only {
-                return false;
-            }
-            problems.push(first.read_only_problem(device));
-            true
-        });
-        problems
+        self.failed
+            .retain(|device, was_shown| match mounts.place(device) {
+                // Older versions of ZFS do not log that a pool works again, so only its state counts.
+                Place::Known(mount) if mount.kind == "zfs" => false,
+                // `rw` is a recovery only if the mount had shown the failure.
+                Place::Known(mount) | Place::Likely(mount) => {
+                    let is_shown = mount.state != MountState::Writable;
+                    !std::mem::replace(was_shown, is_shown) || is_shown
+                }
+                Place::Ambiguous(_) => true,
+                Place::Nowhere => false,
+            });
+        let logged = self.failed.keys().filter_map(|device| mounts.failure(device));
+        logged.chain(mounts.shown_failures(self.failed.keys())).collect()
     }
 }
 
@@ -134,7 +83,8 @@ pub fn describe_hung_task(waiting: &[Process]) -> HostProblem {
 
 #[cfg(test)]
 mod tests {
-    use super::{Mount, Storage, describe_hung_task};
+    #![expect(clippy::unwrap_used, reason = "a test may panic")]
+    use super::{Mounts, Storage, describe_hung_task};
     use crate::host::Process;
     use crate::host::rules::Problem;
 
@@ -256,17 +206,14 @@ mod tests {
             let found = found.as_ref().map(|found| (found.problem, found.about.as_str()));
             assert_eq!(found, expected, "{message}");
         }
-        assert!(storage.is_well() && !storage.needs_mounts());
+        assert!(
+            storage.failed.keys().eq(["dm-0", "sdb"]),
+            "only btrfs has aborted"
+        );
     }
 
     #[test]
     fn read_only_file_system_is_reported_until_it_recovers() {
-        let mount = |device: &str, point: &str, read_only| Mount {
-            device: device.to_owned(),
-            point: point.to_owned(),
-            read_only,
-            ..Mount::default()
-        };
         let mut storage = Storage::default();
         for message in [
             "EXT4-fs (sda1): Remounting filesystem read-only",
@@ -277,13 +224,12 @@ mod tests {
             assert_eq!(storage.handle_message(message), None);
         }
         let pods = "/var/lib/kubelet/pods/1/volumes/a";
-        let mut mounts = vec![
-            mount("sda1", "/", true),
-            mount("sda9", "/boot", true),
-            mount("dm-3", pods, false),
-            mount("sdb", "/var/lib/containerd", true),
-        ];
-        let told = |storage: &mut Storage, mounts: &[Mount]| -> Vec<(Problem, String)> {
+        let table = format!(
+            "/dev/sda1 / ext4 ro 0 0\n/dev/sda9 /boot ext4 ro 0 0\n\
+             /dev/dm-3 {pods} xfs rw 0 0\n/dev/sdb /var/lib/containerd btrfs ro 0 0"
+        );
+        let mounts = Mounts::parse(&table).unwrap();
+        let told = |storage: &mut Storage, mounts: &Mounts| -> Vec<(Problem, String)> {
             let problems = storage.handle_mounts(mounts).into_iter();
             problems.map(|found| (found.problem, found.about)).collect()
         };
@@ -294,11 +240,12 @@ mod tests {
         ];
         assert!(storage.needs_mounts());
         assert_eq!(told(&mut storage, &mounts), expected);
-        assert!(!storage.needs_mounts() && !storage.is_well(), "nothing is new");
+        assert!(
+            !storage.needs_mounts() && !storage.failed.is_empty(),
+            "nothing is new"
+        );
         // All are writable again. The file system that was shut down never showed `ro`.
-        for mount in &mut mounts {
-            mount.read_only = false;
-        }
+        let mounts = Mounts::parse(&table.replace(" ro ", " rw ")).unwrap();
         assert_eq!(
             told(&mut storage, &mounts),
             [(Problem::VolumeReadOnly, "dm-3".to_owned())]
@@ -307,8 +254,8 @@ mod tests {
         storage.handle_message("XFS (dm-3): Mounting V5 Filesystem");
         assert_eq!(told(&mut storage, &mounts), []);
         storage.handle_message("EXT4-fs (sda1): Remounting filesystem read-only");
-        assert_eq!(told(&mut storage, &[]), []);
-        assert!(storage.is_well());
+        assert_eq!(told(&mut storage, &Mounts::default()), []);
+        assert!(storage.failed.is_empty());
     }
 
     #[test]

@@ -12,7 +12,8 @@ use std::collections::VecDeque;
 use regex::bytes::{Regex, RegexBuilder};
 use serde::Deserialize;
 
-use super::log_rules::HOST;
+use super::log_rules::{HOST, disk};
+use super::mounts::Owner;
 use super::problems::HostProblem;
 use super::rules::{HostPart, Problem, Severity};
 
@@ -33,10 +34,28 @@ const ALLOWED: &str = "allowed: lines REASON=PATTERN or CONDITION/REASON=PATTERN
 /// The rules of the user, and the last messages, as a pattern may span several.
 #[derive(Clone, Debug, Default)]
 pub struct UserRules {
-    rules: Vec<(Regex, Problem)>,
+    rules: Vec<UserRule>,
     /// Number of messages that a pattern sees.
     window: usize,
     recent: VecDeque<String>,
+}
+
+#[derive(Clone, Debug)]
+struct UserRule {
+    pattern: Regex,
+    problem: Problem,
+    effect: Effect,
+}
+
+/// What a match does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    Event,
+    /// The user has named one of our conditions.
+    Condition(HostPart),
+    /// The rule has a condition of node-problem-detector. An agent may write only its own four, so it takes `KernelReady`.
+    /// Such a rule was not written to evict pods, so a disk that the node does not need gives only an Event.
+    Imported,
 }
 
 /// The configuration of a log monitor of node-problem-detector. Its other fields have no effect here.
@@ -104,17 +123,17 @@ impl UserRules {
         let (name, pattern) = line
             .split_once('=')
             .ok_or_else(|| format!("{line:?} is not a rule; {ALLOWED}"))?;
-        let (part, reason) = match name.split_once('/') {
-            None => (None, name),
+        let (effect, reason) = match name.split_once('/') {
+            None => (Effect::Event, name),
             Some((condition, reason)) => {
                 let part = part_of(condition).ok_or_else(|| {
                     let allowed = HostPart::ALL.map(HostPart::condition).join(", ");
                     format!("{condition:?} is not a condition; allowed: {allowed}")
                 })?;
-                (Some(part), reason)
+                (Effect::Condition(part), reason)
             }
         };
-        self.add(reason.trim(), part, compile(pattern.trim_start())?)
+        self.add(reason.trim(), effect, compile(pattern.trim_start())?)
     }
 
     fn from_monitor(text: &str) -> Result<Self, String> {
@@ -138,22 +157,23 @@ impl UserRules {
             ..Self::default()
         };
         for (rule, number) in monitor.rules.iter().zip(1..) {
-            // An agent may write only its own four conditions.
-            let part = match rule.kind {
-                MonitorRuleKind::Temporary => None,
-                MonitorRuleKind::Permanent => Some(part_of(&rule.condition).unwrap_or(HostPart::Kernel)),
+            let effect = match rule.kind {
+                MonitorRuleKind::Temporary => Effect::Event,
+                MonitorRuleKind::Permanent => {
+                    part_of(&rule.condition).map_or(Effect::Imported, Effect::Condition)
+                }
             };
             // There, a match must reach the end of the newest message. The pattern alone is checked first, so that an
             // error names a place in the user's text.
             compile(&rule.pattern)
                 .and_then(|_| compile(&format!(r"(?:{})\z", rule.pattern)))
-                .and_then(|pattern| rules.add(&rule.reason, part, pattern))
+                .and_then(|pattern| rules.add(&rule.reason, effect, pattern))
                 .map_err(|error| format!("rule {number} ({:?}): {error}", rule.reason))?;
         }
         Ok(rules)
     }
 
-    fn add(&mut self, reason: &str, condition: Option<HostPart>, pattern: Regex) -> Result<(), String> {
+    fn add(&mut self, reason: &str, effect: Effect, pattern: Regex) -> Result<(), String> {
         if !reason.starts_with(|first: char| first.is_ascii_alphabetic())
             || !reason.bytes().all(|byte| byte.is_ascii_alphanumeric())
             || reason.len() > MAX_REASON
@@ -165,6 +185,11 @@ impl UserRules {
         if self.rules.len() == MAX_RULES {
             return Err(format!("too many rules; allowed: up to {MAX_RULES}"));
         }
+        let condition = match effect {
+            Effect::Event => None,
+            Effect::Condition(part) => Some(part),
+            Effect::Imported => Some(HostPart::Kernel),
+        };
         // With one of our reasons, the rule adds a wording to that problem.
         let ours = Problem::of_reason(reason)
             .filter(|ours| condition.is_none() && ours.rule().severity == Severity::Event);
@@ -173,13 +198,22 @@ impl UserRules {
             reason: reason.to_owned().leak(),
             condition,
         });
-        self.rules.push((pattern, problem));
+        self.rules.push(UserRule {
+            pattern,
+            problem,
+            effect,
+        });
         Ok(())
     }
 
     /// Handles the next message of the kernel. `found` is the event that the table has found in it. Returns all events of
-    /// the message, each problem once.
-    pub fn handle_message(&mut self, message: &str, found: Option<HostProblem>) -> Vec<HostProblem> {
+    /// the message, each problem once. `owner` tells whose disk a device is.
+    pub fn handle_message(
+        &mut self,
+        message: &str,
+        found: Option<HostProblem>,
+        mut owner: impl FnMut(&str) -> Owner,
+    ) -> Vec<HostProblem> {
         let mut events = Vec::from_iter(found);
         if self.rules.is_empty() {
             return events;
@@ -189,11 +223,31 @@ impl UserRules {
         }
         self.recent.push_back(message.to_owned());
         let text = self.recent.make_contiguous().join("\n");
-        for (pattern, problem) in &self.rules {
-            if pattern.is_match(text.as_bytes()) && events.iter().all(|event| event.problem != *problem) {
+        for rule in &self.rules {
+            let Some(matched) = rule.pattern.find(text.as_bytes()) else {
+                continue;
+            };
+            let lines = matched.as_bytes().split(|byte| *byte == b'\n').count();
+            let named = || self.recent.iter().rev().take(lines).find_map(|line| disk(line));
+            let (problem, about) = if rule.effect == Effect::Imported
+                && let Some(disk) = named()
+                && owner(disk) != Owner::Node
+            {
+                let reason = rule.problem.reason();
+                (
+                    Problem::OfUser {
+                        reason,
+                        condition: None,
+                    },
+                    disk,
+                )
+            } else {
+                (rule.problem, HOST)
+            };
+            if events.iter().all(|event| event.problem != problem) {
                 events.push(HostProblem {
-                    problem: *problem,
-                    about: HOST.to_owned(),
+                    problem,
+                    about: about.to_owned(),
                     note: message.to_owned(),
                 });
             }
@@ -244,12 +298,12 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use serde_json::{Value, json};
 
-    use super::{HostPart, Severity, UserRules};
+    use super::{HostPart, Owner, Severity, UserRules};
     use crate::host::log_rules::meaning;
 
     /// The reasons of a message, each with the part whose condition it changes.
     fn found(rules: &mut UserRules, message: &str) -> Vec<(&'static str, Option<HostPart>)> {
-        let events = rules.handle_message(message, meaning(message).event);
+        let events = rules.handle_message(message, meaning(message).event, |_| Owner::Other);
         let problems = events.into_iter().map(|event| event.problem);
         problems
             .map(|problem| {

@@ -12,9 +12,9 @@ use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use zerocopy::{FromBytes, FromZeros as _};
 
+use super::mounts::Mount;
 use super::problems::HostProblem;
 use super::rules::Problem;
-use super::storage::Mount;
 
 /// The average free extent must have so many blocks. The EKS node monitoring agent has the same limit.
 const MIN_AVERAGE: u64 = 16;
@@ -73,11 +73,11 @@ pub struct FreeSpace {
 
 /// Checks the host's own file systems. `root` is the host's root directory.
 #[must_use]
-pub fn check(root: &Path, mounts: &[Mount]) -> Vec<HostProblem> {
+pub fn check<'a>(root: &Path, mounts: impl IntoIterator<Item = &'a Mount>) -> Vec<HostProblem> {
     let mut seen = BTreeSet::new();
     // An open directory would make the kubelet's unmount of a volume fail.
     let own = mounts
-        .iter()
+        .into_iter()
         .filter(|mount| mount.kind == "xfs" && !mount.is_pod_volume());
     own.filter(|mount| seen.insert(&mount.device))
         .filter_map(|Mount { device, point, .. }| {

@@ -6,6 +6,7 @@
 mod agreement;
 mod chart_values;
 mod command_line;
+mod disks;
 mod documents;
 mod gate;
 mod incidents;

@@ -8,7 +8,7 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use detector::host::storage::Mount;
+use detector::host::mounts::Mount;
 use detector::host::xfs;
 use detector_lab::mesh::MeshOptions;
 use detector_lab::netns::Namespace;
@@ -69,6 +69,19 @@ fn fragment(disk: &Path) -> Result<()> {
     Ok(holes.sync_all()?)
 }
 
+/// The conditions of the agent with this status socket, as JSON. Empty: it does not answer.
+fn conditions(detector: &Path, socket: &Path) -> String {
+    let output = Command::new(detector)
+        .args(["status", "--json", "--socket"])
+        .arg(socket)
+        .output();
+    let status = output
+        .ok()
+        .and_then(|output| serde_json::from_slice::<Value>(&output.stdout).ok());
+    let conditions = status.as_ref().and_then(|status| status.get("conditions"));
+    conditions.map(Value::to_string).unwrap_or_default()
+}
+
 #[test]
 fn agent_reports_what_the_disks_of_its_host_show() -> Result<()> {
     let detector = MeshOptions::for_test(2, env!("CARGO_BIN_EXE_lab"))?.detector;
@@ -103,16 +116,7 @@ fn agent_reports_what_the_disks_of_its_host_show() -> Result<()> {
     fs::write(at("go"), "")?;
     let wait_for = |words: &str| {
         until(words, LIMIT, || {
-            let mut status = Command::new(&detector);
-            let output = status
-                .args(["status", "--json", "--socket"])
-                .arg(at("status"))
-                .output();
-            let status = output
-                .ok()
-                .and_then(|output| serde_json::from_slice::<Value>(&output.stdout).ok());
-            let conditions = status.as_ref().and_then(|status| status.get("conditions"));
-            Ok(conditions.is_some_and(|all| all.to_string().contains(words)))
+            Ok(conditions(&detector, &at("status")).contains(words))
         })
     };
     for words in ["XFSSmallAverageClusterSize", "IPAMDNotReady", "panic: a test"] {
@@ -134,4 +138,62 @@ fn agent_reports_what_the_disks_of_its_host_show() -> Result<()> {
     ensure!(unmount.arg(at("disk")).status()?.success());
     wait_for("DiskGone")?;
     wait_for(r#""condition":"NetworkingReady","message":"the agent finds nothing wrong""#)
+}
+
+/// A host with a disk for data, and one to which the directory of containerd is linked.
+const TWO_DISKS: &str = r#"
+    mount -t bpf bpf /sys/fs/bpf
+    mount -t tmpfs lib /var/lib
+    add() { truncate -s 320M $1; mkfs.$2 -q $1; mkdir /var/lib/$1; mount -o loop $1 /var/lib/$1; }
+    add data xfs
+    add images ext4
+    ln -s /var/lib/images /var/lib/containerd
+    "$0" keygen --node-name n1 --state-dir "$PWD/state" | sed s/ADDRESS/10.0.0.1/ > roster
+    "$0" keygen --node-name n2 --state-dir "$PWD/other" | sed s/ADDRESS/10.0.0.2/ >> roster
+    exec "$0" agent --node-name n1 --roster roster --state-dir "$PWD/state" --status-socket "$PWD/status" \
+        --echo user --kubelet-healthz off --kube-proxy-healthz off >log 2>&1 --kernel-log-rules \
+        '{"rules": [{"type": "permanent", "condition": "Other", "reason": "Stopped", "pattern": "[Ss]hut(ting)? down.*"}]}'
+"#;
+
+#[test]
+fn only_a_disk_that_the_node_needs_changes_its_conditions() -> Result<()> {
+    let detector = MeshOptions::for_test(2, env!("CARGO_BIN_EXE_lab"))?.detector;
+    let folder = tempfile::tempdir()?;
+    let network = Namespace::create("needed")?;
+    let mut command = network.command("unshare");
+    command.args(["--pid", "--mount-proc", "--kill-child", "sh", "-ec", TWO_DISKS]);
+    let host = Host(command.arg(&detector).current_dir(&folder).spawn()?);
+    let conditions = || conditions(&detector, &folder.path().join("status"));
+    let shut_down = |disk: &str| {
+        let point = format!("/proc/{}/root/var/lib/{disk}", host.0.id());
+        ensure!(
+            Command::new("xfs_io")
+                .args(["-x", "-c", "shutdown", &point])
+                .status()?
+                .success()
+        );
+        Ok(())
+    };
+    until("the agent checks its host", LIMIT, || {
+        Ok(conditions().contains("StorageReady"))
+    })?;
+
+    shut_down("data")?;
+    until("both Events are logged", LIMIT, || {
+        let log = fs::read_to_string(folder.path().join("log"))?;
+        Ok(log.contains("VolumeReadOnly") && log.contains(r#""Stopped""#))
+    })?;
+    assert_eq!(
+        conditions().matches("NothingFound").count(),
+        4,
+        "{}",
+        conditions()
+    );
+
+    shut_down("images")?;
+    for words in ["FilesystemReadOnly", "at /var/lib/images", "Stopped"] {
+        until(words, LIMIT, || Ok(conditions().contains(words)))?;
+    }
+    ensure!(!conditions().contains("XFS"), "{}", conditions());
+    Ok(())
 }

@@ -17,11 +17,12 @@ use detector::host::hung_disk::HungDisks;
 use detector::host::interfaces::Interfaces;
 use detector::host::kernel_log::KernelLog;
 use detector::host::kubelet;
+use detector::host::mounts::{Mounts, live};
 use detector::host::pids::{check_pid_usage, explain_fork_failure};
 use detector::host::pod_checks::PodReachability;
 use detector::host::problems::{HostCondition, HostProblem, Problems};
 use detector::host::processes::{
-    has_one_ended, host_room, log_reports_hung_tasks, mounts, room, running, waiting_in_the_kernel,
+    has_one_ended, host_room, log_reports_hung_tasks, room, running, waiting_in_the_kernel,
 };
 use detector::host::rules::{HostPart, Problem};
 use detector::host::services::Services;
@@ -41,7 +42,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the cheap checks: the disks' counters, the processes of the runtime, and the room for new processes.
 const QUICK_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval at which these disks are looked up. They hardly ever change, and a host can have thousands of mounts.
+/// Interval at which the mounts are read while the kernel's log reports no failure. The disks that the node needs hardly
+/// ever change, and a host can have thousands of mounts.
 const MOUNTS_INTERVAL: Duration = Duration::from_mins(5);
 /// Delay from a change of the interfaces to their check. Pods start in bursts, and each adds an interface and
 /// routes.
@@ -105,6 +107,8 @@ impl HealthMonitor {
             interfaces: Interfaces::default(),
             interfaces_changed_at: Instant::NEVER,
             interface_problems: Vec::new(),
+            mounts: Mounts::default(),
+            are_mounts_stale: false,
             storage: Storage::default(),
             storage_problems: Vec::new(),
             disks: HungDisks::default(),
@@ -169,6 +173,9 @@ struct HealthTask {
     interfaces_changed_at: Instant,
     /// Problems with interfaces, from the last check.
     interface_problems: Vec<HostProblem>,
+    mounts: Mounts,
+    /// Whether the last read of the mounts has failed.
+    are_mounts_stale: bool,
     storage: Storage,
     /// Read-only file systems, from the last check.
     storage_problems: Vec<HostProblem>,
@@ -205,9 +212,10 @@ impl HealthTask {
                 |error| tracing::warn!(%error, "cannot read the kernel's log; disk errors are not reported"),
             )
             .ok();
+        self.check_mounts();
         // The first check comes at once. The agent only misses services that it has seen.
         let mut checked_at = None;
-        let (mut quick_due, mut mounts_due) = (Instant(0), Instant(0));
+        let (mut quick_due, mut mounts_due) = (Instant(0), clock::now() + MOUNTS_INTERVAL);
         while !updates.is_closed() {
             let interval = if self.is_process_check_urgent() {
                 RECHECK_INTERVAL
@@ -223,7 +231,9 @@ impl HealthTask {
             };
             let log_message = async {
                 match &mut self.kernel_log {
-                    Some(log) => next_events(log, &mut self.storage, &mut self.user_rules).await,
+                    Some(log) => {
+                        next_events(log, &mut self.storage, &mut self.user_rules, &self.mounts).await
+                    }
                     None => std::future::pending().await,
                 }
             };
@@ -239,7 +249,7 @@ impl HealthTask {
                 }
                 () = clock::sleep_until(quick_due) => {
                     if clock::now() >= mounts_due {
-                        self.disks.handle_mounts(&mounts());
+                        self.check_mounts();
                         mounts_due = clock::now() + MOUNTS_INTERVAL;
                     }
                     self.disk_problems = self.disks.check();
@@ -265,6 +275,7 @@ impl HealthTask {
                 Ok(()) = self.is_kubelet_down.changed() => {}
                 Ok(()) = self.is_kube_proxy_down.changed() => {}
                 Ok(()) = self.disk_findings.changed() => {
+                    self.check_mounts();
                     if let Some(crash) = &self.disk_findings.borrow().crash {
                         self.problems.handle_crash(crash, disk_checks::uptime());
                     }
@@ -273,7 +284,7 @@ impl HealthTask {
                 () = clock::sleep_until(self.problems.poll_timeout()) => {}
             }
             if self.storage.needs_mounts() {
-                self.storage_problems = self.storage.handle_mounts(&mounts());
+                self.check_mounts();
             }
             let lasting = self.lasting_problems();
             self.problems.handle_problems(&lasting, clock::now());
@@ -391,9 +402,23 @@ impl HealthTask {
         self.pod_problem = self
             .pods
             .handle_counts(&self.tcp_checks.read(), &own, clock::now());
-        if !self.storage.is_well() {
-            self.storage_problems = self.storage.handle_mounts(&mounts());
+        if !self.storage_problems.is_empty() || self.kernel_log.is_none() || self.are_mounts_stale {
+            self.check_mounts();
         }
+    }
+
+    fn check_mounts(&mut self) {
+        let mounts = live::mounts(&self.disk_findings.borrow().linked);
+        let were_stale = std::mem::replace(&mut self.are_mounts_stale, mounts.is_err());
+        match mounts {
+            Ok(mounts) => self.mounts = mounts,
+            Err(_) if were_stale => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot read /proc/1/mountinfo; the last known mounts are used");
+            }
+        }
+        self.disks.handle_mounts(&self.mounts);
+        self.storage_problems = self.storage.handle_mounts(&self.mounts);
     }
 
     async fn check_processes(&mut self) {
@@ -443,10 +468,13 @@ async fn next_events(
     log: &mut KernelLog,
     storage: &mut Storage,
     user_rules: &mut UserRules,
+    mounts: &Mounts,
 ) -> std::io::Result<Vec<HostProblem>> {
     loop {
         let message = log.next().await?;
-        let events = user_rules.handle_message(&message, storage.handle_message(&message));
+        let events = user_rules.handle_message(&message, storage.handle_message(&message), |disk| {
+            mounts.owner(disk)
+        });
         if !events.is_empty() || storage.needs_mounts() {
             return Ok(events);
         }

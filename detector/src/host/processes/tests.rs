@@ -6,12 +6,8 @@ use std::process::Command;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
-use super::{
-    around, folder_of, has_name, has_one_ended, is_runnable, limited, mount, room, running, thread_in,
-};
+use super::{around, folder_of, has_name, has_one_ended, is_runnable, limited, room, running, thread_in};
 use crate::host::pids::PidLimit;
-use crate::host::rules::Problem;
-use crate::host::storage::Storage;
 
 #[test]
 fn this_process_is_found_by_its_name() {
@@ -86,83 +82,6 @@ fn waiting_thread_is_found_with_any_name() {
     assert_eq!(who("71 (nfs) S) D 1 71 0").as_deref(), Some("nfs) S (71)"));
     assert_eq!(who("72 (D) S 1 72 0"), None);
     assert_eq!(who("nonsense"), None);
-}
-
-#[test]
-fn mounts_have_the_device_names_of_the_kernel() {
-    let name = |number: &str| (number == "253:0").then(|| "dm-0".to_owned());
-    let read = |line| mount(line, name).map(|mount| (mount.device, mount.point, mount.read_only));
-    let line = "29 1 253:0 / / rw,relatime shared:1 - ext4 /dev/mapper/vg-root ro,errors=remount-ro";
-    assert_eq!(read(line), Some(("dm-0".to_owned(), "/".to_owned(), true)));
-    let line = "99 29 0:44 /a /srv rw - btrfs /dev/sdb rw,ssd";
-    assert_eq!(read(line), Some(("sdb".to_owned(), "/srv".to_owned(), false)));
-    assert_eq!(read("23 29 0:21 / /sys rw - sysfs sysfs rw"), None);
-    assert_eq!(read("nonsense"), None);
-}
-
-/// Returns the problems of these mounts after these messages of the kernel's log.
-fn storage_problems(log: &str, table: &str, names: &[(&str, &str)]) -> Vec<(Problem, String, String)> {
-    let mut storage = Storage::default();
-    for message in log.lines() {
-        storage.handle_message(message);
-    }
-    let names = BTreeMap::from_iter(names.iter().copied());
-    let name = |device: &str| names.get(device).map(|&name| name.to_owned());
-    let mounts: Vec<_> = table.lines().filter_map(|line| mount(line, name)).collect();
-    let problems = storage.handle_mounts(&mounts);
-    assert_eq!(storage.handle_mounts(&mounts), problems, "they last");
-    let problems = problems.into_iter();
-    problems
-        .map(|found| (found.problem, found.about, found.note))
-        .collect()
-}
-
-#[test]
-fn read_only_btrfs_is_found_on_an_encrypted_disk() {
-    let table = "29 1 0:26 /root / rw,relatime shared:1 - btrfs /dev/mapper/luks-0a1b2c3d ro,seclabel,subvol=/root\n\
-                 61 29 0:26 /var /var rw,relatime shared:30 - btrfs /dev/mapper/luks-0a1b2c3d ro,seclabel,subvol=/var";
-    let names = [("/dev/mapper/luks-0a1b2c3d", "dm-0")];
-    for state in ["", ": state EA", " state EA"] {
-        let log = format!("BTRFS info (device dm-0{state}): forced readonly");
-        let note = "the file system at / (dm-0) became read-only after errors".to_owned();
-        let expected = (Problem::FilesystemReadOnly, "dm-0".to_owned(), note);
-        assert_eq!(storage_problems(&log, table, &names), [expected], "{log}");
-    }
-}
-
-#[test]
-fn pod_volume_is_found_in_any_directory_of_a_kubelet() {
-    let volume = "pods/6e5f2c1a-7b1d-4c64-9a53-0d8a1f1f2b3c/volumes/kubernetes.io~csi/pvc-1/mount";
-    let staged = "plugins/kubernetes.io/csi/driver.example/0f1e/globalmount";
-    let log = "EXT4-fs (sdc): Remounting filesystem read-only";
-    let names = [("8:1", "sda1"), ("8:32", "sdc")];
-    for directory in ["/var/lib/kubelet", "/var/mykubelet"] {
-        let table = format!(
-            "29 1 8:1 / / rw,relatime shared:1 - ext4 /dev/sda1 rw,discard\n\
-             412 29 8:32 / {directory}/{staged} rw,relatime shared:201 - ext4 /dev/sdc ro\n\
-             413 29 8:32 / {directory}/{volume} rw,relatime shared:201 - ext4 /dev/sdc ro"
-        );
-        let problems = storage_problems(log, &table, &names);
-        let problems: Vec<_> = problems
-            .iter()
-            .map(|(problem, about, _)| (*problem, &**about))
-            .collect();
-        assert_eq!(problems, [(Problem::VolumeReadOnly, "sdc")], "{directory}");
-    }
-}
-
-#[test]
-fn shut_down_host_disk_is_reported_although_pods_use_it() {
-    let log = "XFS (sda4): Corruption of in-memory data (0x8) detected at xfs_defer_finish_noroll+0x323/0x450 \
-               (fs/xfs/libxfs/xfs_defer.c:721).  Shutting down filesystem.";
-    let pod = "/lib/kubelet/pods/6e5f2c1a-7b1d-4c64-9a53-0d8a1f1f2b3c";
-    let table = format!(
-        "60 1 8:4 / /var rw,nosuid,noexec,relatime shared:20 - xfs /dev/sda4 rw,attr2,inode64,prjquota\n\
-         90 60 8:4 {pod}/volumes/a /var{pod}/volume-subpaths/a/b/0 rw,relatime shared:20 - xfs /dev/sda4 rw,attr2"
-    );
-    let note = "the file system at /var (sda4) became read-only after errors".to_owned();
-    let expected = (Problem::FilesystemReadOnly, "sda4".to_owned(), note);
-    assert_eq!(storage_problems(log, &table, &[("8:4", "sda4")]), [expected]);
 }
 
 #[test]

@@ -15,6 +15,12 @@ pub(super) const MAX_LINE: usize = 64 << 10;
 /// A line with more bytes has no end, and the input is no log. The zeroes that a power cut leaves in a log are fewer.
 pub(super) const ENDLESS: usize = 16 << 20;
 
+/// Limit of a log after decompression, in bytes. It is journald's default limit for all its files.
+const MAX_LOG: u64 = 4 << 30;
+
+/// With so many bytes of binary data, and less text than that, the input is no log.
+const MAX_BINARY: u64 = 1 << 20;
+
 /// dmesg and journalctl indent the later lines of a message by the width of their header.
 const INDENT: &str = "        ";
 
@@ -48,6 +54,19 @@ pub(super) struct LineCounts {
     pub(super) cut: usize,
 }
 
+/// Checks the size of a log, in bytes.
+///
+/// # Errors
+/// It is too large.
+pub fn check_size(size: u64) -> io::Result<()> {
+    if size > MAX_LOG {
+        return Err(io::Error::other(format!(
+            "more than {MAX_LOG} bytes; allowed: up to {MAX_LOG}. Select the kernel's lines with `journalctl -k` or `grep kernel`"
+        )));
+    }
+    Ok(())
+}
+
 /// Passes each message of the log to `handle`.
 pub(super) fn read(
     mut log: impl BufRead,
@@ -60,6 +79,7 @@ pub(super) fn read(
     let end = if is_mac { b'\r' } else { b'\n' };
     let mut log = start.as_slice().chain(log);
     let (mut counts, mut bytes, mut assembly) = (LineCounts::default(), Vec::new(), Assembly::default());
+    let (mut size, mut binary) = (0, 0);
     while let length @ 1.. = read_line(&mut log, end, &mut bytes)? {
         counts.all += 1;
         if length > ENDLESS {
@@ -67,6 +87,16 @@ pub(super) fn read(
                 "line {} has no end within {ENDLESS} bytes; allowed: one message on each line. \
                  Split JSON with `jq -c '.[]'`, or remove zeroes with `tr -d '\\0'`",
                 counts.all
+            )));
+        }
+        size += length as u64;
+        check_size(size)?;
+        if str::from_utf8(&bytes).is_err() && bytes.iter().any(|byte| *byte < b'\t') {
+            binary += bytes.len() as u64;
+        }
+        if binary > MAX_BINARY.max(size / 2) {
+            return Err(io::Error::other(format!(
+                "more than {MAX_BINARY} bytes are binary data; allowed: text. Extract that of a damaged log with `strings`"
             )));
         }
         counts.cut += usize::from(bytes.len() > MAX_LINE);

@@ -5,14 +5,14 @@ use std::io::{self, BufRead, BufReader, Read as _};
 
 use serde_json::json;
 
-use super::{Diagnosis, SavedMounts, SavedProblem, UserRules};
+use super::{Diagnosis, Mounts, SavedProblem, UserRules};
 
 const MESSAGE: &str = "EXT4-fs error (device dm-4): ext4_journal_check_start:56: Detected aborted journal";
 
 const VOLUME: &str = "/var/lib/kubelet/pods/6e5f/volumes/kubernetes.io~csi/a/mount";
 
 fn diagnose(log: impl BufRead, mounts: Option<&str>) -> (Vec<SavedProblem>, Result<String, String>) {
-    let mounts = mounts.map(|table| SavedMounts::parse(table).unwrap());
+    let mounts = mounts.map(|table| Mounts::parse(table).unwrap());
     let mut diagnosis = Diagnosis::new(UserRules::default(), BTreeMap::new(), mounts);
     let mut problems = Vec::new();
     let report = |problem| {
@@ -240,7 +240,7 @@ fn mounts_tell_the_host_from_a_pod() {
         "",
         "Filesystem Size Used Avail Use% Mounted\n/dev/sda1 9G 1G 8G 11% /",
     ] {
-        assert!(SavedMounts::parse(no_table).unwrap_err().contains("mountinfo"));
+        assert!(Mounts::parse(no_table).unwrap_err().contains("mountinfo"));
     }
 }
 

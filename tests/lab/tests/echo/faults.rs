@@ -1,6 +1,7 @@
 //! Tests with real faults of memory, disks and processes, which the kernel's log reports. They run only in
 //! guests, as they would harm this machine.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -9,10 +10,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use detector::host::hung_disk::HungDisks;
 use detector::host::kernel_log::KernelLog;
+use detector::host::mounts::{Mounts, live};
 use detector::host::problems::HostProblem;
-use detector::host::processes::{log_reports_hung_tasks, mounts, waiting_in_the_kernel};
+use detector::host::processes::{log_reports_hung_tasks, waiting_in_the_kernel};
 use detector::host::rules::Problem;
-use detector::host::storage::{Mount, Storage, describe_hung_task};
+use detector::host::storage::{Storage, describe_hung_task};
 use detector::signals::{KernelSignal, KernelSignals};
 use detector_lab::skip::skipped;
 use detector_lab::wait::until;
@@ -113,11 +115,10 @@ fn mounted(body: impl FnOnce(&Path, &str) -> Result<()>) -> Result<()> {
     run(&format!(
         "busybox mount -t ext4 -o loop,errors=remount-ro {image} {place}"
     ))?;
-    let device = mounts()
-        .into_iter()
-        .find(|mount| Path::new(&mount.point) == point);
-    let device = device.context("not mounted")?.device;
-    let done = body(&point, &device);
+    let mounts = live::mounts(&BTreeSet::new())?;
+    let device = mounts.all().find(|mount| Path::new(&mount.point) == point);
+    let device = &device.context("not mounted")?.device;
+    let done = body(&point, device);
     run(&format!("busybox umount {place}"))?;
     done
 }
@@ -145,7 +146,8 @@ fn failed_file_system_is_reported_until_it_is_gone() -> Result<()> {
                     runtime.block_on(async { tokio::time::timeout(PATIENCE, log.next()).await })??;
                 storage.handle_message(&message);
             }
-            let found = log.storage.handle_mounts(&mounts());
+            let needed = BTreeSet::from([point.display().to_string()]);
+            let found = log.storage.handle_mounts(&live::mounts(&needed)?);
             ensure!(
                 found
                     .iter()
@@ -156,7 +158,9 @@ fn failed_file_system_is_reported_until_it_is_gone() -> Result<()> {
             Ok(())
         })?;
         ensure!(
-            log.storage.handle_mounts(&mounts()).is_empty(),
+            log.storage
+                .handle_mounts(&live::mounts(&BTreeSet::new())?)
+                .is_empty(),
             "a problem of a removed file system"
         );
         Ok(())
@@ -202,11 +206,9 @@ fn disk_that_stops_answering_is_found_until_it_answers() -> Result<()> {
             File::create(point.join("disk"))?.set_len(1 << 20)?;
             run(&format!("busybox losetup /dev/loop5 {place}/disk"))?;
             let mut disks = HungDisks::default();
-            disks.handle_mounts(&[Mount {
-                device: "loop5".to_owned(),
-                point: "/var/lib".to_owned(),
-                ..Mount::default()
-            }]);
+            disks.handle_mounts(
+                &Mounts::parse("/dev/loop5 /var/lib ext4 rw 0 0").map_err(anyhow::Error::msg)?,
+            );
             let write = "busybox dd if=/dev/zero of=/dev/loop5 bs=4k count=1 conv=fsync 2>/dev/null";
             run(write)?;
             ensure!(
