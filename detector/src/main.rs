@@ -60,7 +60,12 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
                 daemon::status_table::render(&answer)?
             })
         }
-        Action::CheckConfig(summary) => daemon::print_line(&summary),
+        Action::CheckConfig(summary, warnings) => {
+            for warning in warnings {
+                daemon::print_error(&format!("warning: {warning}"));
+            }
+            daemon::print_line(&summary)
+        }
         Action::Diagnose(config) => diagnose(config),
         Action::Keygen { state_dir, node_name } => {
             let state =

@@ -20,6 +20,54 @@ const LONGEST_WAIT_S: u64 = 9_999;
 
 const STATUSES: [(&str, &str); 3] = [("True", "True"), ("False", "False"), ("Unknown", "Unknown")];
 
+/// The status that a healthy Node has, by the end of a condition's type. The first match counts. These cover the kubelet,
+/// node-problem-detector, the node monitors of the large clouds, and our own conditions.
+const HEALTHY: [(&str, &[&str]); 2] = [
+    (
+        "False",
+        &[
+            "NotReady",
+            "Unready",
+            "NotHealthy",
+            "Unhealthy",
+            "Unavailable",
+            "Unreachable",
+            "Pressure",
+            "Problem",
+            "Error",
+            "Failure",
+            "Deadlock",
+            "Restart",
+            "Shutdown",
+            "ReadonlyFilesystem",
+            "CorruptDockerOverlay2",
+            "UnregisterNetDevice",
+            "VMEventScheduled",
+            "FenceWanted",
+        ],
+    ),
+    ("True", &["Ready", "Healthy", "Reachable"]),
+];
+
+/// What to do about a [`warning`].
+pub const FIX: &str = "name the status of a sick node instead";
+
+/// Whether healthy Nodes have this condition, as far as its name tells.
+#[must_use]
+pub fn is_healthy(condition: &SickCondition) -> bool {
+    let name = condition.name.to_ascii_lowercase();
+    let known = HEALTHY
+        .iter()
+        .find(|(_, ends)| ends.iter().any(|end| name.ends_with(&end.to_ascii_lowercase())));
+    known.is_some_and(|(status, _)| *status == condition.status)
+}
+
+/// The warning about a condition that healthy Nodes have.
+#[must_use]
+pub fn warning(SickCondition { name, status, .. }: &SickCondition) -> String {
+    format!("evacuate: {name}={status} is the state of a healthy node, so each would count as sick")
+}
+
 /// The value of the option.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Evacuate {

@@ -11,6 +11,7 @@ use tracing_subscriber::filter::Targets;
 
 use super::parse::{self, SWITCH, one_of, optional};
 use super::raw::{ConfigError, RawOptions};
+use super::warnings;
 pub use crate::datapath::EchoChoice;
 use crate::doctor;
 use crate::host::rules::{Problem, Rule};
@@ -60,6 +61,8 @@ pub struct Common {
     pub log_json: bool,
     /// Log levels by module.
     pub log_filter: Targets,
+    /// Warnings about values that are valid, but probably wrong.
+    pub warnings: Vec<String>,
 }
 
 /// Configuration of `detector agent`.
@@ -189,6 +192,7 @@ impl Common {
             realtime: raw.get("realtime", |text| one_of(text, &REALTIME))?,
             log_json: raw.get("log-format", |text| one_of(text, &LOG_FORMATS))?,
             log_filter: raw.get("log", parse::log_filter)?,
+            warnings: warnings::of_common(raw)?,
         })
     }
 }
@@ -199,12 +203,17 @@ impl AgentConfig {
     /// # Errors
     /// The first invalid value.
     pub fn validate(raw: &RawOptions) -> Result<Self, ConfigError> {
+        let mut common = Common::validate(raw, "agent")?;
+        let health = HealthConfig::validate(raw)?;
+        common
+            .warnings
+            .extend(warnings::of_log_rules(health.kernel_log_rules.clone()));
         Ok(Self {
-            common: Common::validate(raw, "agent")?,
+            common,
             echo: raw.get("echo", |text| one_of(text, &ECHOES))?,
             bpffs: raw.get("bpffs", parse::path)?,
             softirq: raw.get("softirq", |text| one_of(text, &SOFTIRQ_MODES))?,
-            health: HealthConfig::validate(raw)?,
+            health,
             conditions: raw.get("conditions", |text| one_of(text, &CONDITION_NAMES))?,
             refusals: refusals(raw)?,
             kubelet_port: raw.get("kubelet-port", parse::port_or_off)?,

@@ -7,6 +7,7 @@
 pub mod config;
 mod diagnose;
 mod parse;
+mod warnings;
 
 use std::path::PathBuf;
 
@@ -44,8 +45,8 @@ pub enum Action {
     },
     /// Print what an agent would report of a saved kernel log.
     Diagnose(DiagnoseConfig),
-    /// Print this valid configuration, as TOML. An invalid one is an error of [`action`].
-    CheckConfig(String),
+    /// Print this valid configuration, as TOML, and these warnings. An invalid one is an error of [`action`].
+    CheckConfig(String, Vec<String>),
     /// Make a host key for a static roster.
     Keygen {
         /// Directory of the key file.
@@ -241,12 +242,18 @@ pub fn action(
             Some(("agent", role)) => {
                 let raw = raw(Role::Agent, role, environment)?;
                 let config = AgentConfig::validate(&raw)?;
-                Ok(Action::CheckConfig(to_toml(&raw, &config.common)))
+                Ok(Action::CheckConfig(
+                    to_toml(&raw, &config.common),
+                    config.common.warnings,
+                ))
             }
             Some((_, role)) => {
                 let raw = raw(Role::Steward, role, environment)?;
                 let config = StewardConfig::validate(&raw)?;
-                Ok(Action::CheckConfig(to_toml(&raw, &config.common)))
+                Ok(Action::CheckConfig(
+                    to_toml(&raw, &config.common),
+                    config.common.warnings,
+                ))
             }
             None => Ok(Action::Version),
         },
@@ -341,7 +348,7 @@ mod tests {
         ));
         assert!(matches!(
             run(&["check-config", "agent"]),
-            Ok(Action::CheckConfig(_))
+            Ok(Action::CheckConfig(..))
         ));
         assert!(matches!(
             run(&["doctor", "--port", "7000", "--output", "json"]),
@@ -397,7 +404,7 @@ mod tests {
         let config = format!("--config={}", file.display());
         std::fs::write(&file, "port = 7\nprofile = 'cloud'\n").unwrap();
         let checked = |words: &[&str]| match run(words) {
-            Ok(Action::CheckConfig(text)) => text,
+            Ok(Action::CheckConfig(text, _)) => text,
             other => panic!("{words:?}: {other:?}"),
         };
         // The path has a quote, an escape and a line end.

@@ -119,6 +119,9 @@ fn prepare(common: &Common) -> anyhow::Result<()> {
     } else {
         logs.finish().with(filter).init();
     }
+    for warning in &common.warnings {
+        tracing::warn!("{warning}");
+    }
     memory::return_large_blocks();
     if let Err(error) = memory::lock() {
         tracing::warn!(
