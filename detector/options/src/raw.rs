@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read as _};
+use std::io;
 use std::path::Path;
 
-use detector_support::encoding;
+use detector_support::{bounded, encoding};
 
 /// Maximum size of a configuration file, in bytes.
 const MAX_FILE: u64 = 64 * 1024;
@@ -294,17 +293,10 @@ impl RawOptions {
 /// # Errors
 /// The file cannot be read, is too large, or is not in UTF-8.
 pub fn read_file(path: &Path) -> Result<String, String> {
-    let mut bytes = Vec::new();
-    // A pipe or a device has no size, so the limit holds for what is read.
-    File::open(path)
-        .and_then(|file| file.take(MAX_FILE + 1).read_to_end(&mut bytes))
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::IsADirectory => "a directory; allowed: a file in it".to_owned(),
-            _ => error.to_string(),
-        })?;
-    if bytes.len() as u64 > MAX_FILE {
-        return Err(format!("more than {MAX_FILE} bytes; allowed: up to {MAX_FILE}"));
-    }
+    let bytes = bounded::read_file(path, MAX_FILE).map_err(|error| match error.kind() {
+        io::ErrorKind::IsADirectory => "a directory; allowed: a file in it".to_owned(),
+        _ => error.to_string(),
+    })?;
     encoding::decode(&bytes).map(str::to_owned)
 }
 

@@ -9,7 +9,7 @@ mod incidents;
 mod roster_file;
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use thiserror::Error;
 use detector_core::keys::record::{KeyRecord, KeyRecordError, MAX_TEXT};
 use detector_core::roster::{PublicKey, Roster, shard};
 use detector_core::steward::silences;
+use detector_support::bounded;
 
 pub use incidents::IncidentLog;
 pub use roster_file::RosterFile;
@@ -315,18 +316,14 @@ fn read(path: &Path, most: usize) -> Result<Option<String>, DiskError> {
             user,
         });
     }
-    let mut text = String::new();
-    let limit = u64::try_from(most).unwrap_or(u64::MAX);
-    file.take(limit.saturating_add(1))
-        .read_to_string(&mut text)
-        .map_err(io_error)?;
-    if text.len() > most {
-        return Err(DiskError::TooLarge {
+    let bytes = bounded::read(file, most as u64).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => DiskError::TooLarge {
             path: path.to_owned(),
             most,
-        });
-    }
-    Ok(Some(text))
+        },
+        _ => io_error(error),
+    })?;
+    io::read_to_string(bytes.as_slice()).map(Some).map_err(io_error)
 }
 
 /// Writes a file with mode 0600. Even after a power cut, there is either the old file or the new one.

@@ -1,7 +1,5 @@
 //! IO: the TOML file of a static roster, for labs without Kubernetes. It is read again every second.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,6 +7,7 @@ use tokio::time::Interval;
 
 use crate::clock;
 use detector_core::roster::{Roster, file};
+use detector_support::bounded;
 use detector_support::encoding::decode;
 
 /// Interval at which the file is read again.
@@ -54,12 +53,8 @@ impl RosterFile {
     /// Reads the file, and returns its roster if the text has changed. An invalid text gives an error only
     /// once.
     pub(crate) fn poll(&mut self) -> Result<Option<Roster>, String> {
-        let mut bytes = Vec::with_capacity(self.last_bytes.as_ref().map_or(0, Vec::len));
-        let file = File::open(&self.path).map_err(|error| error.to_string())?;
-        let most = u64::try_from(file::MAX_FILE).unwrap_or(u64::MAX);
-        file.take(most + 1)
-            .read_to_end(&mut bytes)
-            .map_err(|error| error.to_string())?;
+        let bytes =
+            bounded::read_file(&self.path, file::MAX_FILE as u64).map_err(|error| error.to_string())?;
         if self.last_bytes.as_ref() == Some(&bytes) {
             return Ok(None);
         }

@@ -38,7 +38,7 @@ use detector_support::credential_plugin::Plugin;
 pub use detector_support::exchange::Reply;
 use detector_support::exchange::request;
 use detector_support::operator::OperatorApi;
-use detector_support::text::error_with_causes;
+use detector_support::text::{error_in_one_line, error_with_causes, printable};
 use detector_support::{kubeconfig, tls};
 use throttle::Throttle;
 pub use throttle::Turn;
@@ -460,8 +460,8 @@ impl Servers {
         let (base, plugin) = match kubeconfig {
             Some(path) => {
                 let problem = |error: &dyn std::error::Error| ConnectError::Kubeconfig {
-                    path: path.display().to_string(),
-                    problem: error_with_causes(error),
+                    path: printable(&path.to_string_lossy()),
+                    problem: error_in_one_line(error),
                 };
                 let file = kubeconfig::read_file(path).map_err(|error| problem(error.as_ref()))?;
                 let file = file.ok_or_else(|| problem(&io::Error::other("there is no such file")))?;
@@ -657,7 +657,7 @@ fn build(
 ) -> Result<Client, ConnectError> {
     let problem = |error: &dyn std::error::Error| ConnectError::Credentials {
         server: config.cluster_url.to_string(),
-        problem: error_with_causes(error),
+        problem: error_in_one_line(error),
     };
     let mut connector = HttpConnector::new();
     connector.enforce_http(false);

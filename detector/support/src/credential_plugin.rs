@@ -8,6 +8,7 @@
 )]
 
 use std::fmt;
+use std::io::ErrorKind;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,6 +27,7 @@ use tokio_rustls::rustls::client::ResolvesClientCert;
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tower::{BoxError, Layer, Service, ServiceExt as _};
 
+use crate::bounded::{self, MAX_CREDENTIAL};
 use crate::tls;
 
 /// A credential is renewed so long before its end, because it must still be valid at the API server.
@@ -113,16 +115,17 @@ fn run(exec: &ExecConfig) -> anyhow::Result<Arc<Credential>> {
         .as_deref()
         .context("the user's field exec has no command")?;
     let failure = |problem: String, advice: &str| {
-        anyhow!(
-            "{}",
-            format!("the credential plugin {program:?} {problem}\n{advice}").trim_end()
-        )
+        let advice = Vec::from_iter(advice.split_whitespace()).join(" ");
+        let colon = if advice.is_empty() { "" } else { ": " };
+        anyhow!("the credential plugin {program:?} {problem}{colon}{advice}")
     };
-    let output = command(program, exec).output().map_err(|error| {
-        failure(
+    let output = bounded::output(&mut command(program, exec), MAX_CREDENTIAL);
+    let output = output.map_err(|error| match error.kind() {
+        ErrorKind::FileTooLarge => failure(format!("printed {error}"), ""),
+        _ => failure(
             format!("cannot start: {error}"),
             exec.install_hint.as_deref().unwrap_or_default(),
-        )
+        ),
     })?;
     if !output.status.success() {
         bail!(failure(
@@ -143,8 +146,8 @@ fn command(program: &str, exec: &ExecConfig) -> Command {
         .args(exec.args.iter().flatten())
         .envs(variables.filter_map(|entry| entry.get("name").zip(entry.get("value"))));
     let is_interactive = exec.interactive_mode != Some(ExecInteractiveMode::Never);
-    if is_interactive {
-        command.stdin(Stdio::inherit()).stderr(Stdio::inherit());
+    if !is_interactive {
+        command.stdin(Stdio::null()).stderr(Stdio::piped());
     }
     let mut spec = Map::from_iter([("interactive".to_owned(), json!(is_interactive))]);
     spec.extend(

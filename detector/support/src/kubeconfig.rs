@@ -1,9 +1,9 @@
 //! IO: reads kubeconfig files as kubectl does. kube parses them, but is stricter than kubectl about some spellings.
 
+mod gcp;
 mod yaml;
 
 use std::env;
-use std::fs;
 use std::io::ErrorKind;
 use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 
@@ -14,9 +14,13 @@ use kube::client::{AuthError, ConfigExt as _};
 use kube::config::{AuthInfo, Cluster, Kubeconfig};
 use secrecy::{ExposeSecret as _, SecretString};
 
+use crate::bounded::{self, MAX_CREDENTIAL};
 use crate::encoding::decode_any;
 use crate::tls;
 pub use yaml::documents;
+
+/// Limit of one file, in bytes. It has room for 2,000 clusters with their certificates.
+pub const MAX_FILE: u64 = 16 << 20;
 
 /// The files that kubectl would read: that of `--kubeconfig`, those of `$KUBECONFIG`, or `~/.kube/config`.
 #[must_use]
@@ -50,7 +54,7 @@ pub fn read(files: &[PathBuf]) -> anyhow::Result<Option<Kubeconfig>> {
 /// # Errors
 /// The file cannot be read, or is invalid.
 pub fn read_file(path: &Path) -> anyhow::Result<Option<Kubeconfig>> {
-    let mut file = match fs::read(path) {
+    let mut file = match bounded::read_file(path, MAX_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         bytes => yaml::parse(&decode_any(&bytes?))?,
     };
@@ -78,7 +82,7 @@ pub fn read_file(path: &Path) -> anyhow::Result<Option<Kubeconfig>> {
 /// Selects a context of a kubeconfig, or the current one.
 ///
 /// # Errors
-/// The context or its cluster does not exist, or a field of the cluster is invalid.
+/// The context or its cluster does not exist, a field of the cluster is invalid, or a file is too large.
 pub fn select(mut file: Kubeconfig, context: Option<&String>) -> anyhow::Result<Config> {
     file.current_context = context.cloned().or(file.current_context);
     // kube would refuse a whole bundle of authorities for one damaged block.
@@ -91,6 +95,7 @@ pub fn select(mut file: Kubeconfig, context: Option<&String>) -> anyhow::Result<
         None => None,
     };
     let mut config = Config::try_from(file)?;
+    read_token_file(&mut config.auth_info)?;
     config.root_cert = bundle.as_deref().map(tls::authorities);
     if let Some(cluster) = config
         .auth_info
@@ -135,6 +140,9 @@ pub fn auth_layer(config: &Config) -> anyhow::Result<Option<AuthLayer>> {
             ("expiry-key", "{.token_expiry}"),
         ] {
             provider.config.entry(key.to_owned()).or_insert(field.to_owned());
+        }
+        if provider.name == "gcp" {
+            gcp::fetch_token(&mut provider.config)?;
         }
     }
     config.auth_layer().map_err(|error| match error {
@@ -200,18 +208,26 @@ fn mend_user(user: &mut AuthInfo, directory: &Path) {
     {
         user.exec = None;
     }
-    // Somebody renews the token in the file, so it wins. kube reads the file again every minute, but fails on a line end.
-    // Such a file is therefore read only once.
-    if let Some(text) = user
-        .token_file
-        .as_ref()
-        .and_then(|file| fs::read_to_string(file).ok())
-        .filter(|text| !text.trim().is_empty())
-    {
-        user.token = unwrapped(&text)
-            .filter(|token| *token != text)
-            .map(SecretString::from);
+}
+
+/// Somebody renews the token in the file, so it wins. kube reads the file again every minute, but fails on a line end,
+/// and would find a pipe empty. Such a file is therefore read only once.
+fn read_token_file(user: &mut AuthInfo) -> anyhow::Result<()> {
+    let Some(file) = &user.token_file else {
+        return Ok(());
+    };
+    let bytes = match bounded::read_file(file, MAX_CREDENTIAL) {
+        Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+            return Err(error).context(format!("tokenFile {file}"));
+        }
+        // kube reports any other error, unless the user has another credential.
+        bytes => bytes.unwrap_or_default(),
+    };
+    let text = String::from_utf8(bytes).unwrap_or_default();
+    if let Some(token) = unwrapped(&text) {
+        user.token = (token != text || !Path::new(file).is_file()).then(|| token.into());
     }
+    Ok(())
 }
 
 fn drop_empty(field: &mut Option<String>) {

@@ -8,9 +8,11 @@ pub mod operator;
 pub mod tls;
 
 // Files that people write or save, and text that is safe for a terminal.
+pub mod bounded;
 pub mod encoding;
 pub mod saved_file;
 pub mod text;
+pub mod yaml;
 
 // Findings and notes that hosts and commands both know.
 pub mod crash;

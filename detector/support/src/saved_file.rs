@@ -9,6 +9,8 @@ use encoding_rs::{UTF_16BE, UTF_16LE};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use flate2::read::MultiGzDecoder;
 
+use crate::bounded;
+
 /// The name of standard input.
 pub const STANDARD_INPUT: &str = "-";
 
@@ -69,19 +71,14 @@ pub fn open(path: &Path) -> io::Result<impl BufRead + use<>> {
 /// Reads a whole file. `limit` holds for the file and for its text, in bytes.
 ///
 /// # Errors
-/// As for [`open`], or [`io::ErrorKind::FileTooLarge`].
+/// As for [`open`] and [`bounded::read`].
 pub fn read(path: &Path, limit: u64) -> io::Result<String> {
-    let too_large = || io::Error::new(io::ErrorKind::FileTooLarge, format!("more than {limit} bytes"));
-    if path.metadata().is_ok_and(|file| file.len() > limit) {
-        return Err(too_large());
-    }
-    // A pipe has no size, and a compressed file grows.
-    let mut bytes = Vec::new();
-    if open(path)?.take(limit + 1).read_to_end(&mut bytes)? as u64 > limit {
-        return Err(too_large());
-    }
-    Ok(String::from_utf8(bytes)
-        .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
+    bounded::check_size(path.metadata().map_or(0, |file| file.len()), limit)?;
+    String::from_utf8(bounded::read(open(path)?, limit)?).or_else(|error| {
+        // A replacement character has three bytes, and a text grows by doubling.
+        bounded::check_memory(error.as_bytes().len().saturating_mul(4), limit)?;
+        Ok(String::from_utf8_lossy(error.as_bytes()).into_owned())
+    })
 }
 
 /// Returns a line without the colours of a terminal, and without the special spaces of a web page.

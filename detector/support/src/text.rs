@@ -8,6 +8,9 @@ use detector_core::verdict::Hold;
 /// Maximum number of names in one line.
 const MAX_NAMES: usize = 5;
 
+/// About so many characters of an error stay in [`error_in_one_line`].
+const MAX_ERROR: usize = 2_000;
+
 /// Replaces characters that change what a terminal shows, but keeps the ends of lines.
 #[must_use]
 pub fn clean(text: &str) -> String {
@@ -47,6 +50,19 @@ pub fn error_with_causes(error: &dyn Error) -> String {
             format!("{text}: {cause}")
         }
     })
+}
+
+/// The same for an error that may quote any text of a user's file. A long one loses its middle, as the cause comes last.
+#[must_use]
+pub fn error_in_one_line(error: &dyn Error) -> String {
+    let mut text = error_with_causes(error);
+    let places = || text.char_indices().map(|(place, _)| place);
+    if let Some((start, end)) = places().nth(MAX_ERROR / 2).zip(places().nth_back(MAX_ERROR / 2))
+        && start < end
+    {
+        text.replace_range(start..end, "…");
+    }
+    printable(&text)
 }
 
 /// The last words of a program that fails. Later lines are indented, so that a name cannot start a message of its own.

@@ -5,7 +5,6 @@
 
 mod pinned;
 
-use std::fs;
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
@@ -20,6 +19,8 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore};
+
+use crate::bounded::{self, MAX_CREDENTIAL};
 
 const NO_CERTIFICATE: &str = "has no certificate; allowed: PEM, with the line BEGIN CERTIFICATE";
 
@@ -112,7 +113,9 @@ pub(crate) fn load(name: &str, data: Option<&str>, file: Option<&str>) -> anyhow
         (Some(data), _) => {
             (BASE64_STANDARD.decode(data).ok()).with_context(|| format!("{name}-data is not base64"))
         }
-        (None, Some(file)) => fs::read(file).with_context(|| format!("{name} {file}")),
+        (None, Some(file)) => {
+            bounded::read_file(file, MAX_CREDENTIAL).with_context(|| format!("{name} {file}"))
+        }
         (None, None) => return Ok(None),
     };
     bytes.map(Some)

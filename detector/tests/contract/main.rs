@@ -8,6 +8,7 @@ mod chart_values;
 mod command_line;
 mod disks;
 mod documents;
+mod files;
 mod gate;
 mod incidents;
 mod kubeconfig;

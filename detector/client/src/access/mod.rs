@@ -22,6 +22,7 @@ use kube::config::{AuthInfo, Config, Kubeconfig};
 
 use detector_k8s::http::Http;
 use detector_options::environment;
+use detector_support::text::error_in_one_line;
 use detector_support::{exchange, kubeconfig};
 use oidc::Oidc;
 use proxy::Proxy;
@@ -79,6 +80,10 @@ pub(crate) struct Access {
 impl Access {
     /// Reads `--kubeconfig`, `$KUBECONFIG`, `~/.kube/config`, or the service account of a pod. Sends nothing yet.
     pub(crate) async fn new(options: &ArgMatches) -> anyhow::Result<Self> {
+        Self::configure(options).map_err(|error| in_one_line(&error))
+    }
+
+    fn configure(options: &ArgMatches) -> anyhow::Result<Self> {
         let path = options.get_one::<PathBuf>("kubeconfig");
         let context = options.get_one::<String>("context");
         let files = kubeconfig::files(path.map(PathBuf::as_path));
@@ -125,12 +130,16 @@ impl Access {
     pub(crate) async fn request<B: From<Vec<u8>>>(&self, http: &Http) -> anyhow::Result<Request<B>> {
         let mut request = exchange::request(http).map_err(anyhow::Error::msg)?;
         if let Some(oidc) = &self.oidc {
-            request
-                .headers_mut()
-                .insert(AUTHORIZATION, oidc.authorization().await?);
+            let header = oidc.authorization().await.map_err(|error| in_one_line(&error))?;
+            request.headers_mut().insert(AUTHORIZATION, header);
         }
         Ok(request)
     }
+}
+
+/// Libraries quote the names and paths of a kubeconfig as they are.
+fn in_one_line(error: &anyhow::Error) -> anyhow::Error {
+    anyhow::Error::msg(error_in_one_line(error.as_ref()))
 }
 
 /// What [`Config`] does not tell of the selected context.

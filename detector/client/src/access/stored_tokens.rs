@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use detector_support::encoding::decode_any;
-use detector_support::kubeconfig;
+use detector_support::{bounded, kubeconfig};
 
 /// The tokens of a login. A missing one is empty.
 #[derive(Clone, PartialEq, Eq)]
@@ -84,7 +84,8 @@ fn take_lock(lock: &Path) -> std::io::Result<File> {
 
 /// Writes in place, so that the file keeps its owner, its mode and the links to it.
 fn rewrite(path: &Path, old: &Tokens, new: &Tokens) -> anyhow::Result<()> {
-    let text = with_tokens(&decode_any(&fs::read(path)?), old, new)?;
+    let bytes = bounded::read_file(path, kubeconfig::MAX_FILE)?;
+    let text = with_tokens(&decode_any(&bytes), old, new)?;
     let mut file = File::options().write(true).open(path)?;
     // The file grows by empty lines first. A full disk then leaves the old text whole.
     let length = usize::try_from(file.seek(SeekFrom::End(0))?)?;

@@ -13,11 +13,15 @@ use super::api::{ClusterApi, NamedIncident};
 use detector_controller::node_incident::PATH;
 use detector_core::mesh_status::{KEY, MeshStatus};
 use detector_core::names;
+use detector_support::bounded;
 use detector_support::encoding::decode_any;
 use detector_support::text::printable;
 
 /// The command that saves what `--from` reads.
 const SAVE: &str = "kubectl get nodeincidents -o json";
+
+/// Limit of that file, in bytes. A cluster keeps 200 incidents.
+const MAX_FILE: u64 = 128 << 20;
 
 /// All incidents of a cluster.
 #[derive(Debug, Default)]
@@ -37,6 +41,14 @@ pub(super) fn from() -> Arg {
         .value_name("FILE")
         .value_parser(clap::value_parser!(PathBuf))
         .help(format!("Read a file instead of the cluster. `{SAVE}` writes it."))
+}
+
+/// Reads the file of `--from`, if there is enough memory to parse it.
+pub(super) fn saved_text(path: &Path) -> std::io::Result<String> {
+    let text = decode_any(&bounded::read_file(path, MAX_FILE)?).into_owned();
+    // An object is copied while it becomes an incident.
+    bounded::check_memory(bounded::memory_for_json(&text).saturating_mul(2), MAX_FILE)?;
+    Ok(text)
 }
 
 impl IncidentList {
@@ -60,9 +72,9 @@ impl IncidentList {
     }
 
     fn from_file(path: &Path) -> anyhow::Result<Self> {
-        let bytes = std::fs::read(path)
+        let text = saved_text(path)
             .with_context(|| format!("{}: give a file that `{SAVE}` has written", path.display()))?;
-        Self::from_text(&decode_any(&bytes)).with_context(|| path.display().to_string())
+        Self::from_text(&text).with_context(|| path.display().to_string())
     }
 
     fn from_text(text: &str) -> anyhow::Result<Self> {

@@ -167,15 +167,16 @@ impl Score {
         api: anyhow::Result<ClusterApi>,
         matches: &ArgMatches,
     ) -> anyhow::Result<(IncidentList, Self)> {
-        let advice = windows::read(api.as_ref().ok(), matches).await;
+        let cluster = api.as_ref().ok().cloned();
+        let mut list = IncidentList::read(api, matches).await?;
+        let advice = windows::read(cluster.as_ref(), matches).await;
         let mesh = windows::read_key(
-            api.as_ref().ok(),
+            cluster.as_ref(),
             matches,
             (names::STATUS, mesh_status::KEY),
             MeshStatus::decode,
         )
         .await;
-        let mut list = IncidentList::read(api, matches).await?;
         let advice = advice.unwrap_or_else(|unreadable| {
             list.unreadable.push(unreadable);
             None

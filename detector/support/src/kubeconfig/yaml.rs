@@ -1,10 +1,12 @@
 //! The YAML of a kubeconfig. kube needs each field that has no default, and each key once. kubectl takes a null or a missing
 //! field as empty, and the last of two equal keys. This module does no IO.
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use kube::config::{Kubeconfig, KubeconfigError};
 use serde_json::{Map, Value, json};
 use serde_saphyr::DuplicateKeyPolicy;
+
+use crate::yaml::{OVER_LIMIT, is_over_limit};
 
 /// The documents of a text. None: it is not YAML. The parser's error would quote lines with secrets.
 #[must_use]
@@ -16,7 +18,10 @@ pub fn documents(text: &str) -> Option<Vec<Value>> {
 /// Parses and merges the documents of a file. kube goes first, because it keeps the spelling of a text such as `0123`,
 /// and knows the place of an error.
 pub(super) fn parse(text: &str) -> anyhow::Result<Kubeconfig> {
-    let result = Kubeconfig::from_yaml(text).or_else(|error| parse_leniently(text).ok_or(error));
+    let result = match Kubeconfig::from_yaml(text) {
+        Err(KubeconfigError::Parse(error)) if is_over_limit(&error) => bail!(OVER_LIMIT),
+        result => result.or_else(|error| parse_leniently(text).ok_or(error)),
+    };
     result.map_err(|error| match error {
         // The parser's message quotes the lines around the error, which may hold a token.
         KubeconfigError::Parse(error) => {

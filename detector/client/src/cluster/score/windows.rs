@@ -7,12 +7,12 @@ use clap::ArgMatches;
 use serde_json::Value;
 
 use crate::cluster::api::ClusterApi;
+use crate::cluster::incident_list::saved_text;
 use crate::cluster::paragraph::hang;
 use crate::cluster::story::{count, date, duration};
 use detector_core::names;
 use detector_core::steward::silences::{KEY, MARGIN, OUTAGE_MS, SilenceHistory, WindowAdvice, WindowScore};
 use detector_k8s::http::config_map;
-use detector_support::encoding::decode_any;
 use detector_support::text::printable;
 
 /// Number of nodes that are named for each window.
@@ -52,7 +52,7 @@ pub(super) async fn read_key<T>(
 
 /// The ConfigMap in a saved list. The reader of the incidents explains a bad file.
 fn saved_map(path: &Path, name: &str) -> Option<Value> {
-    let list: Value = serde_json::from_str(&decode_any(&std::fs::read(path).ok()?)).ok()?;
+    let list: Value = serde_json::from_str(&saved_text(path).ok()?).ok()?;
     let is_it = |item: &&Value| item.pointer("/metadata/name").and_then(Value::as_str) == Some(name);
     list.get("items")?.as_array()?.iter().find(is_it).cloned()
 }

@@ -5,16 +5,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use serde_json::Value;
-
 use super::{CURE, SavedObjects};
-use detector_support::saved_file;
+use detector_support::{bounded, saved_file, yaml};
 
 /// Limit of all files together, in bytes. The pods of 5,000 nodes fit.
-const MAX_TEXT: u64 = 2 << 30;
+pub(super) const MAX_TEXT: u64 = 2 << 30;
 
-/// Limit of one YAML file, as its parser needs many times this memory.
-const MAX_YAML: usize = 128 << 20;
+/// What to do about files that are too large.
+const SAVE_LESS: &str = "save only the pods of one node, with `--field-selector spec.nodeName=NODE`";
 
 /// Levels of directories. An archive of `oc adm must-gather` has seven.
 const MAX_DEPTH: usize = 16;
@@ -100,16 +98,20 @@ impl SavedFiles {
 
     fn add_file(&mut self, path: &Path, is_named: bool) -> Result<(), String> {
         let name = path.display();
-        let json = match saved_file::read(path, self.bytes_left) {
+        let text = saved_file::read(path, self.bytes_left)
+            .and_then(|text| bounded::check_memory(needed_memory(&text), MAX_TEXT).map(|()| text));
+        let json = match text {
             Ok(text) => {
                 self.bytes_left = self.bytes_left.saturating_sub(text.len() as u64);
                 to_json(&text).map_err(|problem| format!("{name}: {problem}; {CURE}"))
             }
             Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
                 return Err(format!(
-                    "{name}: the files have more than {MAX_TEXT} bytes; save only the pods of one node, with \
-                     `--field-selector spec.nodeName=NODE`"
+                    "{name}: the files have more than {MAX_TEXT} bytes; {SAVE_LESS}"
                 ));
+            }
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {
+                return Err(format!("{name}: {error}; {SAVE_LESS}"));
             }
             Err(error) => Err(format!(
                 "{name}: {error}; give files that `kubectl get … -o json` has written"
@@ -144,40 +146,39 @@ impl SavedFiles {
     }
 }
 
+/// The memory for two copies of a text and of its longest line, and for a reference to each item of its lists.
+fn needed_memory(text: &str) -> usize {
+    let longest = text.lines().map(str::len).max().unwrap_or_default();
+    let items = text.matches(',').count();
+    let parts = [
+        text.len().saturating_mul(2),
+        longest.saturating_mul(2),
+        items.saturating_mul(32),
+    ];
+    parts.into_iter().fold(0, usize::saturating_add)
+}
+
 fn to_json(text: &str) -> Result<String, String> {
     let text = without_other_lines(text);
     if text.trim_start().starts_with(['{', '[']) || text.trim().is_empty() {
         return Ok(text);
     }
-    if text.len() > MAX_YAML {
-        return Err(format!("more than {MAX_YAML} bytes of YAML"));
-    }
-    // The size of the text limits what it has. The limits for depth and aliases stay.
-    let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! {
-            max_events: MAX_YAML,
-            max_nodes: MAX_YAML,
-            max_documents: MAX_YAML,
-            max_total_scalar_bytes: MAX_YAML,
-        },
-        // The annotation that opts out has the value `off`.
-        strict_booleans: true,
-        with_snippet: false,
-    };
-    let documents: Vec<Value> = serde_saphyr::from_multiple_with_options(&with_separators(&text), options)
-        .map_err(|error| format!("not JSON, and not YAML: {error}").replace(char::is_control, " "))?;
-    if let Some(text) = documents.iter().find_map(Value::as_str) {
+    let documents = yaml::to_json(&with_separators(&text))?;
+    if let Some(text) = documents
+        .iter()
+        .find_map(|json| serde_json::from_str::<String>(json).ok())
+    {
         let start: String = text.chars().take(20).collect();
         return Err(format!(
             "not JSON, and not YAML with objects: it has the text {start:?}"
         ));
     }
-    Ok(documents.iter().map(|document| format!("{document}\n")).collect())
+    Ok(documents.join("\n"))
 }
 
 /// Empties the logs of a dump and the [`OTHER_LINES`], so that an error still names the right line.
 fn without_other_lines(text: &str) -> String {
-    let (mut kept, mut is_in_log) = (String::with_capacity(text.len()), false);
+    let (mut kept, mut is_in_log) = (String::with_capacity(text.len() + 1), false);
     let end = if text.contains('\n') { '\n' } else { '\r' };
     for line in text.split(end).map(saved_file::plain) {
         is_in_log |= line.starts_with("==== START logs for ");
@@ -193,7 +194,7 @@ fn without_other_lines(text: &str) -> String {
 
 /// Separates documents that were appended to one file. The next one starts where the first key comes again.
 fn with_separators(yaml: &str) -> String {
-    let (mut text, mut first_key) = (String::new(), None);
+    let (mut text, mut first_key) = (String::with_capacity(yaml.len()), None);
     for line in yaml.split_inclusive('\n') {
         let key = line.split_once(':').map(|(key, _)| key);
         let key = key.filter(|key| key.bytes().all(|byte| byte.is_ascii_alphabetic()));
