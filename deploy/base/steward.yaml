@@ -1,11 +1,12 @@
 # A test renders this file from deploy/chart/templates/steward.yaml.
 
-# Drains take one steward at a time. The budget limits only evictions, so stewards still replace one of them whose node is dead.
+# By default, this allows each eviction: any other budget blocks a drain for ever once the replacements have no node. It limits
+# only evictions, so stewards always replace one of them whose node is dead.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: steward, namespace: node-failure-detector}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: 100%
   # A steward that does not run must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
@@ -39,6 +40,18 @@ spec:
       hostNetwork: true
       dnsPolicy: Default
       terminationGracePeriodSeconds: 5
+      tolerations:
+      # With two workers, the third steward needs the control plane.
+      - {operator: Exists, key: node-role.kubernetes.io/control-plane}
+      - {operator: Exists, key: node-role.kubernetes.io/controlplane}
+      - {operator: Exists, key: node-role.kubernetes.io/master}
+      - {operator: Exists, key: node-role.kubernetes.io/etcd}
+      - {operator: Exists, key: CriticalAddonsOnly}
+      # After a cold start, each node may have our taint, which only a steward removes. The pod on a dead node is replaced all
+      # the same, and while it is terminating, its anti-affinity keeps the replacement off that node.
+      - {operator: Exists, key: status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead, effect: NoSchedule}
+      # Kubernetes replaces a steward on a dead control plane, or one that was assigned to a node just after its death.
+      - {operator: Exists, key: node.kubernetes.io/unreachable, effect: NoExecute, tolerationSeconds: 30}
       affinity:
         # Virtual nodes have no host network.
         nodeAffinity:
@@ -50,6 +63,14 @@ spec:
               - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
               - {key: type, operator: NotIn, values: [virtual-kubelet]}
               - {key: liqo.io/type, operator: NotIn, values: [virtual-node]}
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            preference:
+              matchExpressions:
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/control-plane}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/controlplane}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/master}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/etcd}
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
           - topologyKey: kubernetes.io/hostname

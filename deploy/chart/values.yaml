@@ -181,6 +181,11 @@ steward:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 512Mi}
 
+  # How many stewards may be missing after an eviction: 1, 2 or 100%. With 1 or 2, a drain waits for ever if their
+  # replacements have no node.
+  maxUnavailable: 100%
+
+  # Further tolerations. Stewards always tolerate the usual taints of a control plane, but prefer other nodes.
   tolerations: []
   nodeSelector: {}
   nodeExpressions: []

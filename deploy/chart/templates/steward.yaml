@@ -31,9 +31,22 @@ spec:
       hostNetwork: true
       dnsPolicy: Default
       terminationGracePeriodSeconds: 5
-      {{- with .Values.steward.tolerations }}
-      tolerations: {{ toJson . }}
+      tolerations:
+      {{- /* Kubernetes takes the time limit of the first toleration that matches, so those of the user come first. */}}
+      {{- range .Values.steward.tolerations }}
+      - {{ toJson . }}
       {{- end }}
+      # With two workers, the third steward needs the control plane.
+      - {operator: Exists, key: node-role.kubernetes.io/control-plane}
+      - {operator: Exists, key: node-role.kubernetes.io/controlplane}
+      - {operator: Exists, key: node-role.kubernetes.io/master}
+      - {operator: Exists, key: node-role.kubernetes.io/etcd}
+      - {operator: Exists, key: CriticalAddonsOnly}
+      # After a cold start, each node may have our taint, which only a steward removes. The pod on a dead node is replaced all
+      # the same, and while it is terminating, its anti-affinity keeps the replacement off that node.
+      - {operator: Exists, key: status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead, effect: NoSchedule}
+      # Kubernetes replaces a steward on a dead control plane, or one that was assigned to a node just after its death.
+      - {operator: Exists, key: node.kubernetes.io/unreachable, effect: NoExecute, tolerationSeconds: 30}
       {{- with .Values.steward.nodeSelector }}
       nodeSelector: {{ toJson . }}
       {{- end }}
@@ -43,6 +56,14 @@ spec:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
             {{- include "detector.nodeSelectorTerms" .Values.steward.nodeExpressions | nindent 12 }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - weight: 100
+            preference:
+              matchExpressions:
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/control-plane}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/controlplane}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/master}
+              - {operator: DoesNotExist, key: node-role.kubernetes.io/etcd}
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
           - topologyKey: kubernetes.io/hostname
@@ -95,12 +116,13 @@ spec:
       {{- toYaml . | nindent 6 }}
       {{- end }}
 ---
-# Drains take one steward at a time. The budget limits only evictions, so stewards still replace one of them whose node is dead.
+# By default, this allows each eviction: any other budget blocks a drain for ever once the replacements have no node. It limits
+# only evictions, so stewards always replace one of them whose node is dead.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: steward, namespace: node-failure-detector{{ $labels }}}
 spec:
-  maxUnavailable: 1
+  maxUnavailable: {{ .Values.steward.maxUnavailable | default "100%" }}
   # A steward that does not run must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:

@@ -208,6 +208,8 @@ fn role_schema(role: Role) -> Value {
         schema["properties"]["privileged"] = json!({"type": "boolean"});
         schema["properties"]["capabilities"] =
             json!({"type": "array", "items": {"type": "string", "pattern": "^[A-Z_]+$"}});
+    } else {
+        schema["properties"]["maxUnavailable"] = json!({"enum": [1, 2, "100%"]});
     }
     schema
 }

@@ -377,6 +377,8 @@ fn death_stops_the_traffic_under_current_and_released_policies() -> Result<()> {
         ..Options::new(&format!("balancers-{}", std::process::id()))
     })?;
     await_alive(&lab, LIMIT)?;
+    let strictest = r#"--patch={"spec":{"maxUnavailable":1}}"#;
+    lab.kubectl(&["-n", NAMESPACE, "patch", "pdb/steward", strictest])?;
     balancers_drop_dead_pods(&lab)?;
     budget_does_not_keep_the_dead_steward(&lab)?;
     heal(&lab, VICTIM, LIMIT)?;

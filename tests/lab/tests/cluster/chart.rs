@@ -181,6 +181,26 @@ fn annotations_of_stewards_can_be_added_and_replaced() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn values_add_tolerations_and_tighten_the_budget_of_stewards() -> Result<()> {
+    let steward = rendered_file(
+        "steward.yaml",
+        &["steward.tolerations[0].key=pool", "steward.maxUnavailable=1"],
+    )?;
+    for text in [
+        "tolerations:\n      - {\"key\":\"pool\"}\n",
+        detector_core::names::DEAD_TAINT,
+    ] {
+        ensure!(steward.contains(text), "no {text}:\n{steward}");
+    }
+    assert_eq!(fields(&steward, "maxUnavailable"), ["1"]);
+    assert_eq!(
+        fields(&rendered_file("steward.yaml", &[])?, "maxUnavailable"),
+        ["100%"]
+    );
+    Ok(())
+}
+
 /// The values of this field in all objects, sorted.
 fn fields(rendered: &str, name: &str) -> Vec<String> {
     let prefix = format!("{name}: ");
@@ -256,10 +276,11 @@ fn every_object_has_the_common_labels() -> Result<()> {
     Ok(())
 }
 
-/// `helm upgrade --reuse-values` also keeps the defaults of the old chart. Those of commit 89207b5 lack these values.
+/// `helm upgrade --reuse-values` also keeps the defaults of the old chart. Those of 0.1.0 lack all these values, and those
+/// of 0.2.0 lack `steward.maxUnavailable`.
 #[test]
-fn values_of_the_released_chart_are_enough() -> Result<()> {
-    let mut values = ["commonLabels", "namespace", "crds"]
+fn values_of_released_charts_are_enough() -> Result<()> {
+    let mut values = ["commonLabels", "namespace", "crds", "steward.maxUnavailable"]
         .map(|name| format!("{name}=null"))
         .to_vec();
     for prefix in ["", "agent.", "steward."] {
@@ -421,6 +442,7 @@ fn helm_refuses_wrong_names_and_values() -> Result<()> {
             "force-lease-namespaces",
         ),
         ("steward.options.force-after=1.5", "force-after"),
+        ("steward.maxUnavailable=0", "maxUnavailable"),
         ("image=", "image"),
         ("image.name=a", "name"),
         ("image.repository=a:v1", "repository"),
