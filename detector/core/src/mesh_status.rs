@@ -29,6 +29,9 @@ const MAX_ROWS: usize = 4_000;
 /// Maximum number of names in [`MeshStatus::lost_zones`].
 pub const MAX_LOST_ZONES: usize = 16;
 
+/// Maximum number of names in [`MeshStatus::first_without_realtime`].
+const MAX_EXAMPLES: usize = 5;
+
 /// Shortest interval between two writes of the document.
 pub const WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -83,6 +86,12 @@ pub struct MeshStatus {
     /// Number of members that reject connections to dead pods only partly, because their network plugin can bypass nftables.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub refusing_partly: usize,
+    /// Number of members whose agent has no real-time priority. Agents before 0.3.0 do not tell.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub without_realtime: usize,
+    /// The names of a few of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_without_realtime: Vec<String>,
     /// Number of members whose window is longer than the profile's, including those that are left out.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub long_windows: usize,
@@ -256,6 +265,7 @@ impl MeshStatus {
             };
             nodes.insert(member, row);
         }
+        let without_realtime = || status.subjects.iter().filter(|subject| subject.lacks_realtime);
         let mut document = Self {
             v: VERSION,
             steward: facts.own_node.to_owned(),
@@ -271,6 +281,11 @@ impl MeshStatus {
             omitted_nodes: 0,
             omitted_links: 0,
             lost_paths: Vec::new(),
+            without_realtime: without_realtime().count(),
+            first_without_realtime: without_realtime()
+                .filter_map(|subject| name(&subject.subject))
+                .take(MAX_EXAMPLES)
+                .collect(),
             refusing_partly: status
                 .subjects
                 .iter()

@@ -180,6 +180,7 @@ fn health_word_keeps_its_bits() {
     ];
     assert_eq!(bits, [1, 2, 4, 8, 0x10, 0x20, 0x40, 0x80, 0x100]);
     assert_eq!(health::REFUSES_PARTLY, 0x400);
+    assert_eq!(health::NO_REALTIME, 0x4000);
     assert_eq!((health::RUNTIME_LASTS, health::NETWORK_LASTS), (0x1000, 0x2000));
     assert_eq!(health::word(health::MAY_STALL, 23), 0x0017_0100);
     assert_eq!(health::stall_ms(0x0017_0100), 23);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use clap::ArgMatches;
+use hyper::Request;
+use hyper::header::{ACCEPT, HeaderValue};
 use kube::core::Status;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -73,7 +75,8 @@ impl NamedIncident {
 
 #[derive(Deserialize)]
 struct List<T> {
-    items: Vec<T>,
+    /// An empty list of metadata has null here.
+    items: Option<Vec<T>>,
 }
 
 impl ClusterApi {
@@ -90,7 +93,14 @@ impl ClusterApi {
     /// # Errors
     /// There is no answer, or the API server refuses the request. The error names both.
     pub async fn send<T: DeserializeOwned>(&self, http: &Http) -> anyhow::Result<Option<T>> {
-        let request = self.0.request(http).await?;
+        self.answer(http, self.0.request(http).await?).await
+    }
+
+    async fn answer<T: DeserializeOwned>(
+        &self,
+        http: &Http,
+        request: Request<Vec<u8>>,
+    ) -> anyhow::Result<Option<T>> {
         match self.0.client.request::<T>(request).await {
             Ok(answer) => Ok(Some(answer)),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
@@ -112,7 +122,23 @@ impl ClusterApi {
     /// As for [`Self::send`].
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
         let list: Option<List<T>> = self.get(path).await?;
-        Ok(list.map(|list| list.items).unwrap_or_default())
+        Ok(list.and_then(|list| list.items).unwrap_or_default())
+    }
+
+    /// The same, but its objects have only their metadata.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn list_metadata<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        const FORM: &str =
+            "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+        let http = get(path.to_owned());
+        let mut request = self.0.request(&http).await?;
+        request
+            .headers_mut()
+            .insert(ACCEPT, HeaderValue::from_static(FORM));
+        let list: Option<List<T>> = self.answer(&http, request).await?;
+        Ok(list.and_then(|list| list.items).unwrap_or_default())
     }
 
     /// The time of the API server in ms since the epoch. The clock of a laptop may be wrong.

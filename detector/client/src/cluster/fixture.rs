@@ -69,6 +69,8 @@ pub(crate) fn mesh(count: usize) -> MeshStatus {
         omitted_links: 0,
         lost_paths: Vec::new(),
         refusing_partly: 0,
+        without_realtime: 0,
+        first_without_realtime: Vec::new(),
         long_windows: 0,
     }
 }

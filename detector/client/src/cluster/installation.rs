@@ -12,6 +12,7 @@ use detector_controller::stores::verdicts;
 use detector_core::names;
 use detector_core::roster::shard;
 use detector_k8s::http::config_map;
+use detector_k8s::objects::Toleration;
 use detector_k8s::view::{ConfigMapView, Meta};
 use detector_options::raw::{RawOptions, Role, variable};
 use detector_options::{TABLE, steward};
@@ -107,6 +108,14 @@ impl Workload {
             .rfind(|entry| entry["name"] == name)?
             .get("value")?
             .as_str()
+    }
+
+    /// The tolerations of its pods.
+    #[must_use]
+    pub(super) fn tolerations(&self) -> Vec<Toleration> {
+        let list = self.spec.template.pointer("/spec/tolerations");
+        list.and_then(|list| Vec::deserialize(list).ok())
+            .unwrap_or_default()
     }
 
     /// Number of pods that should run.

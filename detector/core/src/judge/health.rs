@@ -276,6 +276,12 @@ impl HostHealth {
         self.has_bit(records, health::REFUSES_PARTLY)
     }
 
+    /// Whether the agent of the host has no real-time priority.
+    #[must_use]
+    pub(super) fn lacks_realtime(&self, records: &ObserverRecords) -> bool {
+        self.has_bit(records, health::NO_REALTIME)
+    }
+
     /// The longest recent stall of the host's receive path.
     #[must_use]
     pub(super) fn longest_stall(&self, records: &ObserverRecords) -> Duration {

@@ -71,6 +71,9 @@ pub struct SubjectStatus {
     /// Whether a network plugin of its host can bypass the refusals.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refuses_partly: bool,
+    /// Whether its agent has no real-time priority.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_realtime: bool,
 }
 
 /// A path on which no sealed message arrives, although both ends are healthy.

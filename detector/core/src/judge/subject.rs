@@ -631,6 +631,7 @@ impl Subject {
             other_profile: peer.has_other_profile,
             blocked: self.dead.blocked(now),
             refuses_partly: self.health.refuses_partly(&self.records),
+            lacks_realtime: self.health.lacks_realtime(&self.records),
         }
     }
 }

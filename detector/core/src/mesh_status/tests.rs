@@ -50,6 +50,7 @@ fn mesh(count: u64) -> (StewardStatus, Roster) {
         message_ms: Some(3),
         other_profile: false,
         refuses_partly: false,
+        lacks_realtime: false,
     };
     let info = |id: u64| {
         let links = (1..=8.min(count - 1)).map(|step| Link {

@@ -34,13 +34,14 @@ use detector::refusals::{Coverage, RefusalThread};
 use detector::signals::tcp_checks::TcpCheckHandle;
 use detector::signals::{KernelSignal, MissingSignal};
 use detector::status::{self, StatusRequest};
-use detector_common::packet::health::{MAY_STALL, NO_API_SERVER, REFUSES_PARTLY};
+use detector::thread::Scheduling;
+use detector_common::packet::health::{MAY_STALL, NO_API_SERVER, NO_REALTIME, REFUSES_PARTLY};
 use detector_core::agent::Agent;
 use detector_core::identity::MemberId;
 use detector_core::message::GoodbyeReason;
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::roster::{Names, PairSecrets, addresses};
 use super::{WorkerThread, return_start_memory};
@@ -157,6 +158,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         move |_| hooks_loop.run()
     })?;
     let hooks_notifier = HooksNotifier::new(hooks_thread.inbox().clone());
+    let (tell_realtime, has_realtime) = oneshot::channel();
     let mut mesh_thread = WorkerThread::start("mesh", common.realtime, MAILBOX, |inbox, outbox| {
         let agent_loop = AgentLoop {
             agent,
@@ -171,7 +173,10 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
             inbox,
             outbox,
         };
-        move |scheduling| agent_loop.run(scheduling)
+        move |scheduling| {
+            let _start_has_failed = tell_realtime.send(*scheduling == Scheduling::Fifo);
+            agent_loop.run(scheduling)
+        }
     })?;
 
     let mut gate = GateService::new(node.api.clone(), mesh_thread.inbox().clone(), is_gate_on);
@@ -217,6 +222,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         refusals: RefusalThread::start(config.refusals)?,
         is_leaving: false,
     };
+    service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));
     service.update_key_health();
     service.log_echo();
     if let Some((roster, revision)) = node.stored_roster.take() {

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::force::ForceFacts;
 use super::rehearsal::Rehearsal;
 use super::webhooks::ConfiguredWebhook;
-use crate::cluster::installation::Installation;
+use crate::cluster::installation::{Installation, Workload};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::steward::silences::WindowAdvice;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::view::NodeView;
+use detector_k8s::view::{ConfigMapView, NodeView};
 
 /// All that the rules need.
 #[derive(Debug, Default)]
@@ -37,6 +37,12 @@ pub(super) struct Facts {
     pub(super) released_leases: Vec<String>,
     /// Whether the stewards have the option `rebalance` or `evacuate`, but may not evict pods.
     pub(super) lacks_evictions: bool,
+    /// All DaemonSets, if the stewards have the option `evacuate` and the user may read them.
+    pub(super) daemon_sets: Vec<Workload>,
+    /// The ConfigMaps of each namespace that seems to have a descheduler.
+    pub(super) descheduler_maps: Vec<ConfigMapView>,
+    /// Whether the user may not look for them.
+    pub(super) may_hide_descheduler: bool,
     /// What matters with the option `force`.
     pub(super) force: ForceFacts,
     /// All webhooks, if a Node has opted in to the gate and the user may read them.

@@ -18,6 +18,9 @@ pub(super) struct Finding {
     pub(super) found: String,
     /// How to correct it, or advice if it is fine. Empty if there is nothing to do.
     pub(super) cure: String,
+    /// Lines of YAML that belong to the fix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) lines: Vec<String>,
     /// Page and heading in the repository that explain it.
     pub(super) docs: &'static str,
 }
@@ -36,6 +39,7 @@ impl Finding {
             pending: false,
             found: found.into(),
             cure: cure.into(),
+            lines: Vec::new(),
             docs,
         }
     }
@@ -69,11 +73,10 @@ pub(super) fn render(findings: &[Finding]) -> String {
         } else {
             "advice"
         };
-        let below = [
-            format!("{word}: {}", finding.cure),
-            format!("see {}", finding.docs),
-        ];
-        let below = below.into_iter().filter(|_| !finding.cure.is_empty());
+        let below = std::iter::once(format!("{word}: {}", finding.cure))
+            .chain(finding.lines.iter().map(|line| format!("  {line}")))
+            .chain([format!("see {}", finding.docs)])
+            .filter(|_| !finding.cure.is_empty());
         text.push_str(&format_finding(
             finding.check,
             width,

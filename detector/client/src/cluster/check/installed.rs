@@ -11,6 +11,7 @@ use detector_core::agent::alive::Blocked;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names;
 use detector_core::verdict::Verdict;
+use detector_options::raw::variable;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
@@ -69,7 +70,12 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             "look at the logs of the stewards",
             "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
         )),
-        Some(mesh) => findings.extend([ports(mesh), profiles(mesh)].into_iter().chain(refusals(mesh))),
+        Some(mesh) => findings.extend(
+            [ports(mesh), profiles(mesh)]
+                .into_iter()
+                .chain(refusals(mesh))
+                .chain(realtime(facts, mesh)),
+        ),
         None => findings.push(Finding::new(
             "state of the mesh",
             Level::Degraded,
@@ -269,6 +275,34 @@ fn refusals(mesh: &MeshStatus) -> Option<Finding> {
         "give clients timeouts of their own. `detector doctor` on a node names the plugin",
         "deploy/remediation.md#connections",
     ))
+}
+
+fn realtime(facts: &Facts, mesh: &MeshStatus) -> Option<Finding> {
+    let agents = facts.installation.agents.as_ref();
+    let option = agents.and_then(|agents| agents.variable(&variable("realtime")));
+    let (level, cure) = if option.is_some_and(|value| value.eq_ignore_ascii_case("normal")) {
+        (Level::Fine, "remove the agents' option `realtime: normal`")
+    } else {
+        (
+            Level::Degraded,
+            "`detector doctor` on such a node says why. Until then, raise agent.resources.requests.cpu",
+        )
+    };
+    let found = format!(
+        "{} of {} agents have no real-time priority, such as on {}. With busy CPUs, verdicts come late or not at all",
+        mesh.without_realtime,
+        mesh.members,
+        list(&mesh.first_without_realtime)
+    );
+    (mesh.without_realtime > 0).then(|| {
+        Finding::new(
+            "real time",
+            level,
+            found,
+            cure,
+            "deploy/platforms.md#real-time-priority",
+        )
+    })
 }
 
 fn check_clocks(facts: &Facts, clocks: &BTreeMap<String, i64>) -> Finding {

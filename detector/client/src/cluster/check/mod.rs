@@ -4,7 +4,9 @@
 //!  API server ─▶ read (IO) ─▶ Facts ─▶ rules (the other files) ─▶ Findings ─▶ text, JSON, exit code
 //! ```
 
+mod descheduler;
 mod enforce;
+mod evacuation;
 mod facts;
 mod finding;
 mod force;
@@ -50,7 +52,9 @@ fn diagnose(facts: &Facts) -> Vec<Finding> {
     let mut findings = nodes::findings(facts);
     findings.extend(zones::finding(facts));
     findings.extend(leaders::finding(facts));
+    findings.extend(descheduler::findings(facts));
     findings.extend(installed::findings(facts));
+    findings.extend(evacuation::findings(facts));
     findings.extend(force::findings(facts));
     findings.extend(gate::findings(facts));
     findings.extend(enforce::finding(facts, &findings));

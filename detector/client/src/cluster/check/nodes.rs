@@ -34,6 +34,15 @@ const WITHOUT_AGENT: [(&str, &str, &str); 4] = [
     ("liqo.io/type", "virtual-node", "Liqo"),
 ];
 
+/// The taints of control planes that the chart lets stewards tolerate.
+pub(super) const CONTROL_PLANE_TAINTS: [&str; 5] = [
+    "node-role.kubernetes.io/control-plane",
+    "node-role.kubernetes.io/controlplane",
+    "node-role.kubernetes.io/master",
+    "node-role.kubernetes.io/etcd",
+    "CriticalAddonsOnly",
+];
+
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let usable: Vec<&NodeView> = facts
         .nodes
@@ -51,6 +60,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         addresses(&usable),
     ];
     findings.extend(windows(facts, &usable));
+    findings.extend(pauses(&usable));
     findings
 }
 
@@ -226,6 +236,21 @@ fn windows(facts: &Facts, nodes: &[&NodeView]) -> Vec<Finding> {
     )]
 }
 
+/// No option prevents these verdicts, so the finding does not change the exit code.
+fn pauses(nodes: &[&NodeView]) -> Option<Finding> {
+    let on_azure = names_of(nodes.iter().filter(|node| {
+        node.spec.provider_id.starts_with("azure://")
+            || node.metadata.labels.contains_key("kubernetes.azure.com/cluster")
+    }));
+    (!on_azure.is_empty()).then(|| Finding::new(
+        "pauses",
+        Level::Fine,
+        format!("warning: the maintenance of Azure and AKS pauses a VM for up to 30 s, which outlasts each profile: {}", list(&on_azure)),
+        "a paused node is declared dead, so opt out the pods that must never run twice. With force or release-pods, set force-after above 30",
+        "deploy/platforms.md#pauses-on-azure",
+    ))
+}
+
 fn members(nodes: &[&NodeView]) -> Finding {
     let found = format!("{} Nodes can run an agent", nodes.len());
     if nodes.len() >= MEMBERS {
@@ -240,18 +265,20 @@ fn members(nodes: &[&NodeView]) -> Finding {
     )
 }
 
-/// By default, stewards tolerate no taint. Our own ones do not count, as they go when the host is back.
+/// Our own taints do not count, as they go when the host is back.
 fn stewards(facts: &Facts, nodes: &[&NodeView]) -> Finding {
     let is_open = |node: &&&NodeView| {
         let mut taints = node.spec.taints.iter();
         let is_closed = taints.any(|taint| {
             let own = [names::DEAD_TAINT, names::DEGRADED_TAINT].contains(&taint.key.as_str());
-            !own && BootTaint::of(taint).is_none() && taint.effect != "PreferNoSchedule"
+            !own && !CONTROL_PLANE_TAINTS.contains(&taint.key.as_str())
+                && BootTaint::of(taint).is_none()
+                && taint.effect != "PreferNoSchedule"
         });
         !node.spec.unschedulable && !is_closed
     };
     let open = nodes.iter().filter(is_open).count();
-    let found = format!("{open} Nodes accept ordinary pods");
+    let found = format!("{open} Nodes accept a steward");
     if open >= MEMBERS {
         return Finding::fine("places for stewards", found, REQUIREMENTS);
     }

@@ -6,13 +6,14 @@ use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::descheduler;
 use super::facts::Facts;
 use super::force::{self, ForceFacts};
 use super::gate;
 use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
-use crate::cluster::installation::{Installation, Named, older_stewards};
+use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
@@ -118,11 +119,13 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
         rehearsal(api),
     )?;
-    let (now_ms, lacks_evictions, force, gate_webhooks) = tokio::try_join!(
+    let (now_ms, lacks_evictions, force, gate_webhooks, daemon_sets, descheduler_maps) = tokio::try_join!(
         api.time_ms(),
         lacks_evictions(api, &installation),
         force_facts(api, &installation),
         gate_webhooks(api, &nodes),
+        daemon_sets(api, &installation),
+        async { if_allowed(descheduler_maps(api).await) },
     )?;
     Ok(Facts {
         version: version.unwrap_or_default().git_version,
@@ -136,11 +139,47 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         clocks,
         leases: leases.iter().flatten().map(LeaseView::lease).collect(),
         lacks_evictions,
+        daemon_sets,
+        may_hide_descheduler: descheduler_maps.is_none(),
+        descheduler_maps: descheduler_maps.unwrap_or_default(),
         force,
         gate_webhooks,
         window_advice: window_advice(api).await?,
         rehearsal,
     })
+}
+
+/// Reads nothing unless the stewards have the option `evacuate`.
+async fn daemon_sets(api: &ClusterApi, installation: &Installation) -> anyhow::Result<Vec<Workload>> {
+    if installation.option("evacuate").is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(if_allowed(api.list("/apis/apps/v1/daemonsets").await)?.unwrap_or_default())
+}
+
+/// All ConfigMaps of a cluster can have gigabytes, so names and labels choose the namespaces first.
+async fn descheduler_maps(api: &ClusterApi) -> anyhow::Result<Vec<ConfigMapView>> {
+    let (maps, deployments, cron_jobs) = tokio::try_join!(
+        api.list_metadata::<Named>("/api/v1/configmaps"),
+        async { if_allowed(api.list_metadata("/apis/apps/v1/deployments").await) },
+        async { if_allowed(api.list_metadata("/apis/batch/v1/cronjobs").await) },
+    )?;
+    let objects = [Some(maps), deployments, cron_jobs]
+        .into_iter()
+        .flatten()
+        .flatten();
+    let named = objects
+        .map(|object| object.metadata)
+        .filter(descheduler::is_named);
+    let mut found = Vec::new();
+    for namespace in BTreeSet::from_iter(named.map(|object| object.namespace)) {
+        found.append(
+            &mut api
+                .list(&format!("/api/v1/namespaces/{namespace}/configmaps"))
+                .await?,
+        );
+    }
+    Ok(found)
 }
 
 /// `score` says why a history cannot be decoded.

@@ -1,0 +1,158 @@
+//! The stewards block no maintenance of the smallest cluster: one control plane and two workers.
+
+use anyhow::{Context, Result, ensure};
+use detector_core::names::DEAD_TAINT;
+use detector_lab::detector::NAMESPACE;
+use detector_lab::failover::await_alive;
+use detector_lab::helm::CHART;
+use detector_lab::lab::Lab;
+use detector_lab::options::{DetectorOptions, Options};
+use detector_lab::process;
+
+use crate::{LIMIT, detector, eventually, up};
+
+const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+
+/// The policy of a descheduler, and a DaemonSet without tolerations.
+const NEIGHBOURS: &str = "
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: descheduler, namespace: kube-system}
+data:
+  policy.yaml: |
+    kind: DeschedulerPolicy
+    profiles: [{plugins: {deschedule: {enabled: [RemovePodsViolatingNodeTaints]}}}]
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: driver, namespace: default}
+spec:
+  selector: {matchLabels: {app: driver}}
+  template:
+    metadata: {labels: {app: driver}}
+    spec: {containers: [{name: driver, image: none, imagePullPolicy: Never}]}
+";
+
+fn kubectl(lab: &Lab, words: &str) -> Result<String> {
+    lab.kubectl(&Vec::from_iter(words.split(' ')))
+}
+
+fn install(lab: &Lab, flags: &[&str]) -> Result<()> {
+    let mut helm = lab.helm_command()?;
+    process::output(helm.args(["install", NAMESPACE, CHART]).args(flags), 3 * LIMIT).map(drop)
+}
+
+/// Waits until stewards run on these two nodes, and the scheduler has found no node for the third.
+fn await_stewards(lab: &Lab, nodes: [&str; 2]) -> Result<()> {
+    eventually(|| {
+        let mut pods = lab.with_cluster(|cluster| cluster.pods(NAMESPACE))?;
+        pods.retain(|pod| pod.name.starts_with("steward-") && !pod.leaving);
+        let runs_on = |node| {
+            pods.iter()
+                .any(|pod| pod.ready && pod.node.as_deref() == Some(node))
+        };
+        let reasons = "jsonpath={.items[*].status.conditions[*].reason}";
+        let reasons = kubectl(lab, &format!("-n {NAMESPACE} get pods -o {reasons}"))?;
+        ensure!(
+            pods.len() == 3 && nodes.into_iter().all(runs_on) && reasons.contains("Unschedulable"),
+            "{pods:#?}"
+        );
+        Ok(())
+    })
+}
+
+/// The earlier nodes stay cordoned, as before a shutdown of the cluster.
+fn drain_all(lab: &Lab) -> Result<()> {
+    for node in ["node-3", "node-2", "node-1"] {
+        kubectl(
+            lab,
+            &format!("drain {node} --ignore-daemonsets --delete-emptydir-data --timeout=40s"),
+        )?;
+    }
+    kubectl(lab, "uncordon node-1 node-2 node-3")?;
+    await_alive(lab, LIMIT)
+}
+
+/// Starts with `node-2` dead. The lab has no graceful shutdown, so this writes the worst that one leaves behind: each
+/// Node has our taint, and each steward needs a new pod.
+fn cold_start(lab: &Lab) -> Result<()> {
+    for node in ["node-3", "node-1"] {
+        lab.cut(node)?;
+    }
+    kubectl(
+        lab,
+        &format!("taint --overwrite node node-1 node-3 {DEAD_TAINT}=00000000000000a1:NoSchedule"),
+    )?;
+    let not_ready = r#"{"status":{"conditions":[{"type":"Ready","status":"False"}]}}"#;
+    kubectl(
+        lab,
+        &format!("patch node node-1 node-2 node-3 --subresource=status -p {not_ready}"),
+    )?;
+    let taints = |nodes| kubectl(lab, &format!("get node {nodes} -o jsonpath={{..taints[*].key}}"));
+    eventually(|| {
+        ensure!(taints("node-3")?.contains("node.kubernetes.io/"));
+        Ok(())
+    })?;
+    kubectl(
+        lab,
+        &format!("-n {NAMESPACE} delete pods --force -l app.kubernetes.io/component=steward"),
+    )?;
+    for node in ["node-1", "node-2"] {
+        lab.heal(node)?;
+    }
+    await_stewards(lab, ["node-1", "node-2"])?;
+    eventually(|| {
+        let left = taints("node-1 node-2")?;
+        ensure!(!left.contains(DEAD_TAINT), "our taint stays: {left}");
+        Ok(())
+    })
+}
+
+fn lab_with_image(name: &str) -> Result<Lab> {
+    let lab = up(&Options::new(&format!("{name}-{}", std::process::id())))?;
+    lab.install(&DetectorOptions::new(&detector(), "lan", "observe"))?;
+    Ok(lab)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn stewards_block_no_drain_and_no_cold_start() -> Result<()> {
+    let lab = lab_with_image("maintenance")?;
+    kubectl(&lab, &format!("label node node-1 {CONTROL_PLANE}="))?;
+    kubectl(&lab, &format!("taint node node-1 {CONTROL_PLANE}:NoSchedule"))?;
+    install(&lab, &["--set=mode=enforce", "--wait", "--timeout=2m"])?;
+    drain_all(&lab).context("drains")?;
+    lab.cut("node-2")?;
+    await_stewards(&lab, ["node-1", "node-3"]).context("the steward must leave a dead node")?;
+    cold_start(&lab).context("cold start")?;
+    lab.down()
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn check_names_what_disturbs_maintenance() -> Result<()> {
+    let lab = lab_with_image("neighbours")?;
+    lab.apply(NEIGHBOURS)?;
+    kubectl(&lab, "label node node-1 kubernetes.azure.com/cluster=a")?;
+    install(
+        &lab,
+        &["--set=agent.options.realtime=normal,options.evacuate=Ready=True"],
+    )?;
+    eventually(|| {
+        // Its exit code is 1.
+        let text = lab
+            .detector_cluster(&["check"])
+            .unwrap_or_else(|error| format!("{error:#}"));
+        for part in [
+            "excludedTaints:",
+            "default/driver",
+            "AKS",
+            "3 of 3 agents have no real-time",
+            "Ready=True",
+        ] {
+            ensure!(text.contains(part), "no {part:?} in {text}");
+        }
+        Ok(())
+    })?;
+    lab.down()
+}
