@@ -33,9 +33,9 @@ const DAEMON: &str = "daemon";
 /// Time from the verdict until stewards delete pods with the readiness gate of a load balancer.
 const DELETE_AFTER: Duration = Duration::from_secs(10);
 
-const RELEASED_POLICIES: &str = concat!(
+const OLD_POLICIES: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
-    "/tests/cluster/admission/released.yaml"
+    "/tests/cluster/admission/policies-0.1.0.yaml"
 );
 
 /// The conditions of an endpoint. The EndpointSlice controller sets all three.
@@ -324,9 +324,9 @@ fn budget_does_not_keep_the_dead_steward(lab: &Lab) -> Result<()> {
 }
 
 /// These policies refuse a write with one of the newer fields as a whole.
-fn released_policies_get_the_released_writes(lab: &Lab) -> Result<()> {
-    lab.kubectl(&["apply", "-f", RELEASED_POLICIES])?;
-    let service = Service::deploy(lab, "released")?;
+fn old_policies_get_the_old_writes(lab: &Lab) -> Result<()> {
+    lab.kubectl(&["apply", "-f", OLD_POLICIES])?;
+    let service = Service::deploy(lab, "old")?;
     let pods = pods_on_victim(lab, service.namespace)?;
     let name = pods
         .first()
@@ -352,7 +352,7 @@ fn released_policies_get_the_released_writes(lab: &Lab) -> Result<()> {
     })?;
     lab.cut(VICTIM)?;
 
-    service.await_workloads("marked in the released form", &ALL, |target| {
+    service.await_workloads("marked in the old form", &ALL, |target| {
         let is_ours = |kind| condition(&target.pod, kind)["reason"] == REASON;
         is_ours("Ready")
             && is_ours("DisruptionTarget")
@@ -371,7 +371,7 @@ fn released_policies_get_the_released_writes(lab: &Lab) -> Result<()> {
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
-fn death_stops_the_traffic_under_current_and_released_policies() -> Result<()> {
+fn death_stops_the_traffic_under_current_and_old_policies() -> Result<()> {
     let lab = up(&Options {
         detector: Some(agents_and_stewards("enforce")),
         ..Options::new(&format!("balancers-{}", std::process::id()))
@@ -383,6 +383,6 @@ fn death_stops_the_traffic_under_current_and_released_policies() -> Result<()> {
     budget_does_not_keep_the_dead_steward(&lab)?;
     heal(&lab, VICTIM, LIMIT)?;
     await_alive(&lab, LIMIT)?;
-    released_policies_get_the_released_writes(&lab).context("with the released policies")?;
+    old_policies_get_the_old_writes(&lab).context("with the old policies")?;
     lab.down()
 }

@@ -58,9 +58,9 @@ fn replace_first(lab: &Lab) -> Result<()> {
     await_alive(lab, LIMIT)
 }
 
-/// The version that a program reports. The last release may lack the flag `--version`.
+/// The version that a program reports.
 fn version(program: &Path) -> Result<String> {
-    let line = process::output(Command::new(program).arg("version"), LIMIT)?;
+    let line = process::output(Command::new(program).arg("--version"), LIMIT)?;
     let version = line.trim().strip_prefix("detector ").context(line.clone())?;
     Ok(version.to_owned())
 }

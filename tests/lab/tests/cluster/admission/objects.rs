@@ -208,7 +208,7 @@ pub(super) fn path(pod: &str) -> String {
     format!("{PODS}/{pod}")
 }
 
-/// Our marks on a pod, as released stewards send them. They need a time. The disruption controller treats a
+/// Our marks on a pod, as stewards of 0.1.0 send them. They need a time. The disruption controller treats a
 /// DisruptionTarget without a time as outdated, and clears it at once.
 pub(super) fn mark() -> Value {
     let now = k8s_openapi::jiff::Timestamp::now();

@@ -1,4 +1,4 @@
-# The policies for the status of pods and for EndpointSlices, as commit 89207b5 has released them. They refuse `ContainersReady`
+# The policies for the status of pods and for EndpointSlices, of version 0.1.0 (commit 89207b5). They refuse `ContainersReady`
 # and `serving`. A cluster has them if only its image was upgraded.
 ---
 # 5. Of a pod's status, a steward writes Ready=False and DisruptionTarget with our reason. It never writes the phase, as phase=Failed is
