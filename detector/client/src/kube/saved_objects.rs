@@ -19,6 +19,7 @@ use detector_k8s::read::Read;
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
 use detector_k8s::view::{LeaseView, NodeView, PodView, ResourceClaimView, SliceView};
+use detector_support::bounded;
 pub use files::SavedFiles;
 
 /// How deep lists may be in other lists. `kubectl` prints one, and people join several.
@@ -166,6 +167,8 @@ impl<'a> SavedObjects<'a> {
         {
             return Ok(());
         }
+        bounded::check_memory(bounded::memory_for_json(json), files::MAX_TEXT)
+            .map_err(|error| error.to_string())?;
         let part = |error: serde_json::Error| format!("an object of kind {}: {error}", own.kind);
         let id: ObjectName = parse_part(header.metadata).map_err(part)?;
         let Some(name) = id.name.filter(|name| !name.is_empty()) else {

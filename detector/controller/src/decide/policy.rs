@@ -131,7 +131,8 @@ pub fn stay_reason(pod: &Pod, namespace: NamespacePolicy, access: VolumeAccess) 
     if !pod.claims.is_empty() && access == VolumeAccess::Exclusive {
         return Some(StayReason::ExclusiveClaim);
     }
-    if pod.tolerations.iter().any(tolerates_our_taint) {
+    // Stewards tolerate it for a cold start. The anti-affinity of the old pod keeps the new one off this node.
+    if pod.id.namespace != names::NAMESPACE && pod.tolerations.iter().any(tolerates_our_taint) {
         return Some(StayReason::ToleratesTaint);
     }
     placement::tolerates_unreachable(pod).then_some(StayReason::ToleratesUnreachable)
@@ -457,6 +458,11 @@ mod tests {
                 stay_reason(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive).is_some(),
                 spared,
                 "{toleration:?}"
+            );
+            pod.id.namespace = names::NAMESPACE.into();
+            assert_eq!(
+                stay_reason(&pod, NamespacePolicy::Open, VolumeAccess::Exclusive),
+                None
             );
         }
     }
