@@ -25,12 +25,17 @@ pub fn may_be_virtual() -> bool {
 
 /// The host's table of mounts.
 pub(super) fn mounts() -> String {
-    fs::read_to_string("/proc/1/mounts").unwrap_or_default()
+    read_table("/proc/1/mounts")
 }
 
 /// The same table with the device number of each mount.
 pub(super) fn mountinfo() -> String {
-    fs::read_to_string("/proc/1/mountinfo").unwrap_or_default()
+    read_table("/proc/1/mountinfo")
+}
+
+/// A mount point may have any bytes. One that is not UTF-8 must not hide all others.
+fn read_table(path: &str) -> String {
+    String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
 /// Whether this process is in the kernel's first PID namespace.
