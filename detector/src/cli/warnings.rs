@@ -1,6 +1,7 @@
 //! Warnings about options that are valid, but would call each healthy node sick.
 
 use super::raw::{ConfigError, RawOptions};
+use crate::host::mounts::Owner;
 use crate::host::rules::Severity;
 use crate::host::user_rules::UserRules;
 use detector_options::evacuate::{self, Evacuate};
@@ -28,7 +29,7 @@ pub(super) fn of_common(raw: &RawOptions) -> Result<Vec<String>, ConfigError> {
 pub(super) fn of_log_rules(mut rules: UserRules) -> Vec<String> {
     let mut found: Vec<_> = HEALTHY_MESSAGES
         .iter()
-        .flat_map(|message| rules.handle_message(message, None))
+        .flat_map(|message| rules.handle_message(message, None, |_| Owner::Node))
         .collect();
     found.retain(|event| event.problem.rule().severity == Severity::Condition);
     found.sort_by_key(|event| event.problem);

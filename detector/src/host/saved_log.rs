@@ -153,7 +153,7 @@ impl Diagnosis {
             // Each volume that is torn away logs this, so it takes the mounts to make more of it than an Event.
             Some((_, FileSystemState::Aborted)) if self.mounts.is_none() => {}
             Some((device, FileSystemState::Failed | FileSystemState::Aborted)) => {
-                found.extend(self.handle_failure(device))
+                found.extend(self.handle_failure(device));
             }
             Some((device, FileSystemState::Mounted)) => _ = self.failed.remove(device),
             None => {}

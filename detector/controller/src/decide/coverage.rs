@@ -377,7 +377,7 @@ impl PodSurvey<'_> {
 
     /// The toleration that keeps it on a dead node.
     fn toleration(&self) -> Option<StayReason> {
-        if self.pod.tolerations.iter().any(policy::tolerates_our_taint) {
+        if policy::may_return_to_dead_node(self.pod) {
             return Some(StayReason::ToleratesTaint);
         }
         (placement::tolerates_unreachable(self.pod) && !self.is_allowed())

@@ -30,7 +30,7 @@ pub(crate) fn action(
     }
     let owner = survey.owner(pod)?;
     let set = match &owner {
-        PodOwner::Known(set, _) => Some(set),
+        PodOwner::Known(set, _) => Some(&**set),
         PodOwner::Gone | PodOwner::Unreadable => None,
     };
     Some(if let Some(reason) = policy::held_by_volume(pod, set, access) {

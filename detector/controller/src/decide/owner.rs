@@ -12,7 +12,7 @@ pub(crate) enum PodOwner {
     /// The API server does not tell.
     Unreadable,
     /// The ReplicaSet, and its Deployment if it has one.
-    Known(ReplicaSet, Option<Box<Deployment>>),
+    Known(Box<ReplicaSet>, Option<Box<Deployment>>),
 }
 
 impl PodOwner {
@@ -28,11 +28,11 @@ impl PodOwner {
             other => return Self::without_object(&other),
         };
         let Some(read) = read_of_deployment(&read, &set) else {
-            return Some(Self::Known(set, None));
+            return Some(Self::Known(Box::new(set), None));
         };
         match outcome_of(&read)? {
             Outcome::Done(Answer::Deployment(deployment)) if deployment.uid == set.owner.as_ref()?.uid => {
-                Some(Self::Known(set, Some(Box::new(deployment))))
+                Some(Self::Known(Box::new(set), Some(Box::new(deployment))))
             }
             other => Self::without_object(&other),
         }
@@ -101,7 +101,10 @@ mod tests {
                     .then(|| Outcome::Done(Answer::ReplicaSet(set.clone())))
             })
         };
-        assert_eq!(owner_of("d", "new"), Some(PodOwner::Known(set.clone(), None)));
+        assert_eq!(
+            owner_of("d", "new"),
+            Some(PodOwner::Known(Box::new(set.clone()), None))
+        );
         assert_eq!(owner_of("d", "old"), Some(PodOwner::Gone));
         assert_eq!(owner_of("e", "new"), None);
     }

@@ -57,6 +57,12 @@ pub(crate) fn replaces_at_once(owner: &Owner) -> bool {
     owner.is_replica_set() || owner.is_replication_controller()
 }
 
+/// Whether the replacement of this pod could be assigned to its dead node. Stewards tolerate our taint for a cold start, but the
+/// anti-affinity of the old pod keeps the new one away.
+pub(crate) fn may_return_to_dead_node(pod: &Pod) -> bool {
+    pod.id.namespace != names::NAMESPACE && pod.tolerations.iter().any(tolerates_our_taint)
+}
+
 /// Whether Kubernetes may assign a pod with this toleration to a node with our taint for `Dead`.
 pub(crate) fn tolerates_our_taint(toleration: &Toleration) -> bool {
     tolerates(toleration, OwnTaint::Dead)
@@ -131,8 +137,7 @@ pub fn stay_reason(pod: &Pod, namespace: NamespacePolicy, access: VolumeAccess) 
     if !pod.claims.is_empty() && access == VolumeAccess::Exclusive {
         return Some(StayReason::ExclusiveClaim);
     }
-    // Stewards tolerate it for a cold start. The anti-affinity of the old pod keeps the new one off this node.
-    if pod.id.namespace != names::NAMESPACE && pod.tolerations.iter().any(tolerates_our_taint) {
+    if may_return_to_dead_node(pod) {
         return Some(StayReason::ToleratesTaint);
     }
     placement::tolerates_unreachable(pod).then_some(StayReason::ToleratesUnreachable)
@@ -405,7 +410,7 @@ mod tests {
                 surges,
                 ..Deployment::default()
             });
-            let owner = PodOwner::Known(set.clone(), deployment.map(Box::new));
+            let owner = PodOwner::Known(Box::new(set.clone()), deployment.map(Box::new));
             how_to_move(&owned("apps/v1", "ReplicaSet"), &owner, true, || {
                 assert_ne!(surges, Some(true), "an ordinary pod waits for no search");
                 Fit::OtherNode

@@ -95,10 +95,7 @@ fn stay_reason(
         (pod.finished, StayReason::Finished),
         (pod.owner.is_none(), StayReason::NoController),
         (policy::belongs_to_node(pod), StayReason::OwnedByNode),
-        (
-            pod.tolerations.iter().any(policy::tolerates_our_taint),
-            StayReason::ToleratesTaint,
-        ),
+        (policy::may_return_to_dead_node(pod), StayReason::ToleratesTaint),
         (
             request == Request::Namespace && placement::tolerates_unreachable(pod),
             StayReason::ToleratesUnreachable,

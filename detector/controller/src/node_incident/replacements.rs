@@ -249,7 +249,7 @@ impl Replacements {
         };
         for Workload { id, owner, .. } in self.workloads.values_mut() {
             match PodOwner::of(&id.namespace, &id.owner, without_deployment) {
-                Some(PodOwner::Known(set, _)) => *owner = Some(set),
+                Some(PodOwner::Known(set, _)) => *owner = Some(*set),
                 Some(PodOwner::Gone) => *owner = Some(ReplicaSet::default()),
                 Some(PodOwner::Unreadable) | None => {}
             }

@@ -883,7 +883,7 @@ fn repair_of_one_node_stops_no_evacuation_of_another() {
 #[test]
 fn evacuation_ends_on_a_ready_node_whose_agent_never_returns() {
     let mut cluster = Cluster::with(Mode::Enforce, |harness| {
-        harness.change_node("n0", |node| node.boot = Some(BOOT))
+        harness.change_node("n0", |node| node.boot = Some(BOOT));
     });
     cluster.sicken("n0", Cause::Network, 2_000);
     cluster.sicken("n0", Cause::Agent, 290_000);

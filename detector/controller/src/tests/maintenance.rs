@@ -107,7 +107,7 @@ fn pods_return_although_their_rollout_never_ends() {
         (
             |harness| {
                 (harness.deployment().is_complete, harness.deployment().min_ready) =
-                    (false, Duration::from_hours(1))
+                    (false, Duration::from_hours(1));
             },
             28_000,
         ),

@@ -309,7 +309,7 @@ fn volume_without_an_answer_delays_only_its_own_pods() {
 fn pod_with_a_fixed_address_is_only_marked() {
     for surges in [Some(true), Some(false), None] {
         let mut harness = cluster(surges, 1, |pod| {
-            pod.address_request = AddressRequest::Fixed("ip".into())
+            pod.address_request = AddressRequest::Fixed("ip".into());
         });
         harness.kill_node("n0");
         harness.run(ms(50_000));

@@ -10,5 +10,5 @@ pub struct Job {
     /// The number of its pods that may still be lost before it fails. None: a lost pod does not count.
     pub retries: Option<u32>,
     /// The annotation by which its template asks for a fixed IP or MAC address.
-    pub fixed_address: Option<String>,
+    pub fixed_address: Option<Box<str>>,
 }

@@ -433,7 +433,7 @@ pub struct ReplicaSet {
     /// The Nodes that its template allows.
     pub template: Box<Placement>,
     /// The annotation by which its template asks for a fixed IP or MAC address.
-    pub fixed_address: Option<String>,
+    pub fixed_address: Option<Box<str>>,
 }
 
 /// The wishes of a Deployment for its pods.

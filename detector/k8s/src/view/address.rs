@@ -57,11 +57,12 @@ pub(super) struct TemplateMeta {
 
 impl TemplateMeta {
     /// The key of the annotation that gives its pods a fixed address.
-    pub(super) fn fixed_address(&self) -> Option<String> {
+    pub(super) fn fixed_address(&self) -> Option<Box<str>> {
         let all = &self.annotations;
         find(all, |key, value| {
             is_request(key, value, all) || looks_like_request(key, value)
         })
+        .map(Box::from)
     }
 }
 

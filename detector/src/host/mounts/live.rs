@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -11,6 +11,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, major, minor, openat2};
 
 use super::{MAX_TABLE, Mount, MountState, Mounts, table, usual_directories};
 use crate::host::processes::HOST_ROOT;
+use detector_support::bounded;
 
 /// Number of devices on top of each other. Encrypted thin LVM on RAID on partitions of multipath has about ten.
 const MAX_LAYERS: u32 = 16;
@@ -25,11 +26,7 @@ pub fn mounts(linked: &BTreeSet<String>) -> io::Result<Mounts> {
 
 /// The same, with `proc` and `sys` in this directory.
 fn read(top: &Path, linked: &BTreeSet<String>) -> io::Result<Mounts> {
-    let mut bytes = Vec::new();
-    let mut file = File::open(top.join("proc/1/mountinfo"))?.take(MAX_TABLE + 1);
-    if file.read_to_end(&mut bytes)? as u64 > MAX_TABLE {
-        return Err(io::Error::other(format!("more than {MAX_TABLE} bytes")));
-    }
+    let bytes = bounded::read_file(top.join("proc/1/mountinfo"), MAX_TABLE)?;
     // A mount point may have any bytes.
     let mut all =
         table::parse(&String::from_utf8_lossy(&bytes), table::Origin::Kernel).map_err(io::Error::other)?;

@@ -121,7 +121,7 @@ fn shutdown_that_the_kubelet_reports_and_cancels_is_undone() {
         cause(
             &mut cluster,
             [Fault::ChangeNode(2, |node| {
-                (node.reports_shutdown, node.is_not_ready) = (true, true)
+                (node.reports_shutdown, node.is_not_ready) = (true, true);
             })],
             200 * MS,
         );
@@ -151,7 +151,7 @@ fn shutdown_that_the_kubelet_reports_and_cancels_is_undone() {
         cause(
             &mut cluster,
             [Fault::ChangeNode(2, |node| {
-                (node.reports_shutdown, node.is_not_ready) = (false, false)
+                (node.reports_shutdown, node.is_not_ready) = (false, false);
             })],
             SECOND,
         );
