@@ -145,6 +145,12 @@ steward:
     # Nodes that stewards only report: labels as KEY or KEY=VALUE, or control-plane for all nodes of the control plane.
     # Control-plane nodes with a taint against ordinary pods are always protected. Example: control-plane,pool=database
     #   protect-nodes: ""
+    # What happens if a node dies that an autoscaler or a spot handler has tainted for removal: off (it is remediated
+    # like any other), or on (it only gets a condition and Events)
+    #   protect-removed-nodes: off
+    # Seconds for which a node may stay down after an announced shutdown, 1-3600. Only then do stewards ask for a fence,
+    # and count its pods for the alerts. A proof counts at once.
+    #   shutdown-grace: 900
     # Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)
     #   rebalance: off
     # What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once
