@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use detector_lab::bench::goodbyes;
 use detector_lab::progress::Progress;
 use detector_lab::report::Report;
@@ -13,6 +13,7 @@ use serde_json::json;
 use xtask_options::SignalsOptions;
 
 use super::BuiltPrograms;
+use crate::results::Outcome;
 use crate::{mesh, signals};
 
 /// Measures in one guest, in a mesh on this machine, and in a mesh of guests. Prints the table.
@@ -48,10 +49,13 @@ pub(super) fn bench(options: &SignalsOptions, programs: &BuiltPrograms, folder: 
         &mut progress,
     )?;
     let mut report = Report::new("signals", config);
-    report.add("machine/goodbye to the last steward".to_owned(), goodbyes);
+    if options.goodbyes > 0 {
+        report.add("machine/goodbye to the last steward".to_owned(), goodbyes);
+    }
     for (name, samples) in guest_times {
         report.add(format!("guest/{name}"), samples);
     }
+    let mut rows = Vec::new();
     if options.rounds > 0 {
         let mesh_report = mesh::run(
             mesh::Series::Reported(options.rounds),
@@ -64,12 +68,30 @@ pub(super) fn bench(options: &SignalsOptions, programs: &BuiltPrograms, folder: 
         for (fault, samples) in until_last_steward(&mesh_report) {
             report.add(format!("stewards/{fault}"), samples);
         }
+        rows = mesh_report.rows;
     }
     println!("{}", report.table());
     if let Some(path) = &options.json {
         report.write(path)?;
     }
+    check(&report, &rows)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if a series has no samples, or if a round has failed, which can also end the rounds after it.
+fn check(report: &Report, rows: &[mesh::Row]) -> Result<()> {
+    let failed = rows.iter().filter_map(|row| match &row.outcome {
+        Outcome::Failed(why) => Some(format!(
+            "\n  the round {:?} on {} failed: {why}",
+            row.fault, row.guest
+        )),
+        Outcome::Passed | Outcome::Skipped(_) => None,
+    });
+    let empty = report.series.iter().filter(|series| series.n == 0);
+    let empty = empty.map(|series| format!("\n  the series {:?} has no samples", series.name));
+    let problems: String = failed.chain(empty).collect();
+    ensure!(problems.is_empty(), "the table is not valid:{problems}");
+    Ok(())
 }
 
 /// For each kind of fault, the times until the last steward had any verdict, in ms. If the host's own message
@@ -90,4 +112,32 @@ fn until_last_steward(mesh_report: &mesh::Report) -> BTreeMap<&str, Vec<f64>> {
         last.entry(&row.fault).or_default().extend(slowest);
     }
     last
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_round_or_empty_series_fails_the_bench() {
+        let error = |samples: &[f64], outcome| {
+            let mut report = Report::new("signals", json!({}));
+            report.add("stewards/kexec", samples.to_vec());
+            let row = mesh::Row {
+                fault: "kexec".to_owned(),
+                guest: "guest-4".to_owned(),
+                window: None,
+                dead_after: BTreeMap::new(),
+                leaving_after: BTreeMap::new(),
+                degraded_after: BTreeMap::new(),
+                deaf_after: BTreeMap::new(),
+                well_after: None,
+                outcome,
+            };
+            check(&report, &[row]).map_or_else(|error| error.to_string(), |()| String::new())
+        };
+        assert_eq!(error(&[1.0], Outcome::Passed), "");
+        assert!(error(&[], Outcome::Passed).contains(r#""stewards/kexec" has no samples"#));
+        assert!(error(&[1.0], Outcome::Failed("no record".to_owned())).contains("guest-4 failed: no record"));
+    }
 }
