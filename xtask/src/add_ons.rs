@@ -45,6 +45,11 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps) -> Result<()> {
     };
     gangs.build(workspace, steps)?;
     copy_definitions(workspace, steps)?;
+    download(workspace, steps)
+}
+
+/// The same for only those from conda-forge.
+pub(crate) fn download(workspace: &Workspace, steps: &Steps) -> Result<()> {
     let entry = Entry::new(&workspace.cache, "add-ons", &PACKAGES.map(str::as_bytes));
     if entry.find().is_none() && installer().is_none() {
         return Ok(());

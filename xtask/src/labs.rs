@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use xtask_options::{Bench, BenchOptions, DemoOptions, LabOptions, LabVerb};
+use xtask_options::{Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Operation};
 
 use crate::arch::Arch;
 use crate::build::{self, Profile};
@@ -14,7 +14,7 @@ use crate::command::{interactive_tool, tool};
 use crate::setup::{self, Need};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{comparison, control_plane, ebpf, kubernetes};
+use crate::{comparison, control_plane, ebpf, kubernetes, previous};
 
 /// Time of a demo with nine hosts and without Kubernetes.
 const FIRST_DEATH: std::time::Duration = std::time::Duration::from_secs(10);
@@ -171,6 +171,9 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
             needs.push(Need::AnyCluster);
             needs.extend(Need::NETWORKS);
         }
+        Bench::Chaos(chaos) if chaos.planned.maintenance => {
+            needs.extend([Need::AnyCluster, Need::Prometheus]);
+        }
         Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),
         _ => needs.extend(options.bench.needs_cluster().then_some(Need::Cluster)),
@@ -179,15 +182,20 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     needs.extend(options.bench.needs_peers().then_some(Need::Peers));
     setup::install(workspace, &steps, &needs)?;
     ebpf::build(workspace, &steps, Arch::HOST)?;
-    let detector = match &options.detector {
-        Some(_) => None,
-        None => Some(build::build_programs(
-            workspace,
-            &steps,
-            &["detector"],
-            Profile::Release,
-        )?),
-    };
+    let (mut defaults, mut released) = (Vec::new(), None);
+    if let Bench::Chaos(ChaosOptions { planned, .. }) = &options.bench
+        && (planned.previous || planned.plays(Operation::Upgrade))
+        && planned.previous_detector.is_none()
+        && let Some(detector) = previous::build(workspace, &steps)?
+    {
+        released = planned.previous.then(|| detector.clone());
+        defaults.push(("--previous-detector", detector));
+        defaults.push(("--previous-deploy", previous::deploy(workspace)?));
+    }
+    if options.detector.is_none() {
+        let build = || build::build_programs(workspace, &steps, &["detector"], Profile::Release);
+        defaults.push(("--detector", released.map_or_else(build, Ok)?));
+    }
     let programs: &[&str] = if options.bench.needs_guests() {
         &["guests", "guest_init", "signals_host", "lab"]
     } else if matches!(options.bench, Bench::Chaos(_) | Bench::Failover(_)) {
@@ -200,7 +208,6 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         _ => build::build_programs(workspace, &steps, programs, Profile::Dev)?,
     };
     drop(steps);
-    let defaults: Vec<_> = detector.map(|path| ("--detector", path)).into_iter().collect();
     start(&program, &defaults)
 }
 

@@ -1,4 +1,4 @@
-//! Builds the detector of the last release into the cache, for the test of an upgrade.
+//! Builds the detector of the last release into the cache, for the test of an upgrade and for `bench chaos --maintenance`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -40,6 +40,28 @@ pub(crate) fn build(workspace: &Workspace, steps: &Steps) -> Result<Option<PathB
         })
     })?;
     Ok(Some(folder.join(PROGRAM)))
+}
+
+/// The directory `deploy` of the last release, which has its chart and its alerts.
+pub(crate) fn deploy(workspace: &Workspace) -> Result<PathBuf> {
+    let entry = Entry::new(&workspace.cache, "release-deploy", &[RELEASED.as_bytes()]);
+    let folder = entry.find_or_build(|folder| {
+        let archive = folder.join("deploy.tar");
+        capture(
+            git(workspace)
+                .args(["archive", "--output"])
+                .arg(&archive)
+                .args([RELEASED, "deploy"]),
+        )?;
+        capture(
+            tool("tar")
+                .args(["--extract", "--file"])
+                .arg(&archive)
+                .current_dir(folder),
+        )
+        .map(drop)
+    })?;
+    Ok(folder.join("deploy"))
 }
 
 fn git(workspace: &Workspace) -> Command {

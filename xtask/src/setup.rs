@@ -32,6 +32,8 @@ pub(crate) enum Need<'a> {
     Proxies,
     /// Real add-ons in clusters. Only slow tests need them, so `setup` leaves them out.
     AddOns,
+    /// Prometheus, without the add-ons that must be compiled.
+    Prometheus,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
     Network(Network),
     /// Guests with other kernels.
@@ -99,7 +101,7 @@ impl Need<'_> {
                 "qemu-utils",
             ],
             Self::Peers => &["corosync", "frr", "keepalived", "serf"],
-            Self::Helm | Self::AddOns | Self::Network(_) | Self::Lint => &[],
+            Self::Helm | Self::AddOns | Self::Prometheus | Self::Network(_) | Self::Lint => &[],
         }
     }
 }
@@ -129,6 +131,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))
             }
             Need::AddOns => add_ons::install(workspace, steps),
+            Need::Prometheus => add_ons::download(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
             Need::Mesh | Need::Proxies | Need::Guests => Ok(()),

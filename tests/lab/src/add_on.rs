@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -127,6 +129,26 @@ pub(crate) fn apply_when_admitted(lab: &Lab, objects: &str) -> Result<()> {
         Ok(last.is_ok())
     });
     last.and(waited)
+}
+
+/// The results of a query of the Prometheus at the other end of this stream.
+///
+/// # Errors
+/// Fails if it does not answer, or refuses the expression.
+pub fn query(mut stream: TcpStream, expression: &str) -> Result<Vec<Value>> {
+    stream.set_read_timeout(Some(LIMIT))?;
+    let encoded: String = expression
+        .bytes()
+        .flat_map(|byte| format!("%{byte:02x}").into_bytes())
+        .map(char::from)
+        .collect();
+    write!(stream, "GET /api/v1/query?query={encoded} HTTP/1.0\r\n\r\n")?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    let (_, body) = answer.split_once("\r\n\r\n").with_context(|| answer.clone())?;
+    let body: Value = serde_json::from_str(body)?;
+    let results = body.pointer("/data/result").and_then(Value::as_array);
+    results.cloned().with_context(|| answer.clone())
 }
 
 fn recipe(add_on: AddOn) -> Result<Recipe> {

@@ -36,6 +36,8 @@ pub(crate) enum Request {
     Resume(String),
     /// Kills only the agents of a host, with SIGKILL. The answer is their number.
     KillAgent(String),
+    /// Says whether the kubelet of a host runs in this boot.
+    Kubelet(String, bool),
     /// Starts the components in the hub again that have ended.
     Revive,
     /// Gives agents and stewards other settings.

@@ -19,7 +19,7 @@ use crate::process;
 pub const NAMESPACE: &str = "node-failure-detector";
 
 /// The manifests of this checkout.
-const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
+pub(crate) const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy");
 /// The stewards' variable that needs the rights in `deploy/force`.
 pub(crate) const FORCE: &str = "DETECTOR_FORCE";
 

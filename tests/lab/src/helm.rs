@@ -14,7 +14,7 @@ use crate::{detector, process};
 pub const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../deploy/chart");
 
 /// Name of the release in a lab.
-const RELEASE: &str = "node-failure-detector";
+pub(crate) const RELEASE: &str = "node-failure-detector";
 
 /// Time limit of an installation. It does not wait for the pods.
 const LIMIT: Duration = Duration::from_secs(60);

@@ -27,6 +27,7 @@ mod favour;
 mod launch;
 mod leaders;
 mod programs;
+mod shutdown;
 
 pub use launch::Launcher;
 use launch::SupervisorHandle;

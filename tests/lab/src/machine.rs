@@ -26,6 +26,7 @@ use crate::{cgroup, power, process, processes, requirements};
 pub(crate) struct Machine {
     pub(crate) host: Host,
     pub(crate) power: Power,
+    pub(crate) runs_kubelet: bool,
     pub(crate) boot_id: String,
     pub(crate) booted: SystemTime,
     namespace: Namespace,
@@ -65,6 +66,7 @@ impl Machine {
         Ok(Self {
             host,
             power: Power::On,
+            runs_kubelet: true,
             boot_id,
             booted: SystemTime::now(),
             namespace,

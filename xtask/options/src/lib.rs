@@ -12,9 +12,9 @@ mod lab;
 
 pub use self::bench::{
     ApiServerOptions, Bench, BenchOptions, ChaosOptions, CostOptions, DetectionOptions, Echo, EchoOptions,
-    FailoverOptions, OverheadOptions, PapersOptions, PeerName, PeersOptions, PeersRow, Realtime,
-    ScaleOptions, Setting, SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart,
-    TradeoffOptions,
+    FailoverOptions, MaintenanceOptions, Mishap, Operation, OverheadOptions, PapersOptions, PeerName,
+    PeersOptions, PeersRow, Realtime, ScaleOptions, Setting, SignalsOptions, SoakOptions, SoftirqOptions,
+    StatefulOptions, StatefulPart, TradeoffOptions,
 };
 pub use self::demo::DemoOptions;
 pub use self::guests::GuestOptions;

@@ -8,6 +8,7 @@
 mod calm;
 mod faults;
 mod judge;
+mod maintenance;
 mod requests;
 mod schedule;
 mod witness;
@@ -84,6 +85,9 @@ struct Record {
 
 /// Runs the bench until its time is over, or until the first violation.
 pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
+    if wanted.planned.maintenance {
+        return maintenance::run(wanted, detector);
+    }
     println!(
         "seed {}; a host without a fault may pay these prices:",
         wanted.seed
@@ -101,16 +105,7 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     let lab = stateful::up(&options, &Launcher::this())?;
     let mut records = Vec::new();
     let outcome = play(&lab, wanted, &mut records);
-    if let Some(path) = &wanted.json {
-        let error = json!(outcome.as_ref().err().map(|error| format!("{error:#}")));
-        std::fs::write(
-            path,
-            report.document_with(&[("rounds", list(&records)?), ("error", error.to_string())])?,
-        )?;
-        if outcome.is_err() {
-            save_logs(&lab, &path.with_extension("logs"))?;
-        }
-    }
+    write_report(wanted, &report, &records, &outcome, &lab)?;
     let faults = records
         .iter()
         .map(|record| record.faults.len() as u64)
@@ -410,6 +405,27 @@ fn starts(lab: &Lab) -> Result<BTreeMap<String, u64>> {
     Ok(pairs
         .map(|(pod, count)| (pod.to_owned(), count.parse().unwrap_or_default()))
         .collect())
+}
+
+/// Writes the report if one is wanted, and after a failure the logs beside it.
+fn write_report(
+    wanted: &ChaosOptions,
+    report: &Report,
+    records: &[impl Serialize],
+    outcome: &Result<()>,
+    lab: &Lab,
+) -> Result<()> {
+    if let Some(path) = &wanted.json {
+        let error = json!(outcome.as_ref().err().map(|error| format!("{error:#}")));
+        std::fs::write(
+            path,
+            report.document_with(&[("rounds", list(records)?), ("error", error.to_string())])?,
+        )?;
+        if outcome.is_err() {
+            save_logs(lab, &path.with_extension("logs"))?;
+        }
+    }
+    Ok(())
 }
 
 /// Copies the logs of all components and pods, which end with the lab.

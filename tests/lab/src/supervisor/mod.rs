@@ -182,7 +182,10 @@ impl Supervisor {
         write_json(&folder.join("kubelet.json"), &components.kubelet_config(host))?;
         let config = components.proxy_config(host, &options.proxy);
         write_json(&components.proxy_config_file(host, &options.proxy), &config)?;
-        let mut services = vec![components.kubelet(host), components.proxy(host, &options.proxy)];
+        let machine = self.machines.iter().find(|machine| machine.host == host);
+        let runs_kubelet = machine.is_none_or(|machine| machine.runs_kubelet);
+        let mut services = Vec::from_iter(runs_kubelet.then(|| components.kubelet(host)));
+        services.push(components.proxy(host, &options.proxy));
         services.extend(self.control_plane_on(host));
         if self.cluster.is_some() {
             services.extend(network::service(

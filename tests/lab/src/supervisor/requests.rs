@@ -53,6 +53,14 @@ impl Supervisor {
                 let killed = processes::signal_role(init, "detector", "agent", Signal::KILL)?;
                 Ok(json!(killed))
             }
+            Request::Kubelet(name, runs) => {
+                let machine = self.machine(name, Power::On)?;
+                machine.runs_kubelet = *runs;
+                let host = machine.host;
+                self.write_services(host)?;
+                self.machine(name, Power::On)?.reload()?;
+                Ok(Value::Null)
+            }
             Request::Revive => {
                 for component in &mut self.components {
                     if component.check().is_err() {
@@ -142,6 +150,8 @@ impl Supervisor {
         let machine = self.machine(name, Power::Off)?;
         let host = machine.host;
         machine.forget(&layout)?;
+        machine.runs_kubelet = true;
+        self.write_services(host)?;
         // The port of the old network is removed now, as the kernel may remove the old namespace later.
         self.hub.exec(&["ip", "link", "del", name])?;
         let machine = self.boot(host)?;

@@ -37,10 +37,10 @@ const PACE: Duration = Duration::from_secs(1);
 
 /// What the API server has.
 #[derive(Debug, Default)]
-struct Objects {
-    nodes: Vec<Node>,
-    pods: Vec<Pod>,
-    ledger: String,
+pub(super) struct Objects {
+    pub(super) nodes: Vec<Node>,
+    pub(super) pods: Vec<Pod>,
+    pub(super) ledger: String,
 }
 
 /// What a host says about itself.
@@ -113,7 +113,7 @@ fn look(lab: &Lab, databases: &[Database<'_>]) -> Result<Vec<String>> {
     Ok(left)
 }
 
-fn read(lab: &Lab) -> Result<Objects> {
+pub(super) fn read(lab: &Lab) -> Result<Objects> {
     lab.with_cluster(|cluster| {
         let ledger =
             cluster.run(Api::<ConfigMap>::namespaced(cluster.client(), NAMESPACE).get_opt(LEDGER))?;

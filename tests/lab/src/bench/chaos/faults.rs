@@ -105,16 +105,16 @@ impl Faults<'_> {
                 wait()?;
                 self.set_links(&hosts, true)?;
             }
-            Kind::Gap => self.dropping(number, &[&sent, &received], wait)?,
-            Kind::Mute => self.dropping(number, &[&sent], wait)?,
-            Kind::Deaf => self.dropping(number, &[&received], wait)?,
+            Kind::Gap => dropping(self.lab, number, &[&sent, &received], wait)?,
+            Kind::Mute => dropping(self.lab, number, &[&sent], wait)?,
+            Kind::Deaf => dropping(self.lab, number, &[&received], wait)?,
             Kind::OnlyStorage => {
                 let kept = format!("{{ {STORAGE}, {CLIENT} }}");
                 let rules = [
                     format!("{sent} ip daddr != {kept}"),
                     format!("{received} ip saddr != {kept}"),
                 ];
-                self.dropping(number, &[&rules[0], &rules[1]], wait)?;
+                dropping(self.lab, number, &[&rules[0], &rules[1]], wait)?;
             }
             Kind::Freeze(program) | Kind::Kill(program) => {
                 let found = self.find(program, &hosts)?;
@@ -195,17 +195,6 @@ impl Faults<'_> {
         on.try_for_each(|host| Bridge::existing(&hub).set_link(&host.name, up))
     }
 
-    /// Drops the packets that match these rules in the bridge, also those from and to the hub itself.
-    fn dropping(&self, number: usize, rules: &[&str], meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
-        let rules: String = rules.iter().map(|rule| format!("{rule} drop; ")).collect();
-        let chains = ["prerouting", "postrouting"]
-            .map(|hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }};"));
-        let (hub, table) = (self.lab.hub()?, format!("table bridge fault{number}"));
-        hub.exec(&["nft", &format!("{table} {{ {} }}", chains.join(" "))])?;
-        meanwhile()?;
-        hub.exec(&["nft", &format!("delete {table}")]).map(drop)
-    }
-
     /// The processes of a program on these hosts, or in the hub.
     fn find(&self, program: Program, names: &[String]) -> Result<Vec<(Option<HostState>, OwnedFd)>> {
         let state = self.lab.state()?;
@@ -251,4 +240,20 @@ impl Faults<'_> {
         }
         Ok(())
     }
+}
+
+/// Drops the packets that match these rules in the bridge, also those from and to the hub itself.
+pub(super) fn dropping(
+    lab: &Lab,
+    number: usize,
+    rules: &[&str],
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let rules: String = rules.iter().map(|rule| format!("{rule} drop; ")).collect();
+    let chains = ["prerouting", "postrouting"]
+        .map(|hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }};"));
+    let (hub, table) = (lab.hub()?, format!("table bridge fault{number}"));
+    hub.exec(&["nft", &format!("{table} {{ {} }}", chains.join(" "))])?;
+    meanwhile()?;
+    hub.exec(&["nft", &format!("delete {table}")]).map(drop)
 }
