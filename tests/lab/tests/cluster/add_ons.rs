@@ -1,7 +1,6 @@
 //! The product beside real add-ons: gangs, an ingress, DNS, and the shipped alerts in a real Prometheus.
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
@@ -142,22 +141,10 @@ fn options_with(detector: &Path, name: &str, more: &[&str]) -> Result<Options> {
 
 /// The results of a query of Prometheus.
 fn query(lab: &Lab, expression: &str) -> Result<Vec<Value>> {
-    let mut stream = lab
+    let stream = lab
         .client()?
         .enter(|| TcpStream::connect((Host(1).address(), PROMETHEUS_PORT)))??;
-    stream.set_read_timeout(Some(LIMIT))?;
-    let encoded: String = expression
-        .bytes()
-        .flat_map(|byte| format!("%{byte:02x}").into_bytes())
-        .map(char::from)
-        .collect();
-    write!(stream, "GET /api/v1/query?query={encoded} HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").with_context(|| answer.clone())?;
-    let body: Value = serde_json::from_str(body)?;
-    let results = body.pointer("/data/result").and_then(Value::as_array);
-    results.cloned().with_context(|| answer.clone())
+    add_on::query(stream, expression)
 }
 
 /// The names of the alerts in the result of a query, without their common prefix.

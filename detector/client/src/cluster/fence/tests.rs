@@ -73,7 +73,7 @@ fn host_that_may_live_or_is_left_alone_is_refused() {
         ),
         (
             "/spec/taints",
-            taint("karpenter.sh/disrupted", "NoSchedule"),
+            taint("node.cloudprovider.kubernetes.io/shutdown", "NoSchedule"),
             "an autoscaler",
         ),
         (
@@ -88,12 +88,15 @@ fn host_that_may_live_or_is_left_alone_is_refused() {
             "{reason}: {refusal:?}"
         );
     }
-    assert!(
-        check(&host(
-            |node| node["spec"]["taints"] = taint(names::OUT_OF_SERVICE, "NoExecute")
-        ))
-        .is_ok()
-    );
+    for (key, effect) in [
+        (names::OUT_OF_SERVICE, "NoExecute"),
+        ("karpenter.sh/disrupted", "NoSchedule"),
+    ] {
+        assert!(
+            check(&host(|node| node["spec"]["taints"] = taint(key, effect))).is_ok(),
+            "{key}"
+        );
+    }
 
     let (mut protected, mut observed) = (Scope::default(), Scope::default());
     protected.protected_nodes = Labels::parse("pool=db").unwrap();

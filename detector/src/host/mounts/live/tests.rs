@@ -238,7 +238,10 @@ fn endless_table_is_refused() {
     let host = Host(tempfile::tempdir().unwrap());
     host.link("proc/1/mountinfo", "/dev/zero");
     let error = read(host.0.path(), &BTreeSet::new()).unwrap_err();
-    assert_eq!(error.to_string(), "more than 67108864 bytes");
+    assert_eq!(
+        error.to_string(),
+        "more than 67108864 bytes; allowed: up to 67108864"
+    );
 }
 
 /// The kernel escapes only space, tab, line feed and backslash in the `subPath` that a pod has chosen.
