@@ -165,3 +165,20 @@ fn each_alert_names_its_section() -> Result<()> {
     ensure!(without.is_none(), "no runbook in {without:?}");
     Ok(())
 }
+
+#[test]
+fn each_alert_has_steps_for_the_person_on_call() -> Result<()> {
+    let (rules, page) = (read("deploy/alerts.yaml")?, read("deploy/alerts.md")?);
+    let alerts: Vec<_> = rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .collect();
+    ensure!(!alerts.is_empty(), "the rules have no alert");
+    for alert in alerts {
+        let heading = format!("{alert}\n");
+        let section = page.split("\n### ").find(|text| text.starts_with(&heading));
+        let has_steps = section.is_some_and(|text| text.contains("\n1. "));
+        ensure!(has_steps, "the page has no numbered steps for {alert}");
+    }
+    Ok(())
+}
