@@ -12,11 +12,13 @@ use super::installation::Installation;
 use super::print_error;
 use super::status::is_stale;
 use super::story::{count, duration};
+use detector_controller::incident::Step;
 use detector_controller::needed_rounds;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{MemberStatus, MeshStatus};
 use detector_core::mode::Mode;
 use detector_core::profile::{FLAP_MEMORY, Profile, quorum};
+use detector_core::verdict::Verdict;
 use detector_k8s::objects::{Node, OwnTaint};
 use detector_k8s::view::NodeView;
 use detector_support::text::{error_with_causes, printable};
@@ -192,13 +194,9 @@ impl Situation<'_> {
                     .saturating_sub(report.started_ms.saturating_add(at_ms)),
             )
         };
-        let deaths = reports.iter().flat_map(|report| {
-            report
-                .timeline
-                .iter()
-                .filter(|step| step.is_death())
-                .map(|step| age(report, step.at_ms))
-        });
+        let deaths = reports
+            .iter()
+            .flat_map(|report| unannounced_deaths(report).map(|at_ms| age(report, at_ms)));
         let deaths = deaths.filter(|age| *age < FLAP_MEMORY).count();
         let profile = self
             .installation
@@ -220,6 +218,25 @@ impl Situation<'_> {
         let remaining = heard_for.and_then(|heard_for| wait.checked_sub(heard_for));
         (why, remaining.map(|time| time.as_secs().max(1)))
     }
+}
+
+/// The times of those deaths in an incident that lengthen a recovery.
+fn unannounced_deaths(report: &NodeIncident) -> impl Iterator<Item = u64> {
+    let mut is_shutting_down = false;
+    report.timeline.iter().filter_map(move |step| {
+        match step.step {
+            Step::Verdict {
+                verdict: Verdict::Leaving,
+                ..
+            } => is_shutting_down = true,
+            Step::Verdict {
+                verdict: Verdict::Alive | Verdict::Degraded,
+                ..
+            } => is_shutting_down = false,
+            _ => {}
+        }
+        (step.is_death() && !is_shutting_down).then_some(step.at_ms)
+    })
 }
 
 #[cfg(test)]
@@ -285,6 +302,21 @@ mod tests {
         assert!(told(|cluster| cluster.installation.stewards = Some(stewards)).contains("answer for 64 s"));
         assert!(
             told(|cluster| cluster.incidents = vec![death(60)]).contains("dead: it must answer for 8.0 s")
+        );
+    }
+
+    #[test]
+    fn death_after_a_shutdown_does_not_lengthen_the_wait() {
+        let text = told(|cluster| {
+            let timeline = &mut cluster.incidents[1].report.timeline;
+            timeline.insert(0, timeline[0].clone());
+            if let Step::Verdict { verdict, .. } = &mut timeline[0].step {
+                *verdict = Verdict::Leaving;
+            }
+        });
+        assert!(
+            text.contains("for 16 s without a break, after 2 deaths"),
+            "{text}"
         );
     }
 

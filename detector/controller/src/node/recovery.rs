@@ -1,5 +1,5 @@
 //! Recovery: our taint is removed from a node that is heard again. The wait before this grows with each
-//! death.
+//! death that was no shutdown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +25,7 @@ use detector_k8s::read::Read;
 /// pods to ready, and the EndpointSlice controller has done the same with their endpoints.
 const CHECK_ENDPOINTS_AFTER: Duration = Duration::from_secs(12);
 
-/// The deaths of each member within [`FLAP_MEMORY`].
+/// The unannounced deaths of each member within [`FLAP_MEMORY`].
 #[derive(Debug, Default)]
 pub(crate) struct Deaths(BTreeMap<MemberId, Vec<Instant>>);
 

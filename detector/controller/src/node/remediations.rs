@@ -8,6 +8,7 @@ use crate::incident::{ObserverVote, Step};
 use crate::node::NodeRemediation;
 use crate::node::endpoints::Patches;
 use crate::node::recovery::Deaths;
+use crate::planned;
 use crate::rule::Subject;
 use crate::rules::Rules;
 use crate::stores::stragglers::{HANDOVERS_WAIT, Stragglers};
@@ -367,7 +368,11 @@ impl Remediations {
                 .queue
                 .record(&remediation.node.incident, Step::Revoked, *at);
         }
-        if *verdict == Verdict::Dead && before != Some(Verdict::Dead) {
+        // Planned reboots do not make a host flapping.
+        if *verdict == Verdict::Dead
+            && before != Some(Verdict::Dead)
+            && !planned::of(*subject, context).is_shutdown()
+        {
             self.deaths.note(*subject, *at);
         }
         remediation.handle_verdict(event, before, context);

@@ -93,6 +93,19 @@ fn flapping_host_without_an_agent_waits_for_its_recovery_time() {
 }
 
 #[test]
+fn planned_reboots_do_not_lengthen_the_recovery() {
+    seeds::each(1, |seed| {
+        let mut cluster = settled(setup(seed, 5), 0.0);
+        for nth in 1..=6 {
+            shut_down(&mut cluster, 2, GoodbyeReason::Reboot);
+            assert_eq!(tainted(&cluster), ["n2"]);
+            cause(&mut cluster, [Fault::Boot(2)], 10 * SECOND);
+            assert!(tainted(&cluster).is_empty(), "reboot {nth}");
+        }
+    });
+}
+
+#[test]
 fn cluster_recovers_from_a_cold_start_without_its_last_node() {
     seeds::each(1, |seed| {
         for boot in [Fault::Boot, Fault::BootWithoutAgent] {

@@ -28,7 +28,7 @@ use xtask_options::{ChaosOptions, Operation};
 use self::alerts::Prometheus;
 use self::judge::{DELAY, NO_AGENT, Outcome};
 use self::operator::{LIMIT, Operator, PACE, Release, await_detector};
-use self::schedule::{Deaths, LEAD, Round, Step};
+use self::schedule::{LEAD, Round, Step};
 use super::schedule::NODES;
 use super::{calm, write_report};
 use crate::detector::DEPLOY;
@@ -144,7 +144,7 @@ struct Bench {
 
 impl Bench {
     fn play(&self, wanted: &ChaosOptions, records: &mut Vec<Record>) -> Result<()> {
-        let (options, mut deaths) = (&wanted.planned, Deaths::default());
+        let options = &wanted.planned;
         let end = Instant::now() + Duration::from_mins(wanted.minutes);
         let rounds = schedule::rounds(wanted.seed, options.mishap)
             .skip(usize::from(wanted.first_round) - 1)
@@ -152,7 +152,7 @@ impl Bench {
             .take(options.rounds.map_or(usize::MAX, usize::from));
         for round in rounds.take_while(|_| Instant::now() < end) {
             let played = self
-                .prepare(&round, &mut deaths)
+                .prepare(&round)
                 .and_then(|()| self.play_round(&round, records));
             played.with_context(|| format!("{round:?}"))?;
         }
@@ -160,10 +160,7 @@ impl Bench {
     }
 
     /// Brings agents and stewards into the state in which the round begins.
-    fn prepare(&self, round: &Round, deaths: &mut Deaths) -> Result<()> {
-        if deaths.need_new_stewards(round) {
-            self.lab.restart_stewards()?;
-        }
+    fn prepare(&self, round: &Round) -> Result<()> {
         await_alive(&self.lab, LIMIT)?;
         if let (Operation::Upgrade, Some(previous)) = (round.operation, &self.previous) {
             previous.push_image(&self.lab)?;

@@ -1,6 +1,5 @@
 //! The operations as lists of steps, and the rounds of a seed. This file does no IO.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum as _;
@@ -14,9 +13,6 @@ use crate::topology::Host;
 pub(super) const HOSTS: [Host; 5] = [Host(1), Host(2), Host(3), Host(4), Host(5)];
 /// An operation begins this long after its round, so that a mishap can come first.
 pub(super) const LEAD: Duration = Duration::from_millis(1_500);
-/// The deaths of one host that the same stewards may see. Its recovery time doubles with each, on purpose, and would soon
-/// exceed the delay that the judge allows.
-const DEATHS_OF_HOST: usize = 2;
 
 /// What an operator, an autoscaler or a cloud does, or waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -211,29 +207,6 @@ impl Round {
     }
 }
 
-/// How often the present stewards have seen each host fall silent.
-#[derive(Debug, Default)]
-pub(super) struct Deaths(BTreeMap<Host, usize>);
-
-impl Deaths {
-    /// Counts the deaths of the next round, and returns whether the stewards must be replaced before it.
-    pub(super) fn need_new_stewards(&mut self, round: &Round) -> bool {
-        let mut hosts = Vec::from_iter((round.mishap != Mishap::None).then_some(round.victim()));
-        hosts.extend(round.parts().concat().iter().filter_map(|step| match step {
-            Step::ShutDown(host) => Some(host),
-            _ => None,
-        }));
-        let is_needed = hosts.iter().any(|host| self.0.get(host) >= Some(&DEATHS_OF_HOST));
-        if is_needed {
-            self.0.clear();
-        }
-        for host in hosts {
-            *self.0.entry(host).or_default() += 1;
-        }
-        is_needed
-    }
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use std::collections::BTreeSet;
@@ -302,16 +275,5 @@ pub(super) mod tests {
                 "{operation:?}"
             );
         }
-    }
-
-    #[test]
-    fn stewards_are_replaced_before_the_third_death_of_a_host() {
-        let (gap, calm) = (
-            round(Operation::Rollout, Mishap::Gap),
-            round(Operation::Drain, Mishap::None),
-        );
-        let (all, mut deaths) = (round(Operation::ColdStart, Mishap::None), Deaths::default());
-        let needs = [&gap, &all, &calm, &gap, &gap, &all].map(|round| deaths.need_new_stewards(round));
-        assert_eq!(needs, [false, false, false, true, false, true]);
     }
 }
