@@ -5,7 +5,8 @@
 //! list has it. A refusal must never outlast its reason. It ends with the first of these events:
 //!
 //! - A steward sends an empty list, as it hears the host again.
-//! - A packet from the address arrives. The packet filter then removes the address itself.
+//! - A packet from the address arrives. The packet filter then removes the address itself. Its new owner may only listen, so
+//!   the agent pings the addresses in turn.
 //! - No list has arrived for [`REFUSED_FOR`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,12 @@ const MAX_HOSTS: usize = 1_000;
 
 /// The same addresses are not applied again within this time. All stewards send their lists at about the same moment.
 const FRESH_FOR: Duration = Duration::from_secs(1);
+
+/// Pings begin this long after the first refusal. Until then, a network plugin hardly gives an address away.
+const PING_AFTER: Duration = Duration::from_secs(20);
+
+/// Pause between two pings, whatever the number of addresses, because all agents ping the same ones.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The refused addresses.
 pub type RefusedAddresses = BTreeMap<IpAddr, RefusalScope>;
@@ -64,6 +71,9 @@ pub struct Refusals {
     /// The addresses that the packet filter got at `applied_at`.
     applied: RefusedAddresses,
     applied_at: Instant,
+    /// The last address that was pinged, and when the next one is.
+    pinged: Option<IpAddr>,
+    ping_at: Instant,
 }
 
 impl Refusals {
@@ -147,9 +157,33 @@ impl Refusals {
     pub fn note_applied(&mut self, refused: RefusedAddresses, now: Instant) -> RefusedAddresses {
         let before = std::mem::replace(&mut self.applied, refused);
         self.applied_at = now;
+        if before.is_empty() {
+            self.ping_at = now + PING_AFTER;
+        }
         let is_new = |(address, scope): &(&IpAddr, &RefusalScope)| before.get(*address) != Some(*scope);
         let new = self.applied.iter().filter(is_new);
         new.map(|(address, scope)| (*address, *scope)).collect()
+    }
+
+    /// The address to ping now, if one is due.
+    pub fn poll_ping(&mut self, now: Instant) -> Option<IpAddr> {
+        if now < self.next_ping_at() {
+            return None;
+        }
+        let later = self.applied().find(|address| Some(*address) > self.pinged);
+        self.pinged = later.or_else(|| self.applied().next());
+        self.ping_at = now + PING_INTERVAL;
+        self.pinged
+    }
+
+    /// When the next ping is due.
+    #[must_use]
+    pub fn next_ping_at(&self) -> Instant {
+        if self.applied.is_empty() {
+            Instant::NEVER
+        } else {
+            self.ping_at
+        }
     }
 
     /// When [`Self::wanted`] changes next, as a list expires.
@@ -212,6 +246,21 @@ mod tests {
             "it is late"
         );
         assert_eq!(refused(&mut refusals, at(1)), [address(3)]);
+    }
+
+    #[test]
+    fn addresses_are_pinged_in_turn_while_they_are_refused() {
+        let mut refusals = Refusals::default();
+        for seconds in [0, 10] {
+            refusals.handle_list(STEWARDS[0], at(seconds), list(0, 1, &[1, 2]), at(seconds));
+            refused(&mut refusals, at(seconds));
+        }
+        assert_eq!(
+            [19, 20, 20, 21, 22].map(|seconds| refusals.poll_ping(at(seconds))),
+            [None, Some(1), None, Some(2), Some(1)].map(|last| last.map(address))
+        );
+        refused(&mut refusals, at(40));
+        assert_eq!(refusals.next_ping_at(), Instant::NEVER);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod challenge;
 mod connections;
 mod namespaces;
 mod network;
+mod ping;
 mod pod_sockets;
 mod rejections;
 mod table;
@@ -239,6 +240,7 @@ impl RefusalLoop {
         loop {
             let next = due
                 .min(self.network_due)
+                .min(self.refusals.next_ping_at())
                 .min(self.connections.poll_timeout())
                 .min(self.pod_sockets.poll_timeout());
             let wait = next.since(clock::now()).min(self.poll_interval());
@@ -265,6 +267,12 @@ impl RefusalLoop {
             self.follow_network();
             self.pod_sockets
                 .handle_timeout(&mut self.rejections, clock::now());
+            if let Some(address) = self.refusals.poll_ping(clock::now())
+                && let Err(error) = ping::send(address)
+            {
+                // The route to a dead host is often gone.
+                tracing::debug!(%address, %error, "cannot ping a refused address");
+            }
         }
     }
 

@@ -192,6 +192,30 @@ fn dead_addresses_are_refused_until_they_are_heard_again() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn address_is_free_again_when_its_new_owner_only_listens() -> Result<()> {
+    let hosts = Hosts::create()?;
+    // From now on, the server sends nothing from these addresses by itself, not even for neighbour discovery.
+    hosts.set_server(false)?;
+    hosts.set_server(true)?;
+    let _listener = hosts.server.enter(|| TcpListener::bind(("::", PORT)))??;
+    let agent = hosts
+        .router
+        .enter(|| RefusalThread::start(RefusalChoice::Auto))??;
+    let list = FAMILIES.map(|[server, ..]| (server, RefusalScope::New));
+    for (refused, limit) in [(2, LIMIT), (0, 4 * LIMIT)] {
+        until(&format!("{refused} addresses are refused"), limit, || {
+            send_list(&agent, &list)?;
+            Ok(agent.status().refused == refused)
+        })?;
+        for (server, _) in list {
+            let connection = connect(&hosts.client, SocketAddr::new(server.parse()?, PORT))?;
+            ensure!(connection.is_ok() == (refused == 0), "{server}: {connection:?}");
+        }
+    }
+    Ok(())
+}
+
 /// Parts of the table that released agents leave. The other chains, sets and rules are of the same kinds.
 const RELEASED_TABLE: &str = "table inet node-failure-detector {
     set refused4 { type ipv4_addr; size 4096; flags dynamic, timeout; timeout 30s; elements = { 10.9.2.7 }; };
