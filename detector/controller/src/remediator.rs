@@ -354,7 +354,7 @@ impl Remediator {
         }
         let is_cut_off = self.context.is_cut_off();
         let cut_off_until = self.context.take_timer();
-        if std::mem::replace(&mut self.was_cut_off, is_cut_off) && !is_cut_off {
+        if std::mem::replace(&mut self.was_cut_off, is_cut_off) != is_cut_off {
             for subject in self.context.nodes.members() {
                 self.remediations.touch(subject);
             }

@@ -123,7 +123,7 @@ impl Remediations {
         self.find_stragglers(context);
     }
 
-    /// Keeps up with a member, and writes nothing.
+    /// Keeps up with a member, and writes nothing that needs a verdict.
     fn watch(&mut self, member: MemberId, context: &mut Context) {
         let incident = self.incident_of(member, context);
         let failure = self.by_member.get_mut(&member).map(|remediation| {
@@ -131,7 +131,7 @@ impl Remediations {
             &mut remediation.node
         });
         self.rules
-            .step_readers(&mut Subject { incident, failure }, context);
+            .step_cut_off(&mut Subject { incident, failure }, context);
     }
 
     fn step(&mut self, member: MemberId, patches: &mut Patches, context: &mut Context) {

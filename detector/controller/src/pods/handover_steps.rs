@@ -137,6 +137,22 @@ pub(crate) fn is_outdated(owner: &PodOwner) -> bool {
     }
 }
 
+/// Whether the host has booted since the handover, and has not made this pod ready again yet.
+pub(super) fn is_starting_again(pod: &Pod, subject: MemberId, context: &Context) -> bool {
+    let boot = context.nodes.get(subject).and_then(|node| node.boot);
+    !pod.ready
+        && pod
+            .handover
+            .as_ref()
+            .zip(boot)
+            .is_some_and(|(handover, boot)| handover.boot != boot)
+}
+
+/// Whether the owner wants one pod, and has a ready one. A second one would spread no load.
+pub(super) fn has_its_only_pod(owner: &PodOwner) -> bool {
+    matches!(owner, PodOwner::Known(set, _) if (set.replicas, set.ready) == (1, 1))
+}
+
 /// The next step of a pod on a node that has been back for this time, and how long it waits.
 pub(crate) fn next_after_recovery(
     pod: &Pod,
@@ -152,7 +168,7 @@ pub(crate) fn next_after_recovery(
         PodOwner::Known(_, deployment) => deployment.as_ref(),
     };
     let rollout = deployment.filter(|deployment| !deployment.is_complete);
-    if rollout.is_some_and(|rollout| !rollout.is_paused) && back_for < ROLLOUT_WAIT {
+    if rollout.is_some_and(|rollout| !rollout.is_halted) && back_for < ROLLOUT_WAIT {
         return None;
     }
     let is_in_the_way = rollout.is_some() || is_outdated(owner);

@@ -17,8 +17,8 @@ use crate::decide::owner::PodOwner;
 use crate::ledger::budget;
 use crate::pods::facts::ANSWER_VALID;
 use crate::pods::handover_steps::{
-    LONGEST_WAIT, NextStep, NodeState, is_failing, is_outdated, last_outcome, next_after_recovery,
-    preferred_boot, state_of,
+    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_starting_again,
+    last_outcome, next_after_recovery, preferred_boot, state_of,
 };
 use crate::pods::siblings::{LabelledPods, Siblings};
 use crate::pods::writes::{self, MarkForm};
@@ -170,7 +170,7 @@ impl NodeHandovers {
             self.next.clear();
         }
         self.observe_confirmation(context);
-        self.read_owners(context);
+        self.read_owners(subject, context);
         self.update_next_steps(subject, by_set, context);
         let mut is_deleting = false;
         if context.is_dry_run() {
@@ -233,12 +233,11 @@ impl NodeHandovers {
     }
 
     /// Reads the ReplicaSets that decide about these pods, as users may change them at any time.
-    fn read_owners(&self, context: &mut Context) {
-        if self.state.0 == NodeState::Other {
-            return;
-        }
+    fn read_owners(&self, subject: MemberId, context: &mut Context) {
         for pod in self.pods.values() {
-            if let Some(owner) = pod.own_controller() {
+            if (self.state.0 != NodeState::Other || is_starting_again(pod, subject, context))
+                && let Some(owner) = pod.own_controller()
+            {
                 let incident = self.incident(pod, context);
                 let fresh = Fresh::Within {
                     age: ANSWER_VALID,
@@ -284,6 +283,12 @@ impl NodeHandovers {
             };
             if pod.terminating {
                 // Otherwise the ReplicaSet could wait for its deletion for five minutes, and create nothing.
+                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+            }
+            if is_starting_again(pod, subject, context)
+                && owner(&handover.owner).is_some_and(|known| has_its_only_pod(&known))
+            {
+                // Its ReplicaSet deletes the pod that is not ready, so the two do not run side by side until the recovery.
                 return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
             }
             if state == NodeState::Other {

@@ -1,4 +1,4 @@
-//! Follows the Lease of a dead node's kubelet. Behind a firewall, a host without our agent has no other way to say that it lives.
+//! Follows the Lease of a dead or deaf node's kubelet. Behind a firewall, a host without our agent has no other way to say that it lives.
 //!
 //! A renewal has the effect of the annotation `alive`, until the Lease is overdue. It must come from the boot that was judged, and
 //! must have been sent after the silence began:
@@ -7,6 +7,7 @@
 //! - The first change counts if it appears over [`IN_FLIGHT`] after the silence began, **and** if the kubelet's own time in it
 //!   is later than that beginning. It must also follow the one before by one period. A kubelet that has just booted renews at any
 //!   time, and may not have reported its boot yet.
+//! - For a host that was `Deaf`, the first change never counts. Only the second shows that an answer has reached its kubelet.
 
 use std::time::Duration;
 
@@ -33,11 +34,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// The same once it has come, or has not.
 const IDLE_PAUSE: Duration = Duration::from_millis(2_500);
 
-/// Whether a member is `Dead` for us, but not for Kubernetes. Before its taint, there is nothing to undo, and reads would only
+/// Whether a member is `Dead` or `Deaf` for us, but not for Kubernetes. Before its taint, there is nothing to undo, and reads would only
 /// add to the load of a slow API server.
 pub(super) fn is_needed(member: MemberId, context: &Context) -> bool {
-    matches!(context.verdicts.get(member), Some((_, Verdict::Dead)))
-        && is_followed(member, context)
+    matches!(
+        context.verdicts.get(member),
+        Some((_, Verdict::Dead | Verdict::Deaf))
+    ) && is_followed(member, context)
         && context.nodes.has_taint(member, OwnTaint::Dead)
 }
 
@@ -61,6 +64,7 @@ struct Silence {
     boot: BootId,
     /// Its beginning at the latest, by the wall clock, in ms since the epoch.
     began_ms: u64,
+    was_deaf: bool,
     lease: LeaseWatch,
     state: Lease,
     /// When the judge is told again that the kubelet lives.
@@ -84,6 +88,7 @@ impl Silence {
         Self {
             boot,
             began_ms: context.wall_ms(began_at),
+            was_deaf: false,
             lease: LeaseWatch::new(first_read.since(context.now) + pause_among(place), None, context),
             state: Lease::Unknown,
             repeat_at: Instant(0),
@@ -91,7 +96,7 @@ impl Silence {
     }
 
     const fn is_proof(&self, renewal: Renewal) -> bool {
-        !renewal.is_first || renewal.is_on_beat && renewal.renewed_ms > self.began_ms
+        !renewal.is_first || !self.was_deaf && renewal.is_on_beat && renewal.renewed_ms > self.began_ms
     }
 
     /// Reads the Lease if that is due. Returns whether the kubelet of this boot lives.
@@ -119,7 +124,7 @@ impl Rule for LivingKubelet {
             .verdicts
             .get(member)
             .filter(|_| is_followed(member, context));
-        let Some((boot, verdict @ (Verdict::Dead | Verdict::Partial))) = verdict else {
+        let Some((boot, verdict @ (Verdict::Dead | Verdict::Deaf | Verdict::Partial))) = verdict else {
             return false;
         };
         // One observer alone can keep the verdict `Partial`, although a quorum hears the host again.
@@ -129,6 +134,7 @@ impl Rule for LivingKubelet {
         }
         self.0.take_if(|silence| silence.boot != boot);
         let silence = self.0.get_or_insert_with(|| Silence::new(boot, subject, context));
+        silence.was_deaf |= verdict == Verdict::Deaf;
         let lives = silence.step(&subject.incident, context);
         if lives && context.reached(silence.repeat_at) {
             silence.repeat_at = context.after(ALIVE_REPEAT).at;
@@ -136,6 +142,6 @@ impl Rule for LivingKubelet {
             context.announced.push((member, Announcement { boot, blocked }));
         }
         // After its last word, the verdict is `Partial` for some seconds. The wait for the kubelet does not start again then.
-        verdict == Verdict::Dead || lives || silence.repeat_at != Instant(0)
+        verdict.needs_remediation() || lives || silence.repeat_at != Instant(0)
     }
 }

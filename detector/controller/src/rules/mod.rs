@@ -8,6 +8,7 @@ mod ready_node;
 mod restore;
 mod retire;
 mod shutdown;
+mod unheard;
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ use detector_core::identity::MemberId;
 enum When {
     /// While this holds for a member.
     Member(fn(MemberId, &Context) -> bool),
-    /// The same for a rule that writes nothing. It also runs while the steward only keeps up with the member.
-    Reading(fn(MemberId, &Context) -> bool),
+    /// The same for a rule that goes by the word of Kubernetes. It also runs while the steward is cut off from the mesh.
+    EvenCutOff(fn(MemberId, &Context) -> bool),
     /// While this holds for a failed node. The rule starts again whenever the remediation does, and delays its end.
     Failed(fn(&FailedNode, &Context) -> bool),
 }
@@ -35,15 +36,15 @@ type Start = fn() -> Box<dyn Rule>;
 /// All rules, in the order in which they run.
 const TABLE: &[(When, Start)] = &[
     (
-        When::Reading(living_kubelet::is_needed),
+        When::EvenCutOff(living_kubelet::is_needed),
         start::<living_kubelet::LivingKubelet>,
     ),
     (
-        When::Reading(ready_node::is_needed),
+        When::EvenCutOff(ready_node::is_needed),
         start::<ready_node::ReadyNode>,
     ),
     (
-        When::Reading(shutdown::is_reported),
+        When::EvenCutOff(shutdown::is_reported),
         start::<shutdown::ShutdownReport>,
     ),
     (
@@ -65,6 +66,7 @@ const TABLE: &[(When, Start)] = &[
         When::Member(degraded::is_degraded),
         start::<degraded::DegradedTaint>,
     ),
+    (When::EvenCutOff(unheard::is_needed), start::<unheard::Unheard>),
     (When::Member(retire::has_left), start::<retire::Retire>),
 ];
 
@@ -87,9 +89,9 @@ impl Rules {
         self.step_rows(|_| true, subject, context)
     }
 
-    /// The same for the rules that write nothing.
-    pub(crate) fn step_readers(&mut self, subject: &mut Subject<'_>, context: &mut Context) {
-        self.step_rows(|when| matches!(when, When::Reading(_)), subject, context);
+    /// The same for a steward that is cut off.
+    pub(crate) fn step_cut_off(&mut self, subject: &mut Subject<'_>, context: &mut Context) {
+        self.step_rows(|when| matches!(when, When::EvenCutOff(_)), subject, context);
     }
 
     fn step_rows(
@@ -101,7 +103,7 @@ impl Rules {
         let (member, mut delays) = (subject.incident.subject, false);
         for (row, (when, start)) in TABLE.iter().enumerate().filter(|(_, (when, _))| selects(when)) {
             let applies = match when {
-                When::Member(holds) | When::Reading(holds) => holds(member, context),
+                When::Member(holds) | When::EvenCutOff(holds) => holds(member, context),
                 When::Failed(holds) => subject
                     .failure
                     .as_deref()

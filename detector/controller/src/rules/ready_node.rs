@@ -13,6 +13,7 @@ use crate::rules::living_kubelet::followed;
 use crate::schedule::PATIENCE;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::judge::{JudgeRequest, KubeletReport};
+use detector_core::mode::Mode;
 use detector_core::profile::ALIVE_REPEAT;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
@@ -50,9 +51,11 @@ fn doubt(member: MemberId, context: &Context) -> Option<(BootId, Doubt)> {
         _ if entered == Some(ready) => Doubt::Failure,
         _ => Doubt::EarlierBoot,
     };
-    // A gate shuts while its guards do not hear the host, so no pod could serve there.
-    let has_gate = context.nodes.get(member)?.gate.is_some();
-    (doubt != Doubt::Failure || !has_gate).then_some((ready, doubt))
+    // An armed gate shuts while its guards do not hear the host. The kubelet passes it, but no pod could serve there.
+    let gate = context.nodes.get(member)?.gate.as_ref();
+    let is_armed =
+        gate.is_some_and(|gate| gate.boot == ready && gate.terms.is_on() && gate.terms.mode == Mode::Enforce);
+    (doubt != Doubt::Failure || !is_armed).then_some((ready, doubt))
 }
 
 /// The rule for one node.

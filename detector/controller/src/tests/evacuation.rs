@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::judge::{BOOT, changed};
-use super::world::{RemediationHarness, START, WALL, id, kind, ms, steps, uid};
+use super::world::{Post, RemediationHarness, START, WALL, id, kind, ms, steps, uid};
 use crate::double::{ApiFault, Effect, Resource, Verb, key};
 use crate::incident::Step;
 use crate::{Sickness, Stop};
@@ -893,4 +893,37 @@ fn evacuation_ends_on_a_ready_node_whose_agent_never_returns() {
         (cluster.evacuated().len(), cluster.harness.count("give back")),
         (0, 2)
     );
+}
+
+#[test]
+fn stewards_that_are_cut_off_end_the_taint_of_a_ready_node_once() {
+    for (cause, own, cut_off, stays) in [
+        (Cause::Network, OwnTaint::Evacuation, 3, false),
+        (Cause::Kubelet, OwnTaint::Degraded, 3, false),
+        (Cause::Network, OwnTaint::Evacuation, 1, true),
+    ] {
+        let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+            harness.change_node("n0", |node| node.boot = Some(BOOT));
+        });
+        cluster.sicken("n0", cause, 20_000);
+        let mut is_tainted_after = |seconds| {
+            for _ in 0..seconds {
+                for steward in 0..cut_off {
+                    cluster
+                        .harness
+                        .post(steward, ms(0), Post::Judgement(JudgeEvent::CutOff(true)));
+                }
+                cluster.run(1_000);
+            }
+            cluster.harness.tainted(own) == ["n0"]
+        };
+        assert_eq!(
+            [295, 15, 620].map(&mut is_tainted_after),
+            [true, stays, stays],
+            "{own:?}, {cut_off}"
+        );
+        assert_eq!(cluster.harness.count("untaint"), 1);
+        let mut pods = cluster.harness.api.pods.values();
+        assert_eq!(pods.any(|pod| pod.handover.is_some()), stays);
+    }
 }

@@ -68,6 +68,20 @@ fn doubtful_renewal_counts_only_once_another_follows() {
 }
 
 #[test]
+fn deaf_node_lives_once_its_kubelet_has_got_an_answer() {
+    let mut harness = cluster(7_000);
+    harness.verdict("n0", Verdict::Deaf, None);
+    harness.run(ms(3_000));
+    assert!(!renew(&mut harness, 10_200), "a deaf host can still send");
+    assert!(renew(&mut harness, 10_200));
+    for _ in 0..32 {
+        harness.run(ms(7_600));
+        renew(&mut harness, 10_200);
+    }
+    assert!(harness.tainted(OwnTaint::Dead).is_empty());
+}
+
+#[test]
 fn renewal_of_another_boot_never_counts() {
     let mut harness = dead(7_000);
     change_node(&mut harness, |node| node.boot = Some(BootId(2)));

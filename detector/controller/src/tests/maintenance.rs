@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use super::judge::BOOT;
+use super::judge::{BOOT, changed};
 use super::world::{RemediationHarness, id, ms, steps, uid};
 use crate::api::ApiEvent;
 use crate::incident::Step;
+use detector_common::gate::GuardId;
+use detector_core::gate::{Record, Terms};
+use detector_core::identity::BootId;
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::roster::PublicKey;
-use detector_core::verdict::{Cause, Verdict};
+use detector_core::verdict::{Cause, Causes, Verdict};
 use detector_k8s::objects::{OwnTaint, Pod};
 
 type Change = fn(&mut RemediationHarness);
@@ -101,7 +104,7 @@ fn pods_return_although_their_rollout_never_ends() {
             28_000,
         ),
         (
-            |harness| (harness.deployment().is_complete, harness.deployment().is_paused) = (false, true),
+            |harness| (harness.deployment().is_complete, harness.deployment().is_halted) = (false, true),
             4_000,
         ),
         (
@@ -162,6 +165,70 @@ fn taint_and_handovers_end_on_a_ready_node_that_no_quorum_hears() {
         harness.live(50);
         assert!(harness.tainted(OwnTaint::Dead).is_empty() && harness.entries().is_empty());
         assert_eq!(harness.pods_with(is_handed_over), 0, "{verdict:?}");
+    }
+}
+
+#[test]
+fn only_an_armed_gate_keeps_the_taint_of_a_ready_node() {
+    for (boot, guards, mode, stays) in [
+        (BOOT, 2, Mode::Enforce, true),
+        (BOOT, 2, Mode::Observe, false),
+        (BOOT, 0, Mode::Enforce, false),
+        (BootId(1), 2, Mode::Enforce, false),
+    ] {
+        let mut harness = after_gap(|_| {});
+        let guards = (0..guards).map(|member| GuardId { member, run: 1 }).collect();
+        let terms = Terms {
+            guards,
+            mode,
+            ..Terms::default()
+        };
+        harness.change_node("n0", |node| {
+            node.gate = Some(Record {
+                boot,
+                epoch: 1,
+                terms,
+            })
+        });
+        harness.verdict("n0", Verdict::Partial, None);
+        harness.live(340);
+        assert_eq!(
+            harness.tainted(OwnTaint::Dead) == ["n0"],
+            stays,
+            "{:?}",
+            harness.api.nodes["n0"].gate
+        );
+    }
+}
+
+#[test]
+fn single_replica_returns_before_the_recovery_if_it_would_run_twice() {
+    for (boot, replicas, ready, handed_over) in [
+        (BootId(2), 1, 1, 0),
+        (BOOT, 1, 1, 2),
+        (BootId(2), 1, 0, 2),
+        (BootId(2), 2, 2, 2),
+    ] {
+        let mut harness = cluster(|_| {});
+        harness.kill_node("n0");
+        harness.run(ms(3_000));
+        (harness.replica_set().replicas, harness.replica_set().ready) = (replicas, ready);
+        harness.run(ms(17_000));
+        harness.judge(&changed(
+            "n0",
+            boot,
+            Verdict::Alive,
+            Causes::NONE,
+            None,
+            harness.now,
+        ));
+        harness.change_node("n0", |node| node.boot = Some(boot));
+        harness.run(ms(1_100));
+        assert_eq!(
+            harness.pods_with(is_handed_over),
+            handed_over,
+            "{boot}: {ready} of {replicas}"
+        );
     }
 }
 

@@ -422,6 +422,8 @@ pub struct ReplicaSet {
     pub replicas: u32,
     /// Whether it has more pods than that.
     pub has_surplus: bool,
+    /// Number of its ready pods.
+    pub ready: u32,
     /// Why it cannot create a pod, in the words of the API server.
     pub create_failure: Option<String>,
     /// The revision of the Deployment that it belongs to.
@@ -449,8 +451,8 @@ pub struct Deployment {
     pub revision: String,
     /// Whether all its pods have this revision.
     pub is_complete: bool,
-    /// Whether its rollout is paused.
-    pub is_paused: bool,
+    /// Whether its rollout is paused, or its new pods are refused, as by a full quota.
+    pub is_halted: bool,
     /// Time for which a pod must be ready before it counts.
     pub min_ready: Duration,
 }

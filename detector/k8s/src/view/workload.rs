@@ -112,25 +112,36 @@ fn is_above_zero(pods: &IntOrString) -> bool {
 struct Status {
     replicas: u32,
     updated_replicas: u32,
+    ready_replicas: u32,
     observed_generation: i64,
     conditions: Vec<ConditionView>,
+}
+
+impl Status {
+    /// The condition of a ReplicaSet that cannot create a pod. Its Deployment has a copy.
+    fn create_failure(&self) -> Option<&ConditionView> {
+        self.conditions.iter().find(|condition| {
+            condition.r#type == "ReplicaFailure"
+                && condition.status == "True"
+                && condition.reason == "FailedCreate"
+        })
+    }
 }
 
 impl ReplicaSetView {
     /// The ReplicaSet for the remediation.
     #[must_use]
     pub fn replica_set(&self) -> ReplicaSet {
-        let failure = self.status.conditions.iter().find(|condition| {
-            condition.r#type == "ReplicaFailure"
-                && condition.status == "True"
-                && condition.reason == "FailedCreate"
-        });
         ReplicaSet {
             uid: self.metadata.uid.clone(),
             owner: self.metadata.controller(),
             replicas: self.spec.replicas,
             has_surplus: self.status.replicas > self.spec.replicas,
-            create_failure: failure.map(|failure| failure.message.clone()),
+            ready: self.status.ready_replicas,
+            create_failure: self
+                .status
+                .create_failure()
+                .map(|failure| failure.message.clone()),
             revision: revision(&self.metadata),
             moves_with_volumes: self.metadata.moves_with_volumes(),
             forbids_surge: self.forbids_surge(),
@@ -164,7 +175,7 @@ impl DeploymentView {
             revision: revision(&self.metadata),
             is_complete: status.observed_generation >= self.metadata.generation
                 && status.updated_replicas == status.replicas,
-            is_paused: self.spec.paused,
+            is_halted: self.spec.paused || status.create_failure().is_some(),
             min_ready: Duration::from_secs(self.spec.min_ready_seconds),
         }
     }
@@ -228,13 +239,27 @@ mod tests {
     }
 
     #[test]
+    fn rollout_is_halted_by_a_pause_or_a_refused_pod() {
+        let failure = |reason| json!({"status": {"conditions": [{"type": "ReplicaFailure", "status": "True", "reason": reason}]}});
+        for (object, is_halted) in [
+            (json!({"spec": {"paused": true}}), true),
+            (failure("FailedCreate"), true),
+            (failure("FailedDelete"), false),
+        ] {
+            let deployment: DeploymentView = read(&object);
+            assert_eq!(deployment.deployment().is_halted, is_halted, "{object}");
+        }
+    }
+
+    #[test]
     fn replica_set_has_a_surplus_and_an_owner() {
         let set: ReplicaSetView = read(&json!({
             "metadata": {"uid": "u", "annotations": {"node-failure-detector.io/move-with-volumes": "yes"},
                 "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}]},
-            "spec": {"replicas": 2}, "status": {"replicas": 3},
+            "spec": {"replicas": 2}, "status": {"replicas": 3, "readyReplicas": 1},
         }));
         let set = set.replica_set();
+        assert_eq!(set.ready, 1);
         assert!(set.has_surplus && set.owner.is_some_and(|owner| owner.name == "web"));
         assert_eq!(set.moves_with_volumes, Some(false), "only `true` allows it");
     }
