@@ -10,6 +10,9 @@ use detector_core::verdict::Verdict;
 use detector_k8s::objects::ledger::Ledger;
 use detector_k8s::objects::{Node, OwnTaint};
 
+/// The alert `Alarm` fires for this time after each alarm.
+const ALERT_MINUTES: u64 = 10;
+
 /// Something of ours on a Node or on one of its pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Trace {
@@ -19,6 +22,10 @@ enum Trace {
     Mark,
     Handover,
     DeletionCost,
+    /// Some host rejects connections to one of its pods.
+    Rejection,
+    /// An alarm about it keeps the alert firing.
+    Alarm,
 }
 
 impl Trace {
@@ -26,8 +33,11 @@ impl Trace {
     const fn limit(self) -> u64 {
         let minutes = match self {
             Self::TaintOfEarlierBoot => 0,
+            Self::Rejection => 1,
             Self::Taint | Self::DegradedTaint | Self::Mark => 5,
             Self::Handover | Self::DeletionCost => 15,
+            // The last alarm follows the removal of the taint.
+            Self::Alarm => 6 + ALERT_MINUTES,
         };
         (minutes * 60 + 30) * SECOND
     }
@@ -37,7 +47,19 @@ impl Trace {
 #[derive(Debug, Default)]
 pub(super) struct Traces {
     since: BTreeMap<(u32, Trace), u64>,
+    /// When the alert about each Node ends.
+    alerts: BTreeMap<String, u64>,
     check_at: u64,
+}
+
+impl Traces {
+    /// An alarm about a Node begins with its name.
+    pub(super) fn note_alarm(&mut self, text: &str, now: u64) {
+        if let Some((node, _)) = text.split_once([':', ' ']) {
+            self.alerts
+                .insert(node.to_owned(), now + ALERT_MINUTES * 60 * SECOND);
+        }
+    }
 }
 
 impl Cluster {
@@ -96,15 +118,24 @@ impl Cluster {
             ]
             .map(|(has, trace)| has.then_some((&node.name, trace)))
         });
+        let rejected: BTreeSet<_> = (0..self.setup.nodes)
+            .flat_map(|host| self.refused_by(host).into_keys())
+            .collect();
         let of_pods = api.pods().flat_map(|pod| {
             [
                 (pod.marked, Trace::Mark),
                 (pod.handover.is_some(), Trace::Handover),
                 (pod.is_kept(), Trace::DeletionCost),
+                (
+                    pod.addresses.iter().any(|address| rejected.contains(address)),
+                    Trace::Rejection,
+                ),
             ]
             .map(|(has, trace)| has.then_some((&pod.node, trace)))
         });
-        let traces = of_nodes.chain(of_pods).flatten();
+        let alerts = self.traces.alerts.iter();
+        let alerts = alerts.map(|(node, end)| (self.world.now() < *end).then_some((node, Trace::Alarm)));
+        let traces = of_nodes.chain(of_pods).chain(alerts).flatten();
         traces
             .filter_map(|(name, trace)| Some((self.healthy_host(api.node(name)?)?, trace)))
             .collect()
@@ -115,5 +146,49 @@ impl Cluster {
         let host = self.host_of(MemberId::of_node(&node.uid))?;
         let is_exempt = node.fence.is_some() || node.own_taint(OwnTaint::Evacuation).is_some();
         (self.is_connected(host) && !node.is_lost && !node.is_not_ready && !is_exempt).then_some(host)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detector_core::identity::IncidentId;
+    use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+
+    use super::super::Setup;
+    use super::*;
+    use crate::scenario::settled;
+
+    /// Lets a faulty steward repeat this in a healthy cluster.
+    fn repeat(mistake: impl Fn(&mut Cluster)) {
+        let setup = Setup {
+            replicas: Some(3),
+            ..Setup::with_separate_stewards(1, 3)
+        };
+        let mut cluster = settled(setup, 0.0);
+        while cluster.world.now() < 17 * 60 * SECOND {
+            mistake(&mut cluster);
+            cluster.run(cluster.world.now() + 10 * SECOND);
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "n1 is healthy, and has had Rejection")]
+    fn rejection_must_end() {
+        repeat(|cluster| {
+            let pods = cluster.api().pods().filter(|pod| pod.node == "n1");
+            let scope = RefusalScope::New;
+            let addresses = pods
+                .flat_map(|pod| pod.addresses.iter())
+                .map(|&address| RefusedAddress { address, scope });
+            for list in RefusalList::split(MemberId(1), IncidentId(1), &Vec::from_iter(addresses)) {
+                cluster.refuse_connections(0, MemberId(2), cluster.world.clock(0), list);
+            }
+        });
+    }
+
+    #[test]
+    #[should_panic(expected = "n1 is healthy, and has had Alarm")]
+    fn alarm_must_end() {
+        repeat(|cluster| cluster.traces.note_alarm("n1: again", cluster.world.now()));
     }
 }

@@ -74,7 +74,10 @@ impl Cluster {
                     let now = self.world.now();
                     self.results.incident_records.push((now, steward, record));
                 }
-                Command::Alarm(text) => self.results.alarms.push(text),
+                Command::Alarm(text) => {
+                    self.traces.note_alarm(&text, self.world.now());
+                    self.results.alarms.push(text);
+                }
                 Command::Retire(member) => self
                     .schedule
                     .push(self.world.now(), ScheduledAction::SetRetired(member, true)),
