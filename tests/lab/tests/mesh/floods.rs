@@ -19,7 +19,9 @@ use detector_common::state::PeerKey;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::keys::record::KeyRecord;
 use detector_lab::mesh::{Mesh, STEWARDS};
+use detector_lab::proc::Process;
 use detector_lab::progress::Progress;
+use rustix::process::Pid;
 use zerocopy::IntoBytes as _;
 
 use crate::{VERDICT_LIMIT, deaths, options};
@@ -148,19 +150,10 @@ fn agent_cpu_time(mesh: &Mesh) -> Result<Duration> {
     let root = mesh.root(VICTIM)?;
     let first = root.parent().context("no folder of a process")?;
     let init = first.file_name().context("no process ID")?;
-    let children = fs::read_to_string(first.join("task").join(init).join("children"))?;
-    let mut total = Duration::ZERO;
-    for child in children.split_whitespace() {
-        let stat = fs::read_to_string(format!("/proc/{child}/schedstat"))?;
-        let threads = fs::read_dir(format!("/proc/{child}/task"))?;
-        ensure!(!stat.is_empty());
-        for thread in threads {
-            let spent = fs::read_to_string(thread?.path().join("schedstat"))?;
-            let nanoseconds = spent.split_whitespace().next().context("no number")?.parse()?;
-            total += Duration::from_nanos(nanoseconds);
-        }
-    }
-    Ok(total)
+    let init = Pid::from_raw(init.to_string_lossy().parse()?).context("no process ID")?;
+    // The sum of a process includes its threads that have ended.
+    let children = Process::new(init).children()?;
+    children.iter().map(|child| Ok(child.stat()?.cpu)).sum()
 }
 
 /// State of the victim's agent that a flood must not change.
