@@ -24,7 +24,7 @@ pub enum TryEnd {
     /// The server executes the call, and its answer ends the call.
     Execute,
     /// The call ends with this outcome.
-    Answer(Outcome),
+    Answer(Box<Outcome>),
     /// The next try starts, if the precondition still holds.
     Again,
 }
@@ -44,7 +44,7 @@ impl Try {
             if tried + 1 < MAX_TRIES {
                 ends(after + pause_before(tried + 1, random), TryEnd::Again)
             } else {
-                ends(after, TryEnd::Answer(Outcome::GaveUp(reason.to_owned())))
+                ends(after, TryEnd::Answer(Outcome::GaveUp(reason.to_owned()).into()))
             }
         };
         match effect {
@@ -56,7 +56,7 @@ impl Try {
                 ..fails(limit, "no answer")
             },
             Some(Effect::Fail) => fails(Duration::ZERO, "500 failed calling webhook"),
-            Some(Effect::Answer(outcome)) => ends(Duration::ZERO, TryEnd::Answer(outcome.clone())),
+            Some(Effect::Answer(outcome)) => ends(Duration::ZERO, TryEnd::Answer(outcome.clone().into())),
         }
     }
 }

@@ -188,7 +188,7 @@ fn only_an_armed_gate_keeps_the_taint_of_a_ready_node() {
                 boot,
                 epoch: 1,
                 terms,
-            })
+            });
         });
         harness.verdict("n0", Verdict::Partial, None);
         harness.live(340);

@@ -536,7 +536,7 @@ impl RemediationHarness {
         match end {
             TryEnd::Execute if takes.is_zero() => self.execute(n, &request, tried),
             TryEnd::Execute => self.post(n, takes, Post::Execute(request, tried, takes)),
-            TryEnd::Answer(outcome) => self.answer(n, &request, tried, outcome, takes),
+            TryEnd::Answer(outcome) => self.answer(n, &request, tried, *outcome, takes),
             TryEnd::Again => self.post(n, takes + self.latency, Post::Arrive(request, tried + 1)),
         }
     }

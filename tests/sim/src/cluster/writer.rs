@@ -301,12 +301,13 @@ impl Cluster {
             return self.schedule_step(until.min(now + TRY), attempt, CallStep::Wait(until, end));
         }
         attempt.end = match end {
-            TryEnd::Again | TryEnd::Answer(Outcome::GaveUp(_)) => End::Overloaded(None),
+            TryEnd::Again => End::Overloaded(None),
+            TryEnd::Answer(ref outcome) if matches!(**outcome, Outcome::GaveUp(_)) => End::Overloaded(None),
             TryEnd::Execute | TryEnd::Answer(_) => End::Answered,
         };
         let step = match end {
             TryEnd::Execute => CallStep::Deliver(self.execute_call(&attempt, now)),
-            TryEnd::Answer(outcome) => CallStep::Deliver(outcome),
+            TryEnd::Answer(outcome) => CallStep::Deliver(*outcome),
             TryEnd::Again => {
                 attempt.tries += 1;
                 CallStep::Start
