@@ -53,8 +53,7 @@ fn doubt(member: MemberId, context: &Context) -> Option<(BootId, Doubt)> {
     };
     // An armed gate shuts while its guards do not hear the host. The kubelet passes it, but no pod could serve there.
     let gate = context.nodes.get(member)?.gate.as_ref();
-    let is_armed =
-        gate.is_some_and(|gate| gate.boot == ready && gate.terms.is_on() && gate.terms.mode == Mode::Enforce);
+    let is_armed = gate.is_some_and(|gate| gate.is_on_in(ready) && gate.terms.mode == Mode::Enforce);
     (doubt != Doubt::Failure || !is_armed).then_some((ready, doubt))
 }
 
