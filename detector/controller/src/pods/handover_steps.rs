@@ -65,7 +65,12 @@ pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
 /// ready too, and their ReplicaSet would delete the replacements.
 ///
 /// Without a verdict that says so, the word of Kubernetes counts after some minutes from `back_at`, the end of the failure.
-pub(crate) fn state_of(subject: MemberId, back_at: Instant, context: &Context) -> NodeState {
+pub(crate) fn state_of<'a>(
+    subject: MemberId,
+    mut handovers: impl Iterator<Item = &'a Handover>,
+    back_at: Instant,
+    context: &Context,
+) -> NodeState {
     let is_in_remediation = context.nodes.has_taint(subject, OwnTaint::Dead)
         || context.ledger.get(subject).is_some()
         || context.is_evacuated(subject)
@@ -91,8 +96,11 @@ pub(crate) fn state_of(subject: MemberId, back_at: Instant, context: &Context) -
         (Some((boot, verdict)), _) if is_sure && serves(verdict) && !may_be_evacuated => {
             NodeState::Recovered(boot)
         }
-        // It has recovered in a boot without an agent.
-        (Some((boot, Verdict::Unknown)), Some((ready, _))) if boot == ready && !may_be_evacuated => {
+        // It has recovered in a boot without an agent. A boot that had a handover is unknown only to a new steward. That one
+        // must hear it first, or its pods would return without the deletion cost that keeps them.
+        (Some((boot, Verdict::Unknown)), Some((ready, _)))
+            if boot == ready && !may_be_evacuated && handovers.all(|handover| handover.boot != boot) =>
+        {
             NodeState::Recovered(boot)
         }
         (_, Some((boot, _))) if context.has_outlasted(subject, back_at) => NodeState::Recovered(boot),

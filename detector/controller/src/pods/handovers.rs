@@ -162,7 +162,8 @@ impl NodeHandovers {
         if self.back_at == Instant(0) || is_failing(subject, context) {
             self.back_at = context.now;
         }
-        let state = state_of(subject, self.back_at, context);
+        let handovers = self.pods.values().filter_map(|pod| pod.handover.as_ref());
+        let state = state_of(subject, handovers, self.back_at, context);
         if self.state.0 != state {
             self.state = (state, context.now);
             (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);

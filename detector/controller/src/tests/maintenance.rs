@@ -144,6 +144,29 @@ fn pod_returns_without_our_deletion_cost_to_a_node_with_planned_work() {
     }
 }
 
+/// All verdicts of a steward are `Unknown` just after its start.
+#[test]
+fn only_pods_of_an_earlier_boot_return_to_a_node_without_a_verdict() {
+    for (boot, waiting) in [(BOOT, 2), (BootId(2), 0)] {
+        let mut harness = after_gap(|harness| harness.deployment().min_ready = Duration::from_secs(5));
+        harness.good("n0", 50);
+        harness.run(ms(3_000));
+        assert!(harness.tainted(OwnTaint::Dead).is_empty() && harness.entries().is_empty());
+        assert_eq!(harness.pods_with(is_handed_over), 2);
+        harness.change_node("n0", |node| node.boot = Some(boot));
+        let unknown = changed("n0", boot, Verdict::Unknown, Causes::NONE, None, harness.now);
+        harness.judge(&unknown);
+        harness.run(ms(10_000));
+        assert_eq!(harness.pods_with(is_handed_over), waiting, "{boot}");
+        harness.verdict("n0", Verdict::Alive, None);
+        harness.run(ms(7_000));
+        assert_eq!(
+            [is_handed_over, Pod::is_kept].map(|has| harness.pods_with(has)),
+            [0, waiting]
+        );
+    }
+}
+
 #[test]
 fn deletion_cost_ends_although_the_surplus_does_not() {
     let mut harness = after_gap(|harness| harness.replica_set().has_surplus = true);
