@@ -14,9 +14,6 @@ use detector_sim::seeds;
 const NODES: u32 = 30;
 const REPLICAS: usize = 60;
 
-/// A tenth of the nodes can be in remediation.
-const BUDGET: usize = 3;
-
 /// A write that was sent before the storm was seen arrives within this time.
 const IN_FLIGHT: u64 = 5 * MS;
 
@@ -129,8 +126,15 @@ fn check_verdicts_before_the_storm(profile: Profile) {
         }
         run_until_held(&mut cluster);
         let early = writes(&cluster, &far);
-        let touched = early.iter().filter(|writes| **writes != NodeWrites::default());
-        assert!(touched.count() <= BUDGET, "{early:?}");
+        // A taint needs no place in the budget, so each early verdict can cause one. All else waits for the other suspects.
+        for (host, writes) in far.iter().zip(&early) {
+            let was_dead = cluster.results().first_dead(*host, SETTLED).is_some();
+            let only_taint = NodeWrites {
+                taints: writes.taints.min(was_dead.into()),
+                ..NodeWrites::default()
+            };
+            assert_eq!(*writes, only_taint, "host {host}");
+        }
         cluster.run(SETTLED + 13 * SECOND);
         let holds = cluster.results().holds.iter();
         let mut late_changes = holds.filter(|(at, ..)| *at > SETTLED + SECOND);
