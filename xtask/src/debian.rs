@@ -4,14 +4,15 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
-use crate::command::tool;
+use crate::command::{succeeds, tool};
+use crate::machine;
 use crate::steps::{Log, Steps};
 
 /// Time for all packages of a demo.
@@ -37,6 +38,16 @@ fn describes_bookworm(os_release: &str) -> bool {
             .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix('=')?.trim_matches('"')))
     };
     field("ID") == Some("debian") && field("VERSION_ID") == Some("12")
+}
+
+/// Whether this machine has apt, as Debian and its derivatives do.
+pub(crate) fn has_apt() -> bool {
+    succeeds(apt_get().arg("--version"))
+}
+
+/// Whether apt can download this package, by the lists that it has.
+pub(crate) fn offers(package: &str) -> bool {
+    succeeds(apt_get().args(["download", "--print-uris", package]))
 }
 
 /// The packages that are not installed.
@@ -79,9 +90,7 @@ pub(crate) fn install(steps: &Steps, packages: &[&str]) -> Result<()> {
         return Ok(());
     }
     let list = missing.join(" ");
-    // This folder belongs to the user of this process.
-    let is_root = fs::metadata("/proc/self").context("/proc/self")?.uid() == 0;
-    if !is_root {
+    if !machine::is_root() {
         bail!("as root: apt-get install --no-install-recommends {list}");
     }
     let name = format!(

@@ -27,6 +27,7 @@ mod kubernetes;
 mod labs;
 mod linker;
 mod lint;
+mod machine;
 mod networks;
 mod pages;
 mod previous;
@@ -47,8 +48,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use xtask_ebpf::command;
-use xtask_options::{BenchOptions, DemoOptions, LabOptions};
+use xtask_options::{Bench, BenchOptions, DemoOptions, LabOptions, LabVerb};
 
+use crate::machine::Level;
 use crate::workspace::Workspace;
 
 /// Builds, checks and tests node-failure-detector.
@@ -83,6 +85,32 @@ enum Task {
     Fuzz(fuzz::Options),
 }
 
+impl Task {
+    /// What the task needs of this machine.
+    fn level(&self) -> Level {
+        match self {
+            Self::Demo(options) if options.needs_cluster() => Level::Databases,
+            Self::Demo(_) => Level::Root,
+            Self::Test(options) => options.level(),
+            Self::Lab(options) if matches!(options.verb, LabVerb::Up(_)) => Level::Apt,
+            Self::Bench(BenchOptions { bench, .. }) => match bench {
+                Bench::Chaos(chaos) if !chaos.planned.maintenance => Level::Databases,
+                Bench::Stateful(_) => Level::Databases,
+                _ if bench.needs_cluster() || bench.needs_guests() => Level::Apt,
+                _ if bench.is_simulation() => Level::Linux,
+                _ => Level::Root,
+            },
+            Self::Setup
+            | Self::Build(_)
+            | Self::Image(_)
+            | Self::Release(_)
+            | Self::Lint
+            | Self::Lab(_)
+            | Self::Fuzz(_) => Level::Linux,
+        }
+    }
+}
+
 fn main() -> ExitCode {
     match run(&Cli::parse().task) {
         Ok(true) => ExitCode::SUCCESS,
@@ -96,6 +124,7 @@ fn main() -> ExitCode {
 
 /// Runs a task. Gives false if a test failed.
 fn run(task: &Task) -> Result<bool> {
+    machine::check(task.level())?;
     let workspace = Workspace::find()?;
     match task {
         Task::Test(options) => return test::run(&workspace, options),
@@ -110,4 +139,34 @@ fn run(task: &Task) -> Result<bool> {
         Task::Lint => lint::run(&workspace),
     }?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::{Cli, Level};
+
+    #[test]
+    fn commands_need_only_what_they_use() -> Result<(), clap::Error> {
+        for (line, level) in [
+            ("image", Level::Linux),
+            ("test --no-labs", Level::Linux),
+            ("test --comparison", Level::Linux),
+            ("test quorum", Level::Databases),
+            ("bench scale", Level::Linux),
+            ("demo --without-kubernetes", Level::Root),
+            ("bench detection", Level::Root),
+            ("lab up", Level::Apt),
+            ("test --vm", Level::Apt),
+            ("bench chaos --maintenance", Level::Apt),
+            ("bench chaos", Level::Databases),
+            ("demo", Level::Databases),
+            ("test", Level::Databases),
+        ] {
+            let cli = Cli::try_parse_from(["xtask"].into_iter().chain(line.split(' ')))?;
+            assert_eq!(cli.task.level(), level, "{line}");
+        }
+        Ok(())
+    }
 }

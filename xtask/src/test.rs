@@ -13,6 +13,7 @@ use crate::arch::Arch;
 use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
 use crate::command::{cargo, tool};
+use crate::machine::Level;
 use crate::required::{self, Required};
 use crate::runner::{self, Times};
 use crate::setup::{self, Need};
@@ -87,6 +88,19 @@ pub(crate) struct Options {
     guests: GuestOptions,
     /// Runs only tests whose names contain this text
     filter: Option<String>,
+}
+
+impl Options {
+    /// What the selected tests need of this machine.
+    pub(crate) fn level(&self) -> Level {
+        if self.no_labs || self.comparison {
+            Level::Linux
+        } else if self.vm {
+            Level::Apt
+        } else {
+            Level::Databases
+        }
+    }
 }
 
 /// Runs the tests that the options select. Gives true if nothing failed.
