@@ -13,7 +13,8 @@ concurrency:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    container: rust:1-bookworm
+    # Each new Rust has new lints, and warnings are errors here.
+    container: rust:1.95-bookworm
     timeout-minutes: 90
     defaults:
       run:
@@ -26,5 +27,7 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Without them, lint would compile the standard library for both systems.
       - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-gnu
+      # Without it, the test of the guests' archives skips itself.
+      - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static
       - run: cargo xtask lint
       - run: cargo xtask test --no-labs

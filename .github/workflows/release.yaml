@@ -39,7 +39,7 @@ jobs:
   build:
     needs: macos
     runs-on: ubuntu-24.04
-    container: rust:1-bookworm
+    container: rust:1.95-bookworm
     timeout-minutes: 120
     permissions:
       contents: read

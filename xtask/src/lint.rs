@@ -153,6 +153,17 @@ pub(crate) fn find_or_build_deny(workspace: &Workspace, steps: &Steps) -> Result
 #[cfg(test)]
 mod tests {
     #[test]
+    fn workflows_use_the_rust_version_of_the_workspace() {
+        let container = format!("container: rust:{}-bookworm\n", env!("CARGO_PKG_RUST_VERSION"));
+        for workflow in [
+            include_str!("../../.github/workflows/ci.yaml"),
+            include_str!("../../.github/workflows/release.yaml"),
+        ] {
+            assert!(workflow.contains(&container), "a workflow lacks {container}");
+        }
+    }
+
+    #[test]
     fn core_keeps_each_ban_of_the_workspace() {
         let core = include_str!("../../detector/core/.clippy.toml");
         let workspace = include_str!("../../.clippy.toml");

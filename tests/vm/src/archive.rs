@@ -118,10 +118,15 @@ impl<W: Write> Archive<W> {
 mod tests {
     use std::process::{Command, Stdio};
 
+    use detector_lab::{requirements, skip};
+
     use super::*;
 
     #[test]
     fn busybox_unpacks_the_archive() -> Result<()> {
+        let Ok(busybox) = requirements::busybox() else {
+            return skip::skipped("busybox_unpacks_the_archive", "busybox", "it is not installed");
+        };
         let folder = tempfile::tempdir()?;
         let mut archive = Archive::new(Vec::new());
         archive.file(Path::new("/a/b/odd"), b"seven b", 0o755)?;
@@ -131,7 +136,7 @@ mod tests {
         archive.folder(Path::new("/proc"))?;
         let bytes = archive.finish()?;
 
-        let mut reader = Command::new("busybox")
+        let mut reader = Command::new(busybox)
             .args(["cpio", "-i", "-d"])
             .current_dir(folder.path())
             .stdin(Stdio::piped())
