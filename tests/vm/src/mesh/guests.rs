@@ -207,6 +207,8 @@ impl<'a> Guests<'a> {
 
     /// Gives a guest power again. It starts a new boot.
     pub(super) fn power_on(&mut self, at: usize) -> Result<()> {
+        // After a halt or a kexec, the old QEMU still runs, and holds the tap device and the file of snapshots.
+        self.guest(at)?.machine = None;
         let mesh_guest = self.all.get(at).context("no such guest")?;
         let guest = Guest {
             kernel: self.kernel,
