@@ -36,7 +36,11 @@ const WRITE: &str =
 
 /// Fills the memory with files, which the kernel can neither kill nor swap out. It stops short of the OOM killer, and leaves 16 MB
 /// for the pages of all programs. Its own program is among these files, so that it does not wait for the disk itself.
-const FILL_MEMORY: &str = r#"mkdir /full && mount -t tmpfs -o size=100% full /full && cp /bin/sh /full/sh || exit
+///
+/// First, it switches off proactive compaction. Linux 6.1 moves a batch of pages without a break, and under emulation that blocks
+/// the only CPU for up to 18 s. The guest would then be a stalled kernel, and not a node without memory.
+const FILL_MEMORY: &str = r#"echo 0 >/proc/sys/vm/compaction_proactiveness || exit
+mkdir /full && mount -t tmpfs -o size=100% full /full && cp /bin/sh /full/sh || exit
 ln -s sh /full/dd; ln -s sh /full/sleep
 exec /full/sh -c 'while :; do
   cached=0
