@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 
 use crate::debian;
 
-/// What a command needs of the machine. Each level includes those before it.
+/// The requirements of a command. Each level includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     /// Builds, and tests without labs.

@@ -86,7 +86,7 @@ enum Task {
 }
 
 impl Task {
-    /// What the task needs of this machine.
+    /// The requirements of the task.
     fn level(&self) -> Level {
         match self {
             Self::Demo(options) if options.needs_cluster() => Level::Databases,

@@ -91,7 +91,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// What the selected tests need of this machine.
+    /// The requirements of the selected tests.
     pub(crate) fn level(&self) -> Level {
         if self.no_labs || self.comparison {
             Level::Linux
