@@ -37,20 +37,23 @@ const WRITE: &str =
 /// Fills the memory with files, which the kernel can neither kill nor swap out. It stops short of the OOM killer, and leaves 16 MB
 /// for the pages of all programs. Its own program is among these files, so that it does not wait for the disk itself.
 ///
-/// First, it switches off proactive compaction. Linux 6.1 moves a batch of pages without a break, and under emulation that blocks
-/// the only CPU for up to 18 s. The guest would then be a stalled kernel, and not a node without memory.
+/// QEMU writes very slowly to a page that has held code, as the pages of evicted programs have. Such writes block the only CPU
+/// for seconds, and the guest would be a stalled kernel instead of a node without memory. So the script allocates the pages
+/// without writing them, and switches off proactive compaction, which copies pages.
 const FILL_MEMORY: &str = r#"echo 0 >/proc/sys/vm/compaction_proactiveness || exit
 mkdir /full && mount -t tmpfs -o size=100% full /full && cp /bin/sh /full/sh || exit
-ln -s sh /full/dd; ln -s sh /full/sleep
-exec /full/sh -c 'while :; do
+ln -s sh /full/fallocate; ln -s sh /full/sleep
+exec /full/sh -c 'size=0
+grow() { /full/fallocate -o ${size}k -l ${1}k /full/file && size=$((size + $1)); }
+while :; do
   cached=0
   while read -r name kb _; do
     case $name in MemAvailable:) available=$kb;; *ctive?file?:) cached=$((cached + kb));; esac
   done </proc/meminfo
-  if [ $available -gt 300000 ]; then /full/dd if=/dev/zero bs=1M count=100
-  elif [ $cached -gt 16000 ]; then /full/dd if=/dev/zero bs=64k count=$((cached / 512))
+  if [ $available -gt 300000 ]; then grow 102400
+  elif [ $cached -gt 16000 ]; then grow $((cached / 8))
   else /full/sleep 1; fi
-done >/full/file 2>/dev/null'"#;
+done'"#;
 
 /// The speed of a network disk that has used up its credits, in bytes a second.
 const SLOW_DISK: u64 = 1 << 20;
