@@ -1,18 +1,19 @@
-//! Copies the kernel programs to `$OUT_DIR`, from where the binary includes them.
+//! Puts the eBPF programs into `$OUT_DIR`, from where the binary includes them.
 //!
-//! In a checkout, `cargo xtask build` builds them first, and `DETECTOR_EBPF` names their folder. `.cargo/config.toml`
-//! sets this variable, so that it is the same for every cargo call. If there are no objects yet, the script writes
-//! empty files. The binary then says that it was built without kernel programs.
+//! With plain cargo, this script compiles them. If the machine lacks the tools, it warns and writes empty files, and each agent
+//! then answers probes by its socket.
 //!
-//! `cargo install --git` reads no configuration of the sources. So this script builds the kernel programs itself, if the
-//! machine has the tools.
+//! xtask compiles them itself, and names their directory in `DETECTOR_EBPF`. Its first demo and its lint do not wait for them.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use xtask_ebpf::compiler::Compiler;
 use xtask_ebpf::{Build, OBJECTS, cache_folder, linker};
+
+/// The inputs of the eBPF programs, from the top of the repository.
+const SOURCES: [&str; 4] = ["detector-ebpf", "detector-common", "Cargo.toml", "Cargo.lock"];
 
 fn main() -> Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
@@ -21,81 +22,92 @@ fn main() -> Result<()> {
     let out_dir = PathBuf::from(variable("OUT_DIR")?);
     let arch = variable("CARGO_CFG_TARGET_ARCH")?;
     let arch = arch.to_string_lossy();
-    let included = |name: &str| out_dir.join(format!("{name}.o"));
-    if let Some(folder) = env::var_os("DETECTOR_EBPF") {
-        let folder = Path::new(&folder).join(&*arch);
-        return OBJECTS
-            .iter()
-            .try_for_each(|name| include(&folder.join(format!("{name}.o")), &included(name)))
-            .context("copying the kernel programs");
-    }
-    let built = build(&out_dir, &arch).map_err(|error| {
-        println!("cargo::warning=The detector is built without kernel programs, so each agent answers by its socket.");
-        for line in format!("{error:#}").lines() {
-            println!("cargo::warning={line}");
-        }
-    });
-    for name in OBJECTS {
-        let object = match &built {
-            Ok(folder) => fs::read(folder.join(name))?,
-            Err(()) => Vec::new(),
-        };
-        fs::write(included(name), object)?;
+    let objects = match env::var_os("DETECTOR_EBPF") {
+        Some(folder) => prebuilt(&Path::new(&folder).join(&*arch)).context("reading the eBPF programs")?,
+        None => match find_tools() {
+            Ok((compiler, linker)) => build(&Build {
+                compiler: &compiler,
+                linker: &linker,
+                root: Path::new(&variable("CARGO_MANIFEST_DIR")?)
+                    .parent()
+                    .context("the package has no parent")?,
+                target: &out_dir.join("ebpf"),
+                arch: &arch,
+            })?,
+            Err(missing) => {
+                warn(&missing);
+                vec![Vec::new(); OBJECTS.len()]
+            }
+        },
+    };
+    for (name, object) in OBJECTS.iter().zip(objects) {
+        fs::write(out_dir.join(format!("{name}.o")), object)?;
     }
     Ok(())
 }
 
-/// Copies an object of `cargo xtask build`.
-fn include(object: &Path, included: &Path) -> io::Result<()> {
-    // If a watched file is missing, cargo takes it for changed. It would then build this package again at
-    // every call. So the script creates an empty file until the real one exists.
-    if !object.exists() {
-        leave_empty(object)?;
-    }
-    println!("cargo::rerun-if-changed={}", object.display());
-    fs::write(included, fs::read(object)?)
+/// Reads the objects that xtask has built.
+fn prebuilt(folder: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let read = |name| {
+        let object = folder.join(format!("{name}.o"));
+        // If a watched file is missing, cargo takes it for changed. It would then build this package again at
+        // every call. So the script creates an empty file until the real one exists.
+        if !object.exists() {
+            fs::create_dir_all(folder)?;
+            // Another build may have written the real file in the meantime, so nothing is truncated.
+            fs::OpenOptions::new().append(true).create(true).open(&object)?;
+        }
+        println!("cargo::rerun-if-changed={}", object.display());
+        fs::read(object)
+    };
+    OBJECTS.into_iter().map(read).collect()
 }
 
-fn leave_empty(object: &Path) -> io::Result<()> {
-    if let Some(parent) = object.parent() {
-        fs::create_dir_all(parent)?;
+/// Finds the compiler and bpf-linker.
+fn find_tools() -> Result<(Compiler, PathBuf)> {
+    for name in ["EBPF_RUSTC", "BPF_LINKER", "DETECTOR_CACHE"] {
+        println!("cargo::rerun-if-env-changed={name}");
     }
-    // Another build may have written the real file in the meantime. It stays.
-    match fs::OpenOptions::new().write(true).create_new(true).open(object) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Builds the kernel programs from the sources beside this package, and gives the folder of the objects. The error
-/// names the missing tool.
-fn build(out_dir: &Path, arch: &str) -> Result<PathBuf> {
     let compiler = Compiler::choose()?;
     let Some(linker) = linker::find(&cache_folder()?, &compiler)? else {
-        bail!(
-            "There is no bpf-linker for LLVM {}. In a checkout, `cargo xtask setup` installs it.",
-            compiler.version.llvm_major
-        );
+        bail!("there is no bpf-linker for LLVM {}", compiler.version.llvm_major);
     };
-    let (root, target) = (
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
-        out_dir.join("ebpf"),
+    Ok((compiler, linker))
+}
+
+/// Says what is missing, and lets cargo run this script again when xtask has installed a tool.
+fn warn(missing: &anyhow::Error) {
+    println!(
+        "cargo::warning=The detector is built without its eBPF programs, so each agent answers probes by its socket."
     );
-    let build = Build {
-        compiler: &compiler,
-        linker: &linker,
-        root: &root,
-        target: &target,
-        arch,
-    };
-    let output = build.command()?.output()?;
-    if !output.status.success() {
-        bail!("{}", String::from_utf8_lossy(&output.stderr));
+    for line in format!("{missing:#}").lines() {
+        println!("cargo::warning={line}");
     }
-    let first = OBJECTS.first().context("there are no objects")?;
-    Ok(build
-        .object(first)
-        .parent()
-        .context("an object has no folder")?
-        .to_owned())
+    println!("cargo::warning=fix: in a clone of the repository, `cargo xtask build` installs the tools");
+    if let Ok(cache) = cache_folder() {
+        let tools = linker::tools_folder(&cache);
+        // If that fails, cargo runs this script at every call, which only costs time.
+        let _ = fs::create_dir_all(&tools);
+        println!("cargo::rerun-if-changed={}", tools.display());
+    }
+}
+
+/// Compiles the objects. An error in their sources fails the build.
+fn build(build: &Build<'_>) -> Result<Vec<Vec<u8>>> {
+    for source in SOURCES {
+        println!("cargo::rerun-if-changed={}", build.root.join(source).display());
+    }
+    let output = build
+        .command()?
+        .output()
+        .context("cannot start cargo for the eBPF programs")?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "the eBPF programs do not compile:\n{errors}"
+    );
+    OBJECTS
+        .iter()
+        .map(|name| Ok(fs::read(build.object(name))?))
+        .collect()
 }

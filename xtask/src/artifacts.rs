@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use crate::command::{cargo, tool};
+use crate::command::tool;
 use crate::steps::Log;
 use crate::workspace::Workspace;
 
@@ -44,11 +44,10 @@ impl Program {
 impl Artifacts {
     /// Builds all programs and all tests with one call of cargo.
     pub(crate) fn build(workspace: &Workspace, log: &Log) -> Result<Self> {
-        let mut build = cargo();
+        let mut build = workspace.cargo("build");
         build
-            .args(["build", "--locked", "--workspace", "--all-targets"])
-            .arg("--message-format=json-render-diagnostics")
-            .current_dir(&workspace.root);
+            .args(["--locked", "--workspace", "--all-targets"])
+            .arg("--message-format=json-render-diagnostics");
         let mut artifacts = Self::default();
         for line in log.capture(&mut build)?.lines() {
             artifacts.read_message(&serde_json::from_str(line).context("a message of cargo")?)?;

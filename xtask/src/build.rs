@@ -26,6 +26,9 @@ pub(crate) struct Options {
     /// Builds the optimised binary that is deployed
     #[arg(long)]
     release: bool,
+    /// Architecture of the hosts; default: that of this machine
+    #[arg(long, value_enum, default_value_t = Arch::HOST, hide_default_value = true)]
+    arch: Arch,
 }
 
 /// The cargo profile of a build.
@@ -55,7 +58,7 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<()> {
     } else {
         Profile::Dev
     };
-    let detector = build_detector(workspace, &workspace.steps()?, profile, Arch::HOST)?;
+    let detector = build_detector(workspace, &workspace.steps()?, profile, options.arch)?;
     println!("{}", detector.display());
     Ok(())
 }
@@ -80,13 +83,19 @@ pub(crate) fn build_product(
 ) -> Result<PathBuf> {
     setup::install_packages(steps, &[Need::KernelPrograms])?;
     ebpf::build(workspace, steps, arch)?;
-    let mut cargo = if arch == Arch::HOST {
+    let cargo = if arch == Arch::HOST {
         cargo()
     } else {
         cross_cargo(steps, arch)?
     };
-    select_product(&mut cargo, workspace);
-    build_with(cargo, workspace, steps, names, profile, arch)
+    build_with(
+        select_product(cargo, workspace),
+        workspace,
+        steps,
+        names,
+        profile,
+        arch,
+    )
 }
 
 /// Builds these programs for this machine, and gives the path of the first one. The others are in the same folder.
@@ -96,14 +105,21 @@ pub(crate) fn build_programs(
     names: &[&str],
     profile: Profile,
 ) -> Result<PathBuf> {
-    let mut cargo = cargo();
-    select_product(&mut cargo, workspace);
-    build_with(cargo, workspace, steps, names, profile, Arch::HOST)
+    build_with(
+        select_product(cargo(), workspace),
+        workspace,
+        steps,
+        names,
+        profile,
+        Arch::HOST,
+    )
 }
 
 /// Starts a build of the whole workspace. Features are then the same as for the tests, so cargo builds no dependency twice.
-fn select_product(cargo: &mut Command, workspace: &Workspace) {
-    cargo.args(["build", "--workspace"]).current_dir(&workspace.root);
+fn select_product(cargo: Command, workspace: &Workspace) -> Command {
+    let mut build = workspace.run_with(cargo, "build");
+    build.arg("--workspace");
+    build
 }
 
 /// Completes a `cargo build` that has selected its packages, runs it, and gives the path of the first program.
@@ -143,10 +159,10 @@ pub(crate) fn optimise(cargo: &mut Command, workspace: &Workspace) {
         .env("CARGO_ENCODED_RUSTFLAGS", release_flags(&workspace.root));
 }
 
-/// The flags of `.cargo/config.toml`. Flags in the environment replace them.
+/// The flags of the files in `.cargo`. Flags in the environment replace them.
 const CONFIG_FLAGS: [&str; 2] = ["-Ctarget-feature=+crt-static", "--cfg=poly1305_backend=\"soft\""];
 
-/// The flags of `.cargo/config.toml`, and names instead of this machine's folders. So the same commit gives the same
+/// These flags, and names instead of this machine's folders. So the same commit gives the same
 /// program in each folder.
 fn release_flags(root: &Path) -> String {
     let mut flags = CONFIG_FLAGS.map(str::to_owned).to_vec();
@@ -196,7 +212,10 @@ mod tests {
 
     #[test]
     fn release_has_the_flags_of_all_other_builds() {
-        let config = include_str!("../../.cargo/config.toml");
+        let config = concat!(
+            include_str!("../../.cargo/static.toml"),
+            include_str!("../../.cargo/config.toml")
+        );
         for flag in CONFIG_FLAGS {
             assert!(config.contains(flag), "{flag}");
         }

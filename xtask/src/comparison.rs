@@ -14,22 +14,22 @@ use crate::stages::Deadline;
 use crate::steps::Steps;
 use crate::workspace::Workspace;
 
+const FOLDER: &str = "tests/comparison";
 /// The program with foca.
 const FOCA: &str = "foca-peer";
 
 /// A cargo for this workspace. It shares the product's target folder, and so the compiled dependencies.
-pub(crate) fn cargo(workspace: &Workspace) -> Command {
-    let mut cargo = command::cargo();
+pub(crate) fn cargo(workspace: &Workspace, subcommand: &str) -> Command {
+    let mut cargo = workspace.cargo(subcommand);
     cargo
-        .current_dir(workspace.root.join("tests/comparison"))
+        .current_dir(workspace.root.join(FOLDER))
         .env("CARGO_TARGET_DIR", &workspace.target);
     cargo
 }
 
 /// Builds one of its programs, and gives its path.
 pub(crate) fn build(workspace: &Workspace, steps: &Steps, name: &str, profile: Profile) -> Result<PathBuf> {
-    let mut cargo = cargo(workspace);
-    cargo.arg("build");
+    let mut cargo = cargo(workspace, "build");
     if name == FOCA {
         cargo.args(["--package", FOCA]);
     }
@@ -38,15 +38,20 @@ pub(crate) fn build(workspace: &Workspace, steps: &Steps, name: &str, profile: P
 
 /// Checks its format, and runs clippy.
 pub(crate) fn lint(workspace: &Workspace, deadline: Deadline) -> Result<()> {
-    let checks: [&[&str]; 3] = [
-        &["fmt", "--check"],
-        &["clippy", "--locked", "--all-targets", "--", "-Dwarnings"],
-        &["clippy", "--locked", "--package", FOCA, "--", "-Dwarnings"],
+    let mut checks = [
+        command::cargo(),
+        cargo(workspace, "clippy"),
+        cargo(workspace, "clippy"),
     ];
-    checks.into_iter().try_for_each(|check| {
-        let limit = deadline.at_most(Duration::MAX);
-        run_command(&mut with_time_limit(cargo(workspace).args(check), limit))
-    })
+    let [format, all, foca] = &mut checks;
+    format
+        .args(["fmt", "--check"])
+        .current_dir(workspace.root.join(FOLDER));
+    all.args(["--locked", "--all-targets", "--", "-Dwarnings"]);
+    foca.args(["--locked", "--package", FOCA, "--", "-Dwarnings"]);
+    checks
+        .iter()
+        .try_for_each(|check| run_command(&mut with_time_limit(check, deadline.at_most(Duration::MAX))))
 }
 
 /// Builds the members of foca and memberlist clusters. The bench finds them by links in `target`.

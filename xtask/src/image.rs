@@ -19,23 +19,25 @@ pub(crate) struct Options {
     /// File for the image, an OCI archive; default: target/node-failure-detector-ARCH.tar
     #[arg(long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Architecture of the hosts; default: that of this machine
-    #[arg(long, value_enum, default_value_t = Arch::HOST, hide_default_value = true)]
-    arch: Arch,
+    /// Architectures of the hosts, such as amd64,arm64; default: that of this machine
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Arch::HOST], hide_default_value = true)]
+    arch: Vec<Arch>,
 }
 
 /// Builds the optimised detector and its image, and prints the path of the image.
 #[expect(clippy::print_stdout, reason = "scripts read the path")]
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<()> {
     let steps = workspace.steps()?;
-    let detector = build::build_detector(workspace, &steps, Profile::Release, options.arch)?;
+    let build = |&arch| build::build_detector(workspace, &steps, Profile::Release, arch);
+    let detectors = options.arch.iter().map(build).collect::<Result<Vec<_>>>()?;
+    let names: Vec<_> = options.arch.iter().map(|arch| arch.name()).collect();
     let output = match &options.output {
         Some(output) => output.clone(),
         None => workspace
             .target
-            .join(format!("node-failure-detector-{}.tar", options.arch.name())),
+            .join(format!("node-failure-detector-{}.tar", names.join("-"))),
     };
-    write(workspace, &steps, &[detector], &output)?;
+    write(workspace, &steps, &detectors, &output)?;
     println!("{}", output.display());
     Ok(())
 }

@@ -102,9 +102,7 @@ fn compile(workspace: &Workspace, folder: &Path, log: &Log) -> Result<()> {
         .args(["run", "--locked", "--package=xtask", "--", "build"])
         .current_dir(&previous.root)
         .env("CARGO_TARGET_DIR", &previous.target)
-        .env("CARGO_INCREMENTAL", "0")
-        // xtask has inherited this variable from cargo. The release would embed the kernel programs of this checkout.
-        .env_remove("DETECTOR_EBPF");
+        .env("CARGO_INCREMENTAL", "0");
     log.run(&mut build)?;
     let built = programs(&previous).join(PROGRAM);
     fs::copy(&built, folder.join(PROGRAM)).with_context(|| format!("cannot copy {}", built.display()))?;

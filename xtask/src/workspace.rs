@@ -2,10 +2,12 @@
 
 use std::env;
 use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 use xtask_ebpf::cache_folder;
+use xtask_ebpf::linker::tools_folder;
 
 use crate::arch::Arch;
 use crate::build::Profile;
@@ -45,7 +47,22 @@ impl Workspace {
         })
     }
 
-    /// The folder of the built kernel programs. `.cargo/config.toml` names the same folder.
+    /// A subcommand of cargo that links statically, in the top directory. All builds and checks of xtask have these settings, so
+    /// they share their dependencies.
+    pub(crate) fn cargo(&self, subcommand: &str) -> Command {
+        self.run_with(cargo(), subcommand)
+    }
+
+    /// The same with another cargo.
+    pub(crate) fn run_with(&self, mut cargo: Command, subcommand: &str) -> Command {
+        cargo
+            .args([subcommand, "--config"])
+            .arg(self.root.join(".cargo/static.toml"))
+            .current_dir(&self.root);
+        cargo
+    }
+
+    /// The folder of the built kernel programs. `.cargo/static.toml` names the same folder.
     pub(crate) fn kernel_programs(&self) -> PathBuf {
         self.root.join("target/kernel-programs")
     }
@@ -62,6 +79,6 @@ impl Workspace {
 
     /// The folder of a tool in the cache. `key` contains all values that decide its content.
     pub(crate) fn tool(&self, key: &str) -> PathBuf {
-        self.cache.join("tools").join(key)
+        tools_folder(&self.cache).join(key)
     }
 }

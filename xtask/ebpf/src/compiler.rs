@@ -65,8 +65,8 @@ impl Version {
 }
 
 impl Compiler {
-    /// Takes the first suitable compiler of these: `$EBPF_RUSTC`, rustup's nightly, the current one,
-    /// `/usr/bin/rustc`.
+    /// Takes the first suitable compiler of these: `$EBPF_RUSTC`, the current one, `/usr/bin/rustc`, rustup's nightly.
+    /// A nightly comes last, because no test has seen its code.
     pub fn choose() -> Result<Self> {
         if let Some(rustc) = env::var_os("EBPF_RUSTC").filter(|value| !value.is_empty()) {
             return Self::from_command(tool(&rustc))
@@ -75,9 +75,9 @@ impl Compiler {
         let mut rustup_nightly = tool("rustup");
         rustup_nightly.args(["run", "nightly", "rustc"]);
         let candidates = [
-            ("rustup's nightly", rustup_nightly),
             ("the current rustc", tool("rustc")),
             ("/usr/bin/rustc", tool("/usr/bin/rustc")),
+            ("rustup's nightly", rustup_nightly),
         ];
         let mut refused = String::new();
         for (name, command) in candidates {

@@ -1,7 +1,6 @@
 //! Builds the kernel programs. They need a compiler, a target and a linker of their own.
 //!
-//! xtask uses this crate, and also the detector's build script when somebody installs the detector with `cargo
-//! install`.
+//! xtask uses this crate, and so does the detector's build script under plain cargo.
 
 pub mod command;
 pub mod compiler;

@@ -11,10 +11,16 @@ use crate::compiler::Compiler;
 /// This version supports LLVM 21 to 23.
 pub const VERSION: &str = "0.13.0";
 
+/// The folder in the cache into which xtask installs tools.
+#[must_use]
+pub fn tools_folder(cache: &Path) -> PathBuf {
+    cache.join("tools")
+}
+
 /// The folder in the cache for a linker that fits this compiler.
 #[must_use]
 pub fn cached(cache: &Path, compiler: &Compiler) -> PathBuf {
-    cache.join("tools").join(format!(
+    tools_folder(cache).join(format!(
         "bpf-linker-{VERSION}-llvm{}-{}",
         compiler.version.llvm_major, compiler.version.commit
     ))

@@ -67,7 +67,7 @@ fn architecture(program: &[u8]) -> Result<&'static str> {
     let headers = header.program_headers(endian, program)?;
     if headers.iter().any(|part| part.p_type(endian) == PT_INTERP) {
         bail!(
-            "this program needs libraries, and the image has none. If RUSTFLAGS is set, add -Ctarget-feature=+crt-static"
+            "this program needs libraries, and the image has none. Build it with `cargo xtask build`. If RUSTFLAGS is set, add -Ctarget-feature=+crt-static"
         );
     }
     match header.e_machine(endian) {
