@@ -54,6 +54,10 @@ options: {}
   # Whether connections to dead pods are rejected instead of getting no answer: auto or on (yes, as far as the network
   # plugin lets nftables see them), or off
   #   refuse-connections: auto
+  # Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods
+  # rejected, and pods pinged. Agents and stewards both need it, and `kubectl detector check` prints a value. Example:
+  # 2001:db8:42::/56
+  #   pod-ranges: ""
   # Directory of the key, the copy of the roster and the incidents. Its mode must be 0700.
   #   state-dir: /var/lib/node-failure-detector
   # Unix socket for `detector status`. The default is /run/node-failure-detector/<role>.sock.
@@ -75,6 +79,9 @@ agent:
     #   bpffs: /sys/fs/bpf
     # IP:PORT of the kubelet's health check, or off. The agent calls it every second.
     #   kubelet-healthz: 127.0.0.1:10248
+    # Seconds for which the kubelet's health check must fail until the kubelet counts as down, 1-3600. It should outlast
+    # a restart.
+    #   kubelet-down-after: 3
     # IP:PORT of kube-proxy's health check, or off. The agent calls it every second. A kube-proxy that never answered is
     # not missed.
     #   kube-proxy-healthz: 127.0.0.1:10256

@@ -7,6 +7,7 @@ use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
 use detector_core::mode::Mode;
 use detector_core::names;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::profile::Profile;
 use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::scope::Scope;
@@ -27,6 +28,8 @@ pub struct Settings {
     /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
     /// refuse no connections at all.
     pub end_connections_after: Option<Duration>,
+    /// The addresses that agents are asked to reject or to ping.
+    pub pod_ranges: PodRanges,
     /// The Leases whose holder is emptied if it ran on a dead node.
     pub release_leases: Vec<LeaseName>,
     /// After this silence, pods are released on request. None: none is, and the scope says so too.

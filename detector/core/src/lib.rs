@@ -32,6 +32,7 @@ pub mod canary;
 pub mod gossip;
 pub mod observer;
 pub mod peer_states;
+pub mod pod_ranges;
 pub mod refusals;
 
 // The steward: from reports to a verdict.

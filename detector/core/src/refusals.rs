@@ -14,7 +14,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::identity::MemberId;
-use crate::message::refusal_list::{REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress, is_private};
+use crate::message::refusal_list::{REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress};
+use crate::pod_ranges::PodRanges;
 use crate::time::Instant;
 
 /// Maximum number of refused addresses. Further ones get no refusal, so their clients wait as they did before.
@@ -66,6 +67,7 @@ impl DeadHost {
 /// The refusals of one host.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals {
+    pod_ranges: PodRanges,
     node_addresses: BTreeSet<IpAddr>,
     hosts: BTreeMap<MemberId, DeadHost>,
     /// The addresses that the packet filter got at `applied_at`.
@@ -77,6 +79,15 @@ pub struct Refusals {
 }
 
 impl Refusals {
+    /// Refuses only addresses that these ranges cover.
+    #[must_use]
+    pub fn new(pod_ranges: PodRanges) -> Self {
+        Self {
+            pod_ranges,
+            ..Self::default()
+        }
+    }
+
     /// Sets the addresses of all Nodes. They are never refused: pods in the network of a Node share its address with
     /// its agent, and a refusal would hide the host from its observers.
     pub fn set_node_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
@@ -140,7 +151,9 @@ impl Refusals {
         let mut wanted = RefusedAddresses::new();
         for refused in self.hosts.values().flat_map(DeadHost::addresses) {
             let has_room = wanted.len() < MAX_REFUSED || wanted.contains_key(&refused.address);
-            if has_room && is_private(refused.address) && !self.node_addresses.contains(&refused.address) {
+            let is_of_pod =
+                self.pod_ranges.covers(refused.address) && !self.node_addresses.contains(&refused.address);
+            if has_room && is_of_pod {
                 let scope = wanted.entry(refused.address).or_default();
                 *scope = (*scope).max(refused.scope);
             }
@@ -359,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn public_address_is_never_refused() {
+    fn public_address_is_not_refused_by_default() {
         let mut refusals = Refusals::default();
         let mut pods = list(0, 1, &[1, 2]);
         if let Some(pod) = pods.addresses.first_mut() {
@@ -367,6 +380,19 @@ mod tests {
         }
         refusals.handle_list(STEWARDS[0], at(0), pods, at(0));
         assert_eq!(refused(&mut refusals, at(0)), [address(2)]);
+    }
+
+    #[test]
+    fn global_address_is_refused_only_inside_the_pod_ranges() -> Result<(), String> {
+        let mut refusals = Refusals::new(PodRanges::parse("2001:db8:1::/48")?);
+        let [inside, outside] = [1, 2].map(|net| IpAddr::from([0x2001, 0xdb8, net, 0, 0, 0, 0, 1]));
+        let mut pods = list(0, 1, &[1, 2]);
+        for (pod, address) in pods.addresses.iter_mut().zip([inside, outside]) {
+            pod.address = address;
+        }
+        refusals.handle_list(STEWARDS[0], at(0), pods, at(0));
+        assert_eq!(refused(&mut refusals, at(0)), [inside]);
+        Ok(())
     }
 
     #[test]

@@ -60,6 +60,8 @@ pub enum Kind {
     Namespaces,
     /// A list of causes of an evacuation.
     Causes,
+    /// A list of address ranges.
+    Ranges,
 }
 
 impl Kind {
@@ -73,6 +75,7 @@ impl Kind {
                 | Self::Keys
                 | Self::Namespaces
                 | Self::Causes
+                | Self::Ranges
         )
     }
 

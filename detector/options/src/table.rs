@@ -154,6 +154,14 @@ pub const TABLE: &[OptionSpec] = &[
          lets nftables see them), or off",
     ),
     option(
+        "pod-ranges",
+        Role::Both,
+        Kind::Ranges,
+        "",
+        "Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods rejected, and \
+         pods pinged. Agents and stewards both need it, and `kubectl detector check` prints a value. Example: 2001:db8:42::/56",
+    ),
+    option(
         "end-connections-after",
         Role::Steward,
         Kind::Seconds,
@@ -261,6 +269,13 @@ pub const TABLE: &[OptionSpec] = &[
         Kind::AddressOrOff,
         "127.0.0.1:10248",
         "IP:PORT of the kubelet's health check, or off. The agent calls it every second.",
+    ),
+    option(
+        "kubelet-down-after",
+        Role::Agent,
+        Kind::Seconds,
+        "3",
+        "Seconds for which the kubelet's health check must fail until the kubelet counts as down, 1-3600. It should outlast a restart.",
     ),
     option(
         "kube-proxy-healthz",

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use tracing_subscriber::filter::Targets;
 
@@ -21,6 +22,7 @@ use crate::refusals::RefusalChoice;
 use crate::softirq::fix::SoftirqMode;
 use detector_controller::Settings;
 use detector_core::mode::Mode;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::profile::Profile;
 pub use detector_options::TABLE;
 use detector_options::evacuate::Evacuate;
@@ -47,6 +49,8 @@ pub struct Common {
     pub profile: Profile,
     /// UDP port of all agents.
     pub port: u16,
+    /// The addresses that may belong to pods.
+    pub pod_ranges: PodRanges,
     /// Source of the roster.
     pub roster: RosterConfig,
     /// Directory of the key, the copy of the roster and the incidents.
@@ -76,6 +80,8 @@ pub struct AgentConfig {
     pub bpffs: PathBuf,
     /// Address of the kubelet's health check. `None` means no check.
     pub kubelet_healthz: Option<SocketAddr>,
+    /// The kubelet is down after its health check has failed for this time.
+    pub kubelet_down_after: Duration,
     /// Address of kube-proxy's health check. `None` means no check.
     pub kube_proxy_healthz: Option<SocketAddr>,
     /// TCP port of all kubelets, for TCP pings to silent hosts. `None` means no TCP pings.
@@ -185,6 +191,7 @@ impl Common {
             node_name,
             profile: raw.get("profile", Profile::parse)?,
             port: raw.get("port", parse::port)?,
+            pod_ranges: raw.get("pod-ranges", PodRanges::parse)?,
             roster,
             state_dir: raw.get("state-dir", parse::path)?,
             status_socket,
@@ -221,6 +228,7 @@ impl AgentConfig {
                 .causes
                 .contains(&detector_controller::Sickness::Pods),
             kubelet_healthz: raw.get("kubelet-healthz", parse::address_or_off)?,
+            kubelet_down_after: raw.get("kubelet-down-after", parse::seconds)?,
             kube_proxy_healthz: raw.get("kube-proxy-healthz", parse::address_or_off)?,
         })
     }
@@ -264,6 +272,7 @@ impl StewardConfig {
             evacuate: Evacuate::validate(raw)?.causes,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
+            pod_ranges: common.pod_ranges.clone(),
             release_leases: raw.get("release-leases", parse::leases)?,
             release_after: detector_options::steward::release_after(raw)?,
             shutdown_grace: raw.get("shutdown-grace", parse::seconds)?,

@@ -125,7 +125,24 @@ impl Interfaces {
                 format!("the interface lo is {state}"),
             );
         }
+        let has_substitute = |missing: &IpAddr| {
+            let mut addresses = snapshot.addresses.iter();
+            addresses.any(|(address, holder)| {
+                address.is_ipv4() == missing.is_ipv4()
+                    && holder.and_then(find).is_some_and(|holder| holder.running)
+            })
+        };
         for (role, (index, name)) in &self.roles {
+            let is_unassigned = holders.get(role) == Some(&None);
+            if let InterfaceRole::Address(address) = role
+                && is_unassigned
+                && has_substitute(address)
+            {
+                let note =
+                    format!("no interface has {role}, but another address of the Node works; {name} had it");
+                add(Problem::SecondaryAddressMissing, name, note);
+                continue;
+            }
             let Some(interface) = find(*index) else {
                 let note = format!("the interface {name}, which had {role}, is missing");
                 add(Problem::InterfaceMissing, name, note);
@@ -149,7 +166,7 @@ impl Interfaces {
                     "the interface {name}, which has {role}, has no port with a carrier, except those of pods"
                 );
                 add(Problem::InterfaceNotRunning, name, note);
-            } else if matches!(role, InterfaceRole::Address(_)) && holders.get(role) == Some(&None) {
+            } else if matches!(role, InterfaceRole::Address(_)) && is_unassigned {
                 let note = format!("no interface has {role}; {name} had it");
                 add(Problem::NodeAddressMissing, name, note);
             }
@@ -338,6 +355,36 @@ mod tests {
             ..host()
         };
         assert_eq!(found(&without_route), []);
+    }
+
+    #[test]
+    fn lost_address_is_harmless_while_another_of_its_family_works() {
+        let (floating, v6) = (
+            IpAddr::from([10, 0, 0, 99]),
+            IpAddr::from([0xfd00, 0, 0, 0, 0, 0, 0, 5]),
+        );
+        let mut detached = host();
+        detached.interfaces.retain(|one| one.name != "eth2");
+        let unplugged = with(|one| one.running &= one.name != "bond0");
+        for (address, mut after, expected) in [
+            (floating, host(), &[Problem::SecondaryAddressMissing][..]),
+            (floating, detached, &[Problem::SecondaryAddressMissing]),
+            (v6, host(), &[Problem::NodeAddressMissing]),
+            (
+                floating,
+                unplugged,
+                &[Problem::InterfaceNotRunning, Problem::NodeAddressMissing],
+            ),
+        ] {
+            let (mut interfaces, mut before) = (Interfaces::default(), host());
+            (before.default_route, after.default_route) = (Some(4), Some(4));
+            before.addresses.push((address, Some(5)));
+            after.addresses.push((address, None));
+            assert_eq!(interfaces.handle_snapshot(&before, START), []);
+            let found = interfaces.handle_snapshot(&after, START);
+            let problems: Vec<_> = found.iter().map(|found| found.problem).collect();
+            assert_eq!(problems, expected, "{after:?}");
+        }
     }
 
     #[test]

@@ -32,6 +32,9 @@ use crate::clock;
 /// Process name of the kubelet.
 pub const PROCESS_NAME: &str = "kubelet";
 
+/// Names of the processes that can contain a kubelet. In k3s and MicroK8s, it has no process of its own.
+const CONTAINING_PROCESSES: [&str; 4] = [PROCESS_NAME, "k3s-server", "k3s-agent", "kubelite"];
+
 /// Path of the kubelet's health check.
 const KUBELET_PATH: &str = "/healthz";
 
@@ -51,7 +54,7 @@ const PATIENCE: Duration = Duration::from_millis(900);
 /// Longest answer of a health check, in bytes. The kubelet answers `ok`.
 const MAX_ANSWER: usize = 64 * 1024;
 
-/// A kubelet is down after so many failed polls in a row. A restart takes about two seconds and is no problem.
+/// By default, a service is down after so many failed polls in a row. A kubelet restarts in about two seconds.
 const FAILURES: u32 = 3;
 
 /// So many polls (a minute) that a busy kubelet does not answer are no failures. Further ones are, as it may be in an
@@ -65,14 +68,13 @@ const REMOVED: u32 = 1_200;
 /// are no polls: the value stays false, and the sender is closed. `exited` says that a kubelet process has
 /// ended. The next poll is then sent at once.
 #[must_use]
-pub fn watch_kubelet(address: Option<SocketAddr>, exited: Arc<Notify>) -> watch::Receiver<bool> {
-    start_polls(
-        address,
-        KUBELET_PATH,
-        Some(PROCESS_NAME),
-        PollRule::default(),
-        exited,
-    )
+pub fn watch_kubelet(
+    address: Option<SocketAddr>,
+    down_after: Duration,
+    exited: Arc<Notify>,
+) -> watch::Receiver<bool> {
+    let rule = PollRule::down_after(down_after);
+    start_polls(address, KUBELET_PATH, &CONTAINING_PROCESSES, rule, exited)
 }
 
 /// The same as [`watch_kubelet`], for kube-proxy.
@@ -81,17 +83,17 @@ pub fn watch_kube_proxy(address: Option<SocketAddr>) -> watch::Receiver<bool> {
     start_polls(
         address,
         KUBE_PROXY_PATH,
-        None,
+        &[],
         PollRule::of_kube_proxy(),
         Arc::default(),
     )
 }
 
-/// Without the name of the `process`, the service never counts as busy.
+/// The service counts as busy while one of its `processes` is.
 fn start_polls(
     address: Option<SocketAddr>,
     path: &'static str,
-    process: Option<&'static str>,
+    processes: &'static [&'static str],
     mut rule: PollRule,
     exited: Arc<Notify>,
 ) -> watch::Receiver<bool> {
@@ -107,7 +109,7 @@ fn start_polls(
                 }
                 let is_down = match check.poll().await {
                     Poll::NoConnection => continue,
-                    Poll::Late if !rule.is_down() && is_busy(process).await => rule.handle_busy(),
+                    Poll::Late if !rule.is_down() && is_busy(processes).await => rule.handle_busy(),
                     poll => rule.handle_poll(poll == Poll::Healthy),
                 };
                 sender.send_if_modified(|last| std::mem::replace(last, is_down) != is_down);
@@ -120,8 +122,8 @@ fn start_polls(
     is_down
 }
 
-async fn is_busy(process: Option<&'static str>) -> bool {
-    let check = spawn_blocking(move || process.is_some_and(is_runnable));
+async fn is_busy(processes: &'static [&'static str]) -> bool {
+    let check = spawn_blocking(move || !processes.is_empty() && is_runnable(processes));
     check.await.unwrap_or(false)
 }
 
@@ -139,10 +141,12 @@ enum Poll {
     NoConnection,
 }
 
-/// The rule, which does no IO. A service is down after [`FAILURES`] failed polls in a row, and up after the
+/// The rule, which does no IO. A service is down after some failed polls in a row, and up after the
 /// first success. A service that was never up is not down, as the host may have none.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct PollRule {
+    /// The service is down after so many failures.
+    limit: u32,
     was_up: bool,
     failures: u32,
     /// Polls since the last success in which the service was too busy to answer.
@@ -150,7 +154,24 @@ struct PollRule {
     is_replaceable: bool,
 }
 
+impl Default for PollRule {
+    fn default() -> Self {
+        Self::down_after(INTERVAL * FAILURES)
+    }
+}
+
 impl PollRule {
+    /// Creates the rule for a service whose polls must fail for this time.
+    fn down_after(time: Duration) -> Self {
+        Self {
+            limit: u32::try_from(time.as_secs() / INTERVAL.as_secs()).unwrap_or(u32::MAX),
+            was_up: false,
+            failures: 0,
+            busy_polls: 0,
+            is_replaceable: false,
+        }
+    }
+
     /// Creates the rule for kube-proxy. After a while, a missing kube-proxy is no problem, as for example
     /// Cilium can replace it.
     fn of_kube_proxy() -> Self {
@@ -181,7 +202,7 @@ impl PollRule {
         self.is_down()
     }
 
-    /// Handles the end of the process. If the next poll fails too, the service is down without further polls.
+    /// Handles the end of the process. With the default limit, the service is down if the next poll fails too.
     fn handle_exit(&mut self) {
         self.failures = self.failures.max(FAILURES - 1);
     }
@@ -197,7 +218,7 @@ impl PollRule {
 
     /// Whether the service is down.
     const fn is_down(&self) -> bool {
-        self.was_up && self.failures >= FAILURES
+        self.was_up && self.failures >= self.limit
     }
 }
 
@@ -287,6 +308,18 @@ mod tests {
             down,
             [false, false, false, false, false, false, true, true, false]
         );
+    }
+
+    #[test]
+    fn slow_restart_is_no_failure_with_a_longer_wait() {
+        let mut health = PollRule::down_after(INTERVAL * 45);
+        for _ in 0..2 {
+            health.handle_poll(true);
+            assert!((1..=50).all(|poll| health.handle_poll(false) == (poll >= 45)));
+        }
+        health.handle_poll(true);
+        health.handle_exit();
+        assert!(!health.handle_poll(false));
     }
 
     #[test]
@@ -466,7 +499,7 @@ mod tests {
         start_polls(
             address,
             "/healthz",
-            Some(process),
+            vec![process].leak(),
             PollRule::default(),
             Arc::default(),
         )
@@ -484,6 +517,29 @@ mod tests {
             streams.push(listener.accept().await.unwrap().0);
         }
         assert!(!*down.borrow());
+    }
+
+    #[tokio::test]
+    async fn kubelet_inside_a_busy_k3s_is_not_reported_as_down() {
+        let folder = tempfile::tempdir().unwrap();
+        let program = folder.path().join("k3s-server");
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        // It ends with this process at the latest.
+        let script = "while kill -0 $PPID; do :; done";
+        let mut k3s = std::process::Command::new(program)
+            .args(["-c", script])
+            .spawn()
+            .unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let down = watch_kubelet(listener.local_addr().ok(), INTERVAL, Arc::default());
+        let mut streams = vec![answer_once(&listener).await];
+        for _ in 0..2 {
+            streams.push(listener.accept().await.unwrap().0);
+        }
+        let is_down = *down.borrow();
+        k3s.kill().unwrap();
+        k3s.wait().unwrap();
+        assert!(!is_down);
     }
 
     #[tokio::test]
@@ -511,7 +567,11 @@ mod tests {
     async fn next_poll_reports_a_kubelet_that_ended() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let exited = Arc::new(tokio::sync::Notify::new());
-        let mut down = watch_kubelet(Some(listener.local_addr().unwrap()), Arc::clone(&exited));
+        let mut down = watch_kubelet(
+            Some(listener.local_addr().unwrap()),
+            INTERVAL * FAILURES,
+            Arc::clone(&exited),
+        );
         drop(answer_once(&listener).await);
         drop(listener);
         let began = std::time::Instant::now();
@@ -524,6 +584,11 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_changes_without_an_address() {
-        assert!(watch_kubelet(None, Arc::default()).changed().await.is_err());
+        assert!(
+            watch_kubelet(None, INTERVAL, Arc::default())
+                .changed()
+                .await
+                .is_err()
+        );
     }
 }

@@ -87,10 +87,11 @@ pub fn waiting_in_the_kernel() -> Vec<Process> {
     processes.flat_map(|process| threads_in('D', &process)).collect()
 }
 
-/// Whether a process of the host with this name has a thread that runs, or waits for a CPU (state R).
+/// Whether a process of the host with one of these names has a thread that runs, or waits for a CPU (state R).
 #[must_use]
-pub fn is_runnable(name: &str) -> bool {
-    let found = running(&BTreeMap::from([(name.to_owned(), false)])).unwrap_or_default();
+pub fn is_runnable(names: &[&str]) -> bool {
+    let names = names.iter().map(|&name| (name.to_owned(), false));
+    let found = running(&names.collect()).unwrap_or_default();
     let mut folders = found.into_values().flatten().map(folder_of_process);
     folders.any(|process| threads_in('R', &process).next().is_some())
 }

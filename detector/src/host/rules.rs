@@ -234,6 +234,10 @@ problems! {
     // The name is that of the EKS node monitoring agent. Connections that are open still work.
     ConntrackTableFull: "ConntrackExceededKernel", Networking, event(0, 60);
 
+    /// An address of the Node is gone, but another one of its family works.
+    // A Node can list a floating address, or a secondary one that its cloud has taken back.
+    SecondaryAddressMissing: "SecondaryAddressMissing", Networking, event(10, 5);
+
     /// A member of a bond with the Node's traffic has no carrier. The other members carry the traffic.
     BondMemberNotRunning: "BondMemberNotRunning", Networking, event(5, 60);
 

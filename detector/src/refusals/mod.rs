@@ -21,6 +21,7 @@ use std::time::Duration;
 use detector_core::identity::MemberId;
 use detector_core::message::RefusalList;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
+use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::Refusals;
 use detector_core::time::Instant;
 use serde::{Deserialize, Serialize};
@@ -140,11 +141,11 @@ pub struct RefusalThread {
 }
 
 impl RefusalThread {
-    /// Starts the thread.
+    /// Starts the thread. It refuses only addresses that the ranges cover.
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn start(choice: RefusalChoice) -> io::Result<Self> {
+    pub fn start(choice: RefusalChoice, ranges: PodRanges) -> io::Result<Self> {
         let (messages, inbox) = sync_channel(MAILBOX);
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
         let (node_addresses, nodes) = watch::channel(Vec::new());
@@ -152,11 +153,11 @@ impl RefusalThread {
             Ok(table) => {
                 let refusal_loop = RefusalLoop {
                     rejections: Rejections::new(table),
-                    refusals: Refusals::default(),
+                    refusals: Refusals::new(ranges.clone()),
                     node_addresses: nodes,
                     may_refuse: true,
                     connections: DeadConnections::default(),
-                    pod_sockets: PodSockets::default(),
+                    pod_sockets: PodSockets::new(ranges),
                     some_nodes: Vec::new(),
                     network_due: clock::now(),
                     link_events: subscribe(LINKS).ok(),

@@ -17,7 +17,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 use std::{fs, io, mem};
 
-use detector_core::message::refusal_list::{RefusalScope, is_private};
+use detector_core::message::refusal_list::RefusalScope;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::RefusedAddresses;
 use detector_core::time::Instant;
 
@@ -44,6 +45,7 @@ const RETRY: Duration = Duration::from_secs(10);
 /// The sweeps of this host.
 #[derive(Debug, Default)]
 pub(super) struct PodSockets {
+    ranges: PodRanges,
     /// Since when each address is refused.
     refused_since: BTreeMap<IpAddr, Instant>,
     /// The addresses for the next sweep, and its start.
@@ -58,6 +60,8 @@ pub(super) struct PodSockets {
 #[derive(Debug, Default)]
 struct Sweep {
     began: Instant,
+    /// Clients of other addresses get no challenge.
+    ranges: PodRanges,
     dead: BTreeSet<IpAddr>,
     /// All these pods were dead at this time.
     dead_at: Instant,
@@ -73,6 +77,13 @@ struct Sweep {
 }
 
 impl PodSockets {
+    pub(super) fn new(ranges: PodRanges) -> Self {
+        Self {
+            ranges,
+            ..Self::default()
+        }
+    }
+
     /// Notes which addresses are refused now. `new` are those that were not before, or had another scope.
     pub(super) fn note(&mut self, refused: &RefusedAddresses, new: &RefusedAddresses, now: Instant) {
         self.refused_since
@@ -148,6 +159,7 @@ impl PodSockets {
                 let times = dead.iter().filter_map(|address| self.refused_since.get(address));
                 let sweep = Sweep {
                     began: now,
+                    ranges: self.ranges.clone(),
                     dead_at: times.max().copied().unwrap_or(now),
                     ..Sweep::default()
                 };
@@ -207,7 +219,7 @@ impl Sweep {
         let may_be_dead = |socket: &Socket| {
             self.can_reset
                 && socket.silent_for.is_some_and(|silent| silent >= silence)
-                && is_private(socket.peer.ip())
+                && self.ranges.covers(socket.peer.ip())
                 && client_ports.contains(&socket.local.port())
         };
         let mut netlink = Netlink::open_sock_diag()?;

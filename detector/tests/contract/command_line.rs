@@ -25,7 +25,7 @@ const STEWARD: &[&str] = &["steward"];
 const BOTH: &[&str] = &["agent", "steward"];
 
 /// Each option by its name in flag and file, with its variable, its roles, and a value that it refuses.
-const OPTIONS: [(&str, &str, &[&str], &str); 39] = [
+const OPTIONS: [(&str, &str, &[&str], &str); 41] = [
     ("node-name", "DETECTOR_NODE_NAME", BOTH, ""),
     ("profile", "DETECTOR_PROFILE", BOTH, "slow"),
     ("port", "DETECTOR_PORT", BOTH, "0"),
@@ -50,6 +50,7 @@ const OPTIONS: [(&str, &str, &[&str], &str); 39] = [
     ("hold-storms", "DETECTOR_HOLD_STORMS", STEWARD, "yes"),
     ("evacuate", "DETECTOR_EVACUATE", BOTH, "everything"),
     ("refuse-connections", "DETECTOR_REFUSE_CONNECTIONS", BOTH, "yes"),
+    ("pod-ranges", "DETECTOR_POD_RANGES", BOTH, "::/0"),
     (
         "end-connections-after",
         "DETECTOR_END_CONNECTIONS_AFTER",
@@ -89,6 +90,7 @@ const OPTIONS: [(&str, &str, &[&str], &str); 39] = [
     ("status-socket", "DETECTOR_STATUS_SOCKET", BOTH, "agent.sock"),
     ("metrics", "DETECTOR_METRICS", BOTH, "9273"),
     ("kubelet-healthz", "DETECTOR_KUBELET_HEALTHZ", AGENT, "10248"),
+    ("kubelet-down-after", "DETECTOR_KUBELET_DOWN_AFTER", AGENT, "0"),
     (
         "kube-proxy-healthz",
         "DETECTOR_KUBE_PROXY_HEALTHZ",
@@ -319,7 +321,7 @@ fn options_accept_each_documented_value() {
 }
 
 /// Each problem of `--problem-rules`, with its severity, and the seconds until it is reported and over.
-const PROBLEMS: [(&str, Severity, u64, u64); 32] = [
+const PROBLEMS: [(&str, Severity, u64, u64); 33] = [
     ("ForkFailedOutOfPIDs", Severity::Condition, 0, 60),
     ("MissingLoopbackInterface", Severity::Condition, 1, 5),
     ("InterfaceMissing", Severity::Condition, 5, 5),
@@ -335,6 +337,7 @@ const PROBLEMS: [(&str, Severity, u64, u64); 32] = [
     ("PodsUnreachable", Severity::Condition, 30, 5),
     ("KubeProxyNotHealthy", Severity::Condition, 60, 5),
     ("ConntrackExceededKernel", Severity::Event, 0, 60),
+    ("SecondaryAddressMissing", Severity::Event, 10, 5),
     ("BondMemberNotRunning", Severity::Event, 5, 60),
     ("PodOutOfPIDs", Severity::Event, 0, 60),
     ("UserOutOfProcesses", Severity::Event, 0, 60),

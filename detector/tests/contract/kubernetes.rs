@@ -649,7 +649,7 @@ fn pods_that_do_not_end_keep_their_event() {
 }
 
 /// Problems of the host, and the condition that each makes False.
-const PROBLEMS: [(&str, Option<&str>); 32] = [
+const PROBLEMS: [(&str, Option<&str>); 33] = [
     ("ForkFailedOutOfPIDs", Some("KernelReady")),
     ("MissingLoopbackInterface", Some("NetworkingReady")),
     ("InterfaceMissing", Some("NetworkingReady")),
@@ -665,6 +665,7 @@ const PROBLEMS: [(&str, Option<&str>); 32] = [
     ("ContainersOutOfPIDs", Some("ContainerRuntimeReady")),
     ("PodStuckTerminating", Some("ContainerRuntimeReady")),
     ("ConntrackExceededKernel", None),
+    ("SecondaryAddressMissing", None),
     ("BondMemberNotRunning", None),
     ("PodOutOfPIDs", None),
     ("UserOutOfProcesses", None),

@@ -10,7 +10,6 @@ use crate::context::Context;
 use crate::evacuation::sickness::Sickness;
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeRequest, PingTarget, PodTargets};
-use detector_core::message::refusal_list::is_private;
 use detector_core::roster::Member;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
@@ -76,7 +75,9 @@ fn pods_of(node: &Member, healthy: &BTreeMap<&str, MemberId>, context: &Context)
             .first()
             .filter(|address| address.is_ipv6() == is_ipv6)?;
         // A pod in the host's network needs no forwarding.
-        let is_usable = !endpoint.ending && is_private(address) && !context.node_addresses.contains(&address);
+        let is_usable = !endpoint.ending
+            && context.config.settings.pod_ranges.covers(address)
+            && !context.node_addresses.contains(&address);
         is_usable.then_some(SocketAddr::new(address, slice.port?))
     };
     let mut targets: Vec<(&str, PingTarget)> = Vec::new();

@@ -24,7 +24,7 @@ use crate::pods::NodePods;
 use crate::stores::slices::reused_in;
 use crate::task::Incident;
 use detector_core::judge::JudgeRequest;
-use detector_core::message::refusal_list::{RENEWAL, RefusalScope, RefusedAddress, is_private};
+use detector_core::message::refusal_list::{RENEWAL, RefusalScope, RefusedAddress};
 use detector_core::time::Instant;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EndpointSlice, Pod};
@@ -85,9 +85,10 @@ impl NodeRefusals {
                 is_replaced: pod.handover.is_some(),
                 serves_webhook: false,
             });
-            let private = pod.addresses.iter().filter(|address| is_private(**address));
+            let ranges = &context.config.settings.pod_ranges;
+            let covered = pod.addresses.iter().filter(|address| ranges.covers(**address));
             self.addresses
-                .extend(private.map(|address| (*address, uid.clone())));
+                .extend(covered.map(|address| (*address, uid.clone())));
         }
         for address in context.slices.reused(&self.addresses) {
             self.addresses.remove(&address);

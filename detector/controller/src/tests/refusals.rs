@@ -10,6 +10,7 @@ use detector_core::identity::{BootId, IncidentId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::message::refusal_list::RefusalScope;
 use detector_core::mode::Mode;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::verdict::{Causes, Verdict};
 use detector_k8s::objects::{Endpoint, EndpointSlice};
 
@@ -139,6 +140,24 @@ fn pause_switch_ends_the_refusals() {
     harness.show(&ApiEvent::Paused(None));
     harness.run(ms(100));
     assert_eq!(told(&harness, 0), list([false; 3]));
+}
+
+#[test]
+fn global_address_is_listed_only_inside_the_pod_ranges() {
+    let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+    harness.pod_ranges = PodRanges::parse("2001:db8:1::/48").unwrap();
+    let ranged = harness.add_steward();
+    let [inside, outside] = [1, 2].map(|net| IpAddr::from([0x2001, 0xdb8, net, 0, 0, 0, 0, 1]));
+    let pod = harness.api.pods.get_mut(&uid("n0-web-a")).unwrap();
+    pod.addresses = vec![address(1), inside, outside];
+    harness.run(ms(100));
+    harness.kill_node("n0");
+    harness.run(ms(20));
+    assert_eq!(told(&harness, 0), Some(vec![(address(1), false)]));
+    assert_eq!(
+        told(&harness, ranged),
+        Some(vec![(address(1), false), (inside, false)])
+    );
 }
 
 #[test]

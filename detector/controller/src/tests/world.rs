@@ -11,6 +11,7 @@ use crate::{Config, Force, Remediator, Settings, Sickness};
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::profile::Profile;
 use detector_core::roster::{Member, PublicKey, Roster, StewardEntry};
 use detector_core::time::{Instant, Wall};
@@ -91,6 +92,8 @@ pub(super) struct RemediationHarness {
     pub(super) is_released: bool,
     /// The option `hold-storms` of the next stewards.
     pub(super) holds_storms: bool,
+    /// The option `pod-ranges` of the next stewards.
+    pub(super) pod_ranges: PodRanges,
     /// The option `evacuate` of the next stewards.
     pub(super) evacuate: BTreeSet<Sickness>,
     /// Whether an evicted pod runs on another node at once.
@@ -150,6 +153,7 @@ impl RemediationHarness {
             release_leases: Vec::new(),
             is_released: false,
             holds_storms: false,
+            pod_ranges: PodRanges::default(),
             release_after: None,
             evacuate: BTreeSet::new(),
             reschedules: true,
@@ -359,6 +363,7 @@ impl RemediationHarness {
                 mode: self.mode,
                 rebalances: self.rebalances,
                 holds_storms: self.holds_storms,
+                pod_ranges: self.pod_ranges.clone(),
                 evacuate: self.evacuate.clone(),
                 release_leases: self.release_leases.clone(),
                 release_after: self.release_after,

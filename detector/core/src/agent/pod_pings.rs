@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::{Agent, AgentCommand};
 use crate::identity::MemberId;
-use crate::message::refusal_list::is_private;
 use crate::message::{Message, PodAnswer, PodPing, PodPingResult};
+use crate::pod_ranges::PodRanges;
 use crate::time::Instant;
 
 /// The shortest time between two requests about one subject, whatever the stewards ask.
@@ -30,22 +30,26 @@ enum Stage {
     Done,
 }
 
-/// The newest request about each subject, with the time of its arrival.
+/// The pings that stewards have asked for.
 #[derive(Debug, Default)]
-pub(super) struct PodPings(BTreeMap<MemberId, (PodPing, Stage, Instant)>);
+pub(super) struct PodPings {
+    ranges: PodRanges,
+    /// The newest request about each subject, with the time of its arrival.
+    requests: BTreeMap<MemberId, (PodPing, Stage, Instant)>,
+}
 
 impl PodPings {
     /// Returns whether the request is accepted.
     fn begin(&mut self, ping: PodPing, now: Instant) -> bool {
-        self.0.retain(|_, (_, _, at)| now.since(*at) < LIFETIME);
-        let has_room = match self.0.get(&ping.subject) {
+        self.requests.retain(|_, (_, _, at)| now.since(*at) < LIFETIME);
+        let has_room = match self.requests.get(&ping.subject) {
             Some((_, _, at)) => now.since(*at) >= PAUSE,
-            None => self.0.len() < MAX_SUBJECTS,
+            None => self.requests.len() < MAX_SUBJECTS,
         };
         let mut addresses = ping.control.iter().chain([&ping.pod]);
-        let is_accepted = has_room && addresses.all(|address| is_private(address.ip()));
+        let is_accepted = has_room && addresses.all(|address| self.ranges.covers(address.ip()));
         if is_accepted {
-            self.0.insert(ping.subject, (ping, Stage::First, now));
+            self.requests.insert(ping.subject, (ping, Stage::First, now));
         }
         is_accepted
     }
@@ -58,7 +62,7 @@ impl PodPings {
         is_answered: bool,
         now: Instant,
     ) -> Option<Next> {
-        let (ping, stage, at) = self.0.get_mut(&subject)?;
+        let (ping, stage, at) = self.requests.get_mut(&subject)?;
         let awaited = match stage {
             Stage::First | Stage::Second => ping.pod,
             Stage::Control => ping.control?,
@@ -89,6 +93,13 @@ enum Next {
 }
 
 impl Agent {
+    /// Lets this agent ping pods in these ranges too.
+    #[must_use]
+    pub fn with_pod_ranges(mut self, ranges: PodRanges) -> Self {
+        self.pod_pings.ranges = ranges;
+        self
+    }
+
     pub(super) fn begin_pod_ping(&mut self, ping: PodPing, now: Instant) {
         if self.pod_pings.begin(ping, now) {
             let (subject, to) = (ping.subject, ping.pod);
@@ -161,6 +172,18 @@ mod tests {
         assert_eq!(pings.advance(SUBJECT, CONTROL, true, NOW), None);
         assert_eq!(pings.advance(MemberId(2), POD, true, NOW), None);
         assert_eq!(pings.advance(SUBJECT, POD, false, NOW + LIFETIME), None);
+    }
+
+    #[test]
+    fn pod_with_a_global_address_is_pinged_inside_the_ranges() -> Result<(), String> {
+        let mut pings = PodPings {
+            ranges: PodRanges::parse("192.0.2.0/25")?,
+            ..PodPings::default()
+        };
+        let [inside, outside] = [1, 129].map(|last| SocketAddr::from(([192, 0, 2, last], 80)));
+        assert!(!pings.begin(PodPing { pod: outside, ..PING }, NOW));
+        assert!(pings.begin(PodPing { pod: inside, ..PING }, NOW));
+        Ok(())
     }
 
     #[test]

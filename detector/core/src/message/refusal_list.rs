@@ -81,17 +81,3 @@ impl RefusalList {
         self.parts == 1 && self.addresses.is_empty()
     }
 }
-
-/// Whether an address belongs to a private network. A kubelet reports the addresses of its pods itself. So one that an
-/// attacker controls could make all hosts refuse connections to any address. Stewards and agents both check this.
-#[must_use]
-pub fn is_private(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => {
-            let [first, second, ..] = address.octets();
-            // 100.64.0.0/10 is for providers, and some clouds use it for pods.
-            address.is_private() || (first == 100 && second & 0xc0 == 64)
-        }
-        IpAddr::V6(address) => address.is_unique_local(),
-    }
-}

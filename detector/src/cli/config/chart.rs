@@ -72,6 +72,7 @@ fn allowed(kind: Kind) -> Value {
             "pattern": r"^([2-9]|[1-9][0-9]{1,2}|[12][0-9]{3}|3[0-5][0-9]{2})(\.[0-9]+)?$",
         }),
         Kind::Keys => names("[a-zA-Z0-9][a-zA-Z0-9._/-]*"),
+        Kind::Ranges => names("[0-9a-fA-F:.]+/([4-9]|[1-9][0-9]{1,2})"),
         Kind::Causes => {
             let causes = Sickness::BUILT_IN.map(Sickness::name).join("|");
             names(&format!(

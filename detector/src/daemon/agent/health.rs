@@ -93,7 +93,11 @@ impl HealthMonitor {
         let task = HealthTask {
             dropped: Arc::clone(&dropped),
             addresses: address_receiver,
-            is_kubelet_down: kubelet::watch_kubelet(config.kubelet_healthz, Arc::clone(&kubelet_exited)),
+            is_kubelet_down: kubelet::watch_kubelet(
+                config.kubelet_healthz,
+                config.kubelet_down_after,
+                Arc::clone(&kubelet_exited),
+            ),
             is_kube_proxy_down: kubelet::watch_kube_proxy(config.kube_proxy_healthz),
             kubelet_exited,
             interface_monitor: InterfaceMonitor::open()

@@ -136,6 +136,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         "--port chooses another port, the same on all agents and stewards",
     )?;
     let mut agent = Agent::new(own, boot, incarnation, common.port, common.profile, clock::now())
+        .with_pod_ranges(common.pod_ranges.clone())
         .with_guard(NonZeroU64::try_from(clock::random()?)?)
         .with_gate(may_be_virtual(), hooks.is_gate_left(), clock::now());
     let gate_map = datapath.gate().cloned();
@@ -219,7 +220,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         signals_missing,
         signals_lost: 0,
         tcp_checks,
-        refusals: RefusalThread::start(config.refusals)?,
+        refusals: RefusalThread::start(config.refusals, common.pod_ranges.clone())?,
         is_leaving: false,
     };
     service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));

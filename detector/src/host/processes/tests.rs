@@ -33,7 +33,7 @@ fn busy_stopped_and_ended_processes_are_told_apart() {
     let mut child = Command::new(program).args(["-c", script]).spawn().unwrap();
     let (process, processes) = (Pid::from_child(&child), BTreeSet::from([1, child.id()]));
     let mut seen = Vec::new();
-    let mut look = || seen.push((is_runnable(&name), has_one_ended(&processes)));
+    let mut look = || seen.push((is_runnable(&[&name]), has_one_ended(&processes)));
     waitpid(Some(process), WaitOptions::UNTRACED).unwrap();
     look();
     kill_process(process, Signal::CONT).unwrap();

@@ -13,6 +13,7 @@ use aya::programs::TcAttachType::{Egress, Ingress};
 use detector::netlink::plugin::NetworkPlugin;
 use detector::refusals::{Coverage, RefusalChoice, RefusalTable, RefusalThread};
 use detector_core::message::refusal_list::RefusalScope::{All, New};
+use detector_core::pod_ranges::PodRanges;
 use detector_lab::netns::{Namespace, add_address};
 use detector_lab::skip::skipped;
 use detector_lab::wait::until;
@@ -309,7 +310,7 @@ fn programs_run_behind_gate_and_echo_and_only_beside_a_plugin() -> Result<()> {
         ensure!(order()? == with, "{:?}", order()?);
         drop(agent);
         until("they go with the agent", LIMIT, || Ok(order()? == without))?;
-        let agent = host.enter(|| RefusalThread::start(RefusalChoice::Off))??;
+        let agent = host.enter(|| RefusalThread::start(RefusalChoice::Off, PodRanges::default()))??;
         until("it is off", LIMIT, || {
             Ok(agent.status().reason.contains("switched off"))
         })?;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use detector::refusals::{RefusalChoice, RefusalTable, RefusalThread, cleanup};
 use detector_core::identity::{IncidentId, MemberId};
 use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
 use detector_lab::netns::{Namespace, add_address};
 use detector_lab::skip::skipped;
@@ -201,7 +202,7 @@ fn address_is_free_again_when_its_new_owner_only_listens() -> Result<()> {
     let _listener = hosts.server.enter(|| TcpListener::bind(("::", PORT)))??;
     let agent = hosts
         .router
-        .enter(|| RefusalThread::start(RefusalChoice::Auto))??;
+        .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
     let list = FAMILIES.map(|[server, ..]| (server, RefusalScope::New));
     for (refused, limit) in [(2, LIMIT), (0, 4 * LIMIT)] {
         until(&format!("{refused} addresses are refused"), limit, || {
@@ -330,7 +331,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
         hosts.set_server(false)?;
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto))??;
+            .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
         send_list(&agent, &[(dead, RefusalScope::New)])?;
         until(
             "the address is refused",
@@ -399,7 +400,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
 
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto))??;
+            .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
         let list = |scope| [(dead4, scope), (dead6, scope)];
         send_list(&agent, &list(RefusalScope::New))?;
         until("new connections are refused", LIMIT, || {
@@ -514,7 +515,9 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
     ];
     hosts.set_server(false)?;
 
-    let agent = hosts.router.enter(|| RefusalThread::start(RefusalChoice::On))??;
+    let agent = hosts
+        .router
+        .enter(|| RefusalThread::start(RefusalChoice::On, PodRanges::default()))??;
     let list = |scope| [(dead4, scope), (dead6, scope), (paused, RefusalScope::New)];
     send_list(&agent, &list(RefusalScope::New))?;
     until("new connections are refused", LIMIT, || {
@@ -585,7 +588,9 @@ fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()
     let staying = open_all(&hosts.client)?;
     hosts.set_server(false)?;
 
-    let agent = hosts.router.enter(|| RefusalThread::start(RefusalChoice::On))??;
+    let agent = hosts
+        .router
+        .enter(|| RefusalThread::start(RefusalChoice::On, PodRanges::default()))??;
     send_list(&agent, &[(dead4, RefusalScope::All), (dead6, RefusalScope::All)])?;
     for (connection, _) in &ending {
         let error = await_error(connection)?;

@@ -1,6 +1,7 @@
 //! Facts about a cluster, without any judgement.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use super::force::ForceFacts;
 use super::rehearsal::Rehearsal;
@@ -20,6 +21,8 @@ pub(super) struct Facts {
     pub(super) forbidden: Vec<&'static str>,
     /// All Nodes.
     pub(super) nodes: Vec<NodeView>,
+    /// The addresses of a sample of the pods. Empty if the user may not read the EndpointSlices.
+    pub(super) pod_addresses: BTreeSet<IpAddr>,
     /// Our objects.
     pub(super) installation: Installation,
     /// Names of the admission policies whose bindings deny requests. None: the user may not read them.

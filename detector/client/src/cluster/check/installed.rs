@@ -71,7 +71,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
         )),
         Some(mesh) => findings.extend(
-            [ports(mesh), profiles(mesh)]
+            [ports(facts, mesh), profiles(mesh)]
                 .into_iter()
                 .chain(refusals(mesh))
                 .chain(realtime(facts, mesh)),
@@ -206,8 +206,8 @@ fn keys(facts: &Facts) -> Finding {
     )
 }
 
-/// Lost links between living hosts are closed ports.
-fn ports(mesh: &MeshStatus) -> Finding {
+/// Lost links between living hosts are closed ports. The name of the check has the default ports, as scripts rely on it.
+fn ports(facts: &Facts, mesh: &MeshStatus) -> Finding {
     const DOCS: &str = "deploy/README.md#ports";
     let living = mesh
         .nodes
@@ -242,11 +242,17 @@ fn ports(mesh: &MeshStatus) -> Finding {
     if closed.is_empty() {
         return Finding::fine("UDP ports 273 and 274", "open between all observed pairs", DOCS);
     }
+    let [agents, stewards] = [("port", "273"), ("steward-port", "274")].map(|(option, default)| {
+        let value = facts.installation.option(option).pop();
+        value.unwrap_or_else(|| default.to_owned())
+    });
     Finding::new(
         "UDP ports 273 and 274",
         Level::Degraded,
         format!("packets are lost from {}", list(&closed)),
-        "allow UDP 273 between all Nodes, and UDP 274 to the stewards, in security groups and firewalls",
+        format!(
+            "allow UDP {agents} between all Nodes, and UDP {stewards} to the stewards, in security groups and firewalls"
+        ),
         DOCS,
     )
 }

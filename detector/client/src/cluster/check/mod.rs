@@ -14,6 +14,7 @@ mod gate;
 mod installed;
 mod leaders;
 mod nodes;
+mod pod_ranges;
 mod read;
 mod rehearsal;
 mod webhooks;
@@ -50,6 +51,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
 
 fn diagnose(facts: &Facts) -> Vec<Finding> {
     let mut findings = nodes::findings(facts);
+    findings.extend(pod_ranges::finding(facts));
     findings.extend(zones::finding(facts));
     findings.extend(leaders::finding(facts));
     findings.extend(descheduler::findings(facts));

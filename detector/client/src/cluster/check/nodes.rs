@@ -172,7 +172,10 @@ fn systems(nodes: &[&NodeView]) -> Finding {
         })
         .collect();
     if others.is_empty() {
-        return Finding::fine("systems", "Linux on amd64 or arm64", REQUIREMENTS);
+        let platform = |node: &&NodeView| format!("linux/{}", node.status.node_info.architecture);
+        let platforms = Vec::from_iter(BTreeSet::from_iter(nodes.iter().map(platform)));
+        let found = format!("the image needs --platform {}", platforms.join(","));
+        return Finding::fine("systems", found, REQUIREMENTS);
     }
     Finding::new(
         "systems",

@@ -1,6 +1,7 @@
 //! IO: reads the facts about a cluster. Requests that do not depend on each other are sent at the same time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use futures::future::try_join_all;
 use serde::Deserialize;
@@ -22,7 +23,7 @@ use detector_k8s::http::{Http, config_map};
 use detector_k8s::objects::lease::{LIST_PATH, NODE_LEASES};
 use detector_k8s::objects::webhook::{Admission, Phase};
 use detector_k8s::rights;
-use detector_k8s::view::{ConfigMapView, LeaseView, Meta, NodeView, WebhooksView};
+use detector_k8s::view::{ConfigMapView, LeaseView, Meta, NodeView, SliceView, WebhooksView};
 
 /// Group and name of each resource that the installation creates.
 const RESOURCES: [(&str, &str); 15] = [
@@ -50,6 +51,9 @@ const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissio
 const BINDINGS: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings";
 
 const DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
+
+/// One page is enough to show the ranges of the pods. Many network plugins ignore those in the Nodes.
+const SOME_SLICES: &str = "/apis/discovery.k8s.io/v1/endpointslices?limit=500";
 
 /// Kubelets renew these objects every 10 s.
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -119,18 +123,20 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
         rehearsal(api),
     )?;
-    let (now_ms, lacks_evictions, force, gate_webhooks, daemon_sets, descheduler_maps) = tokio::try_join!(
+    let (now_ms, lacks_evictions, force, gate_webhooks, daemon_sets, descheduler_maps, pod_addresses) = tokio::try_join!(
         api.time_ms(),
         lacks_evictions(api, &installation),
         force_facts(api, &installation),
         gate_webhooks(api, &nodes),
         daemon_sets(api, &installation),
         async { if_allowed(descheduler_maps(api).await) },
+        pod_addresses(api),
     )?;
     Ok(Facts {
         version: version.unwrap_or_default().git_version,
         forbidden,
         nodes,
+        pod_addresses,
         released_leases: installation.option("release-leases"),
         installation,
         policies,
@@ -147,6 +153,13 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         window_advice: window_advice(api).await?,
         rehearsal,
     })
+}
+
+async fn pod_addresses(api: &ClusterApi) -> anyhow::Result<BTreeSet<IpAddr>> {
+    let slices = if_allowed(api.list::<SliceView>(SOME_SLICES).await)?.unwrap_or_default();
+    let endpoints = slices.iter().flat_map(|view| view.slice().endpoints).flatten();
+    let of_pods = endpoints.filter(|endpoint| endpoint.pod.is_some());
+    Ok(of_pods.flat_map(|endpoint| endpoint.addresses).collect())
 }
 
 /// Reads nothing unless the stewards have the option `evacuate`.

@@ -6,6 +6,7 @@ mod gate;
 mod leaders;
 mod manual;
 mod neighbours;
+mod platforms;
 mod rehearsal;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,6 +10,7 @@ use anyhow::Result;
 use aya::programs::tc::TcAttachOptions;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use detector::refusals::{RefusalChoice, RefusalThread};
+use detector_core::pod_ranges::PodRanges;
 use detector_lab::bpf::{Hook, pin_returning};
 use detector_lab::mounts::{BPFFS, in_own_mounts};
 use detector_lab::netns::{Namespace, add_address};
@@ -173,7 +174,7 @@ impl Hosts {
 
 /// Starts the agent's thread, and waits until it has looked at the network.
 pub(crate) fn start(host: &Namespace) -> Result<RefusalThread> {
-    let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto))??;
+    let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
     until("the agent can reject connections", LIMIT, || {
         Ok(agent.status().works)
     })?;

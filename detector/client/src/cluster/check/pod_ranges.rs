@@ -1,0 +1,54 @@
+//! The rule about pods with global addresses, which agents and stewards ignore outside the option `pod-ranges`.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::facts::Facts;
+use super::finding::Finding;
+use crate::cluster::installation::Workload;
+use detector_core::pod_ranges::PodRanges;
+use detector_k8s::view::NodeView;
+use detector_options::raw::variable;
+use detector_support::diagnosis::Level;
+
+const CHECK: &str = "pod addresses";
+const DOCS: &str = "deploy/platforms.md#ipv6";
+
+/// None: all pods have private addresses.
+pub(super) fn finding(facts: &Facts) -> Option<Finding> {
+    let of_nodes: BTreeSet<IpAddr> = facts.nodes.iter().flat_map(NodeView::addresses).collect();
+    let mut global = &facts.pod_addresses - &of_nodes;
+    global.retain(|address| !PodRanges::default().covers(*address));
+    global.first()?;
+
+    let installation = &facts.installation;
+    let [agents, stewards] = [&installation.agents, &installation.stewards].map(|role| ranges(role.as_ref()));
+    let is_missed = |address: &&IpAddr| !agents.covers(**address) || !stewards.covers(**address);
+    let Some(missed) = global.iter().find(is_missed) else {
+        return Some(Finding::fine(CHECK, "global, and inside pod-ranges", DOCS));
+    };
+    let is_off = |value: &String| value.eq_ignore_ascii_case("off");
+    let needs_none = installation.option("refuse-connections").iter().any(is_off)
+        && installation.option("evacuate").is_empty();
+    let level = if installation.stewards.is_none() || needs_none {
+        Level::Fine
+    } else {
+        Level::Degraded
+    };
+    let found = format!(
+        "{missed} is outside the pod-ranges of agents or stewards, so connections to such a pod are not rejected when its node dies"
+    );
+    let cure = match stewards.extended(&global) {
+        Some(ranges) => format!(
+            "--set 'options.pod-ranges={{{ranges}}}', if that matches the pod range of your cluster. Otherwise set that range"
+        ),
+        None => "set options.pod-ranges to the pod range of your cluster".to_owned(),
+    };
+    Some(Finding::new(CHECK, level, found, cure, DOCS))
+}
+
+/// With an invalid value, the pods do not start, which another rule reports.
+fn ranges(workload: Option<&Workload>) -> PodRanges {
+    let text = workload.and_then(|workload| workload.variable(&variable("pod-ranges")));
+    PodRanges::parse(text.unwrap_or_default()).unwrap_or_default()
+}
