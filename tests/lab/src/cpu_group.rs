@@ -14,6 +14,8 @@ pub(crate) const DEFAULT_SHARES: u32 = 1024;
 pub(crate) const MIN_SHARES: u32 = 2;
 /// 64 times the share of an ordinary group.
 pub(crate) const LARGE_SHARES: u32 = 65_536;
+/// The CPU request of a steward in the chart, in millicores.
+pub(crate) const STEWARD_REQUEST: u32 = 50;
 
 /// A group of a lab or a mesh. The sweeper removes it when its processes are gone.
 #[derive(Debug, Clone)]
@@ -48,6 +50,18 @@ impl CpuGroup {
         fs::create_dir(path).with_context(|| format!("{} (cgroup version 1 is needed)", path.display()))?;
         group.set_shares(shares)?;
         Ok(group)
+    }
+
+    /// Creates a group with the share that a kubelet gives this CPU request, unless an earlier boot has.
+    ///
+    /// # Errors
+    /// Fails if there is no such controller.
+    pub(crate) fn of_request(layout: &Layout, name: &str, millicores: u32) -> Result<Self> {
+        let group = Self::named(layout, name);
+        if group.exists() {
+            return Ok(group);
+        }
+        Self::create(layout, name, millicores * DEFAULT_SHARES / 1_000)
     }
 
     /// Changes the share of the group.

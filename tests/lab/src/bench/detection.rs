@@ -115,12 +115,19 @@ fn rows(options: &DetectionOptions) -> Vec<Row> {
         .echo
         .map_or_else(|| vec![Echo::Tc, Echo::User], |only| vec![only]);
     let mut rows = Vec::new();
-    for &realtime in &options.realtime {
+    let mut requests: Vec<_> = options.request.iter().copied().map(Some).collect();
+    requests.extend(requests.is_empty().then_some(None));
+    let schedulings = options
+        .realtime
+        .iter()
+        .flat_map(|&realtime| requests.iter().map(move |&request| (realtime, request)));
+    for (realtime, request) in schedulings {
         let row = |kind, echo, delay| Row {
             kind,
             echo,
             delay,
             realtime,
+            request,
         };
         for &kind in kinds {
             rows.extend(echoes.iter().map(|&echo| row(kind, echo, None)));

@@ -66,6 +66,8 @@ pub(super) struct Row {
     pub(super) echo: Echo,
     pub(super) delay: Option<Delay>,
     pub(super) realtime: Realtime,
+    /// See [`MeshOptions::request`].
+    pub(super) request: Option<u32>,
 }
 
 /// Parameters of a measurement.
@@ -105,7 +107,11 @@ impl Row {
         } else {
             self.kind.word()
         };
-        format!("{kind}/{}{}", self.echo.word(), suffix(self.realtime))
+        let request = self
+            .request
+            .map(|request| format!("/{request}m"))
+            .unwrap_or_default();
+        format!("{kind}/{}{}{request}", self.echo.word(), suffix(self.realtime))
     }
 
     /// Measures the row.
@@ -116,6 +122,7 @@ impl Row {
             profile: plan.profile.to_owned(),
             delay: self.delay,
             has_cpu_group: self.kind == Kind::Starved || self.realtime == Realtime::Nice,
+            request: self.request.filter(|_| self.kind != Kind::Starved),
             missing_features: missing_features(self.realtime, plan.nodes),
             ..MeshOptions::new("bench", plan.detector.to_owned(), Launcher::this())
         };

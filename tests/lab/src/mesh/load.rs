@@ -79,6 +79,12 @@ impl Load {
         let mut load = Self::default();
         match kind {
             Kind::Idle => {}
+            Kind::Busy if mesh.options.request.is_some() => {
+                let cpus = u32::try_from(std::thread::available_parallelism()?.get())?;
+                let pods = CpuGroup::of_request(&mesh.files.layout, "pods", cpus * 1_000)?;
+                (0..LOOPS).try_for_each(|_| load.add_loop(Some(&pods)))?;
+                load.flood = Some(Flood::start(mesh.hub(), FOREIGN)?);
+            }
             Kind::Busy => load = Self::busy(mesh.hub())?,
             Kind::Starved => {
                 for number in 0..GREEDY_GROUPS {

@@ -41,7 +41,7 @@ use self::files::Files;
 use self::host::Host;
 use self::identity::HostIdentity;
 use self::incident_log::IncidentLog;
-use crate::cpu_group::{CpuGroup, DEFAULT_SHARES};
+use crate::cpu_group::{CpuGroup, DEFAULT_SHARES, STEWARD_REQUEST};
 use crate::link::LinkSwitch;
 use crate::netns::{Bridge, Namespace};
 use crate::power::{self, Power};
@@ -429,8 +429,19 @@ impl Mesh {
     }
 
     fn boot(&mut self, identity: &HostIdentity, namespace: Namespace) -> Result<()> {
-        let group = self.agents.as_ref().filter(|_| identity.role == Role::Agent);
-        let group = group.map(CpuGroup::processes).transpose()?;
+        let is_agent = identity.role == Role::Agent;
+        let group = match self.options.request {
+            Some(request) => {
+                let request = if is_agent {
+                    request
+                } else {
+                    request.max(STEWARD_REQUEST)
+                };
+                Some(CpuGroup::of_request(&self.files.layout, &identity.name, request)?)
+            }
+            None => self.agents.clone().filter(|_| is_agent),
+        };
+        let group = group.as_ref().map(CpuGroup::processes).transpose()?;
         let host = Host::boot(&self.files, &self.options, identity, namespace, group)?;
         self.hosts.push(host);
         Ok(())

@@ -38,6 +38,9 @@ pub struct MeshOptions {
     /// Whether all agents share a cpu cgroup, in which they can be starved. If the kernel has RT_GROUP_SCHED,
     /// it refuses SCHED_FIFO there.
     pub has_cpu_group: bool,
+    /// A CPU request in millicores. Each agent then has a cgroup of its own with that weight, and so has each steward, with at
+    /// least the chart's request. Busy loops share the weight of all CPUs.
+    pub request: Option<u32>,
     /// Features that some agents and stewards lack, by host.
     pub missing_features: BTreeMap<String, MissingFeature>,
 }
@@ -100,6 +103,7 @@ impl MeshOptions {
             external: Vec::new(),
             disks: None,
             has_cpu_group: false,
+            request: None,
             missing_features: BTreeMap::new(),
         }
     }

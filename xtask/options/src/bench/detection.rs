@@ -25,6 +25,9 @@ pub struct DetectionOptions {
     /// Priorities that the kernel allows the agents, for example fifo,nice,normal
     #[arg(long, default_value = "fifo", value_delimiter = ',')]
     pub realtime: Vec<Realtime>,
+    /// Gives each agent the CPU weight of this request, and the busy loops that of all CPUs, as on a full node. Use it with --realtime nice
+    #[arg(long, value_name = "MILLICORES", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(2..=64_000))]
+    pub request: Vec<u32>,
     /// Time without echoes before a node is declared dead: lan, fast, cloud, wan, or a window such as 40ms
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,
