@@ -1,4 +1,4 @@
-//! Installs packages on Debian 12. xtask knows no package names of other distributions.
+//! Installs packages on Debian 12 and 13. xtask knows no package names of other distributions.
 //!
 //! Packages must not start their services on this machine. Debian's scripts ask `/usr/sbin/policy-rc.d` before they do.
 
@@ -26,18 +26,51 @@ const POLICY: &str = "/usr/sbin/policy-rc.d";
 /// Start of our program. An existing file with this text was left by a killed xtask.
 const FORBID_ALL: &str = "#!/bin/sh\n# cargo xtask installs packages, and their services must not start.\n";
 
-/// Whether this machine runs Debian 12.
-pub(crate) fn is_bookworm() -> bool {
-    fs::read_to_string("/etc/os-release").is_ok_and(|text| describes_bookworm(&text))
+/// The packages that have another name in Debian 13.
+const RENAMED: [(&str, &str); 4] = [
+    ("golang-1.19-go", "golang-go"),
+    ("libaio1", "libaio1t64"),
+    ("libicu72", "libicu76"),
+    ("postgresql-client-15", "postgresql-client-17"),
+];
+
+/// A release of Debian whose packages xtask knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Release {
+    Bookworm,
+    Trixie,
 }
 
-fn describes_bookworm(os_release: &str) -> bool {
-    let field = |name: &str| {
-        os_release
-            .lines()
-            .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix('=')?.trim_matches('"')))
-    };
-    field("ID") == Some("debian") && field("VERSION_ID") == Some("12")
+impl Release {
+    fn of_this_machine() -> Option<Self> {
+        Self::parse(&fs::read_to_string("/etc/os-release").ok()?)
+    }
+
+    fn parse(os_release: &str) -> Option<Self> {
+        let field = |name: &str| {
+            os_release
+                .lines()
+                .find_map(|line| Some(line.strip_prefix(name)?.strip_prefix('=')?.trim_matches('"')))
+        };
+        match (field("ID")?, field("VERSION_ID")?) {
+            ("debian", "12") => Some(Self::Bookworm),
+            ("debian", "13") => Some(Self::Trixie),
+            _ => None,
+        }
+    }
+
+    /// Its name for this package of Debian 12.
+    fn name_of(self, package: &str) -> &str {
+        let renamed = RENAMED
+            .iter()
+            .find(|(old, _)| self == Self::Trixie && *old == package);
+        renamed.map_or(package, |(_, new)| new)
+    }
+}
+
+/// Whether this machine runs Debian 12 or 13.
+pub(crate) fn is_supported() -> bool {
+    Release::of_this_machine().is_some()
 }
 
 /// Whether this machine has apt, as Debian and its derivatives do.
@@ -78,14 +111,15 @@ fn not_installed<'a>(packages: &[&'a str], listing: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Installs the missing packages on Debian 12. On other distributions it does nothing: the programs that miss
-/// a tool name it.
+/// Installs the missing packages, which have their names in Debian 12. On other distributions it does nothing: the programs that
+/// miss a tool name it.
 pub(crate) fn install(steps: &Steps, packages: &[&str]) -> Result<()> {
     let _guard = APT.lock().unwrap_or_else(PoisonError::into_inner);
-    if !is_bookworm() {
+    let Some(release) = Release::of_this_machine() else {
         return Ok(());
-    }
-    let missing = missing(packages)?;
+    };
+    let packages: Vec<_> = packages.iter().map(|package| release.name_of(package)).collect();
+    let missing = missing(&packages)?;
     if missing.is_empty() {
         return Ok(());
     }
@@ -183,7 +217,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::process::Command;
 
-    use super::{FORBID_ALL, ServicePolicy, describes_bookworm, not_installed};
+    use super::{FORBID_ALL, Release, ServicePolicy, not_installed};
 
     #[test]
     fn services_are_forbidden_only_during_the_installation() {
@@ -212,14 +246,25 @@ mod tests {
     }
 
     #[test]
-    fn os_release_tells_debian_12_from_others() {
-        assert!(describes_bookworm(
-            "PRETTY_NAME=\"Debian GNU/Linux 12\"\nVERSION_ID=\"12\"\nID=debian\n"
-        ));
-        assert!(!describes_bookworm("VERSION_ID=\"13\"\nID=debian\n"));
-        assert!(!describes_bookworm(
-            "ID=ubuntu\nID_LIKE=debian\nVERSION_ID=\"12\"\n"
-        ));
+    fn os_release_tells_debian_12_and_13_from_others() {
+        for (text, release) in [
+            (
+                "PRETTY_NAME=\"Debian GNU/Linux 12\"\nVERSION_ID=\"12\"\nID=debian\n",
+                Some(Release::Bookworm),
+            ),
+            ("VERSION_ID=\"13\"\nID=debian\n", Some(Release::Trixie)),
+            ("VERSION_ID=\"11\"\nID=debian\n", None),
+            ("ID=ubuntu\nID_LIKE=debian\nVERSION_ID=\"12\"\n", None),
+        ] {
+            assert_eq!(Release::parse(text), release, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_debian_13_renames_packages() {
+        let names = |release: Release| ["libaio1", "runc"].map(|package| release.name_of(package));
+        assert_eq!(names(Release::Bookworm), ["libaio1", "runc"]);
+        assert_eq!(names(Release::Trixie), ["libaio1t64", "runc"]);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::cache::Entry;
 use crate::command::tool;
 use crate::steps::{Log, Steps};
 
-/// Go of Debian 12. It can download the needed release. It is not on PATH.
+/// Go of Debian 12. It can download the needed release. It is not on PATH, unlike that of Debian 13.
 pub(crate) const APT: &str = "golang-1.19-go";
 const APT_PROGRAM: &str = "/usr/lib/go-1.19/bin/go";
 

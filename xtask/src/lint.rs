@@ -95,29 +95,16 @@ fn format(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String
 }
 
 fn clippy(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String> {
-    let mut clippy = cargo();
-    clippy.args([
-        "clippy",
-        "--locked",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-Dwarnings",
-    ]);
+    let mut clippy = workspace.cargo("clippy");
+    clippy.args(["--locked", "--workspace", "--all-targets", "--", "-Dwarnings"]);
     run_in_workspace(workspace, &mut clippy, deadline)
 }
 
 /// Builds the documentation, private items included: its readers are the developers.
 fn docs(workspace: &Workspace, _: &Steps, deadline: Deadline) -> Result<String> {
-    let mut docs = cargo();
-    docs.args([
-        "doc",
-        "--locked",
-        "--workspace",
-        "--no-deps",
-        "--document-private-items",
-    ])
-    .env("RUSTDOCFLAGS", "-Dwarnings");
+    let mut docs = workspace.cargo("doc");
+    docs.args(["--locked", "--workspace", "--no-deps", "--document-private-items"])
+        .env("RUSTDOCFLAGS", "-Dwarnings");
     run_in_workspace(workspace, &mut docs, deadline)
 }
 
@@ -161,6 +148,15 @@ mod tests {
         ] {
             assert!(workflow.contains(&container), "a workflow lacks {container}");
         }
+    }
+
+    #[test]
+    fn dockerfile_uses_the_rust_version_of_the_workspace() {
+        let base = format!(
+            "ARG BASE=docker.io/library/rust:{}.0-bookworm\n",
+            env!("CARGO_PKG_RUST_VERSION")
+        );
+        assert!(include_str!("../../deploy/Dockerfile").contains(&base), "{base}");
     }
 
     #[test]

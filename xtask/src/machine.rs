@@ -16,15 +16,15 @@ pub(crate) enum Level {
     Root,
     /// Clusters and guests. Their images and kernels come from apt.
     Apt,
-    /// Databases in clusters. Their image holds the PostgreSQL of Debian 12.
+    /// Databases in clusters. Their image holds the PostgreSQL of Debian.
     Databases,
 }
 
-/// The package in the image of PostgreSQL, as `tests/lab/src/images.rs` names it.
+/// The package that `tests/lab/src/images.rs` takes for PostgreSQL on each system but Debian 13.
 const POSTGRES: &str = "postgresql-15";
 
 /// The way that works on every laptop.
-const USE_A_VM: &str = "use a VM with Debian 12 on x86-64";
+const USE_A_VM: &str = "use a VM with Debian 12 or 13 on x86-64";
 
 /// Fails if this machine cannot run a command of this level. The error names what does work here.
 pub(crate) fn check(level: Level) -> Result<()> {
@@ -32,8 +32,8 @@ pub(crate) fn check(level: Level) -> Result<()> {
         Level::Linux => env::consts::OS == "linux",
         Level::Root => is_root(),
         Level::Apt => debian::has_apt(),
-        // A new Debian 12 has no package lists yet.
-        Level::Databases => debian::is_bookworm() || debian::offers(POSTGRES),
+        // A new Debian has no package lists yet.
+        Level::Databases => debian::is_supported() || debian::offers(POSTGRES),
     })
 }
 
@@ -49,7 +49,8 @@ fn check_with(needed: Level, has: impl Fn(Level) -> bool) -> Result<()> {
         None => Ok(()),
         Some(Level::Linux) => bail!(
             "this command needs Linux\n\
-             fix: {USE_A_VM}. The kubectl plugin builds here with `cargo install --locked --path detector/client`"
+             fix: `docker build -f deploy/Dockerfile .` builds the image here, and `cargo install --locked --path detector/client` \
+             the kubectl plugin. For all else, {USE_A_VM}"
         ),
         Some(Level::Root) => bail!(
             "this command starts labs, which create namespaces and mounts, so it needs root\n\
@@ -95,6 +96,6 @@ mod tests {
     #[test]
     fn package_is_that_of_the_image() {
         let images = include_str!("../../tests/lab/src/images.rs");
-        assert!(images.contains(&format!("name: \"{POSTGRES}\"")));
+        assert!(images.contains(&POSTGRES.replace("postgresql-", "postgres!(")));
     }
 }

@@ -79,7 +79,7 @@ fn find_or_unpack(workspace: &Workspace, steps: &Steps) -> Result<PathBuf> {
     }
     let entry = Entry::new(&workspace.cache, "promtool", &[]);
     let folder = entry.find_or_build(|folder| {
-        if !debian::is_bookworm() {
+        if !debian::is_supported() {
             bail!("promtool is missing: install the tools of Prometheus, so that it is on PATH");
         }
         steps.run("promtool", EXPECTED, |log| {

@@ -1,5 +1,8 @@
 //! Installs the tools that a command needs. Names those that it cannot install.
 
+use std::env;
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use xtask_ebpf::compiler::Compiler;
 use xtask_options::Network;
@@ -8,7 +11,7 @@ use crate::command::{cargo, succeeds, tool};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
 use crate::{
-    add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint, networks,
+    add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint, machine, networks,
 };
 
 /// A purpose that needs tools.
@@ -36,6 +39,8 @@ pub(crate) enum Need<'a> {
     Prometheus,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
     Network(Network),
+    /// The test of `deploy/Dockerfile`. It is slow, so `setup` leaves its tools out.
+    Dockerfile,
     /// Guests with other kernels.
     Guests,
     /// `cargo xtask lint`.
@@ -90,6 +95,7 @@ impl Need<'_> {
                 "postgresql-client-15",
             ],
             Self::Proxies => &["microsocks", "tinyproxy-bin"],
+            Self::Dockerfile => &["buildah", "mmdebstrap"],
             Self::Guests => &[
                 "busybox-static",
                 "dmsetup",
@@ -108,10 +114,29 @@ impl Need<'_> {
 
 /// Installs Debian packages for all these needs with one call of apt-get.
 pub(crate) fn install_packages(steps: &Steps, needs: &[Need]) -> Result<()> {
+    if needs.contains(&Need::KernelPrograms) {
+        install_rust_sources(steps)?;
+    }
     let mut packages: Vec<_> = needs.iter().flat_map(|need| need.packages()).copied().collect();
     packages.sort_unstable();
     packages.dedup();
     debian::install(steps, &packages)
+}
+
+/// Lets rustup add the sources from which the current compiler builds the kernel programs, unless a compiler can already, or
+/// Debian's packages can provide one.
+fn install_rust_sources(steps: &Steps) -> Result<()> {
+    let may_use_debian = debian::is_supported() && machine::is_root() && env::var_os("EBPF_RUSTC").is_none();
+    if may_use_debian || Compiler::choose().is_ok() || !succeeds(tool("rustup").arg("--version")) {
+        return Ok(());
+    }
+    add_component(steps, "rust-src")
+}
+
+fn add_component(steps: &Steps, component: &str) -> Result<()> {
+    steps.run(component, Duration::from_secs(5), |log| {
+        log.run(tool("rustup").args(["component", "add", component]))
+    })
 }
 
 /// Installs and builds all tools for these needs. Continues after a failure, so that the error names all
@@ -134,7 +159,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::Prometheus => add_ons::download(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
-            Need::Mesh | Need::Proxies | Need::Guests => Ok(()),
+            Need::Mesh | Need::Proxies | Need::Dockerfile | Need::Guests => Ok(()),
         });
     }
     let missing: Vec<String> = results
@@ -157,9 +182,7 @@ pub(crate) fn install_components(steps: &Steps) -> Result<()> {
         if !succeeds(tool("rustup").arg("--version")) {
             bail!("{component} is missing, and there is no rustup to install it");
         }
-        steps.run(component, std::time::Duration::from_secs(5), |log| {
-            log.run(tool("rustup").args(["component", "add", component]))
-        })?;
+        add_component(steps, component)?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use xtask_options::{GuestOptions, Network, OLDEST_KUBERNETES};
 use crate::arch::Arch;
 use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
-use crate::command::{cargo, tool};
+use crate::command::tool;
 use crate::machine::Level;
 use crate::required::{self, Required};
 use crate::runner::{self, Times};
@@ -166,6 +166,7 @@ impl<'a> Tests<'a> {
                 Need::Guests,
             ]);
         }
+        needs.extend((self.options.all && !self.options.vm).then_some(Need::Dockerfile));
         table.run_stage("packages", || {
             setup::install_packages(&steps, &needs).map(|()| String::new())
         });
@@ -300,8 +301,8 @@ impl<'a> Tests<'a> {
 
     /// Builds the client for Windows, and installs Wine. Without it, its test is skipped.
     fn build_windows_client(&mut self, steps: &Steps) -> Result<String> {
-        if !debian::is_bookworm() || Arch::HOST != Arch::Amd64 {
-            return Ok("skipped: needs Debian 12 on x86-64".to_owned());
+        if !debian::is_supported() || Arch::HOST != Arch::Amd64 {
+            return Ok("skipped: needs Debian 12 or 13 on x86-64".to_owned());
         }
         debian::install(steps, &["wine", "wine64"])?;
         self.windows_client = Some(client::build_for_windows(self.workspace, steps, Profile::Dev)?);
@@ -362,8 +363,8 @@ impl<'a> Tests<'a> {
         println!("== comparison");
         let started = Instant::now();
         let mut stage = Stage::new("comparison");
-        let mut tests = comparison::cargo(self.workspace);
-        tests.args(["test", "--locked", "--profile=dev", "--no-fail-fast"]);
+        let mut tests = comparison::cargo(self.workspace, "test");
+        tests.args(["--locked", "--profile=dev", "--no-fail-fast"]);
         let count = comparison::lint(self.workspace, self.deadline)
             .and_then(|()| self.run_program("comparison", &tests));
         match count {
@@ -394,18 +395,15 @@ impl<'a> Tests<'a> {
         // The tests of the echo take minutes. A quick run has only the essential ones, in a guest.
         let has_echo = self.options.all || self.options.filter.is_some();
         let mut commands: Vec<(String, Command)> = if group == Group::Examples {
-            let mut examples = cargo();
-            examples
-                .args([
-                    "test",
-                    "--quiet",
-                    "--locked",
-                    "--workspace",
-                    "--profile=dev",
-                    "--doc",
-                    "--",
-                ])
-                .current_dir(&self.workspace.root);
+            let mut examples = self.workspace.cargo("test");
+            examples.args([
+                "--quiet",
+                "--locked",
+                "--workspace",
+                "--profile=dev",
+                "--doc",
+                "--",
+            ]);
             vec![("docs".to_owned(), examples)]
         } else {
             let tests = built

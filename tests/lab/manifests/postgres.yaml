@@ -22,7 +22,7 @@ spec:
         imagePullPolicy: Never
         args:
         - |
-          bin=/usr/lib/postgresql/15/bin
+          bin=$(echo /usr/lib/postgresql/*/bin)
           if [ ! -e /data/postgres ]; then
             $bin/initdb --no-sync --auth=trust --username=postgres /data/postgres
             echo 'host all all all trust' >>/data/postgres/pg_hba.conf

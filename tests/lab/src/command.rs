@@ -58,7 +58,7 @@ pub fn run(options: &LabOptions) -> Result<ExitCode> {
         LabVerb::Helm { arguments } => return run_tool(Lab::attach(name)?.helm_command()?.args(arguments)),
         LabVerb::Images => {
             let databases = Engine::ALL.map(Engine::image);
-            for image in images::USUAL.iter().chain(databases) {
+            for image in images::USUAL.iter().chain(&databases) {
                 image.cached(&Cache::open()?, &mut Progress::terminal())?;
             }
         }

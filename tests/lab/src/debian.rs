@@ -12,6 +12,12 @@ use crate::process;
 const DOWNLOAD_LIMIT: Duration = Duration::from_secs(300);
 const UNPACK_LIMIT: Duration = Duration::from_secs(60);
 
+/// Whether this machine runs Debian 13. Its databases have other versions and paths than those of Debian 12.
+pub(crate) fn is_13() -> bool {
+    fs::read_to_string("/etc/os-release")
+        .is_ok_and(|text| text.lines().any(|line| line == "VERSION_CODENAME=trixie"))
+}
+
 /// Downloads a package and unpacks it into a folder. Nothing is installed. `apt_get` is the command
 /// `apt-get`, which may have options.
 ///

@@ -79,40 +79,59 @@ pub(crate) const USUAL: [Image; 2] = [
     },
 ];
 
+/// The image of a major version of PostgreSQL.
+macro_rules! postgres {
+    ($version:literal) => {
+        Image {
+            name: "lab.local/postgres:1",
+            command: &["/bin/sh", "-ec"],
+            has_shell: true,
+            package: Some(Package {
+                name: concat!("postgresql-", $version),
+                programs: &[
+                    concat!("usr/lib/postgresql/", $version, "/bin/initdb"),
+                    concat!("usr/lib/postgresql/", $version, "/bin/postgres"),
+                ],
+                data: &[
+                    concat!("usr/lib/postgresql/", $version, "/lib/dict_snowball.so"),
+                    concat!("usr/lib/postgresql/", $version, "/lib/plpgsql.so"),
+                    concat!("usr/share/postgresql/", $version),
+                ],
+            }),
+            files: &[("etc/passwd", "postgres:x:999:999::/:/bin/sh\n")],
+            folders: &["usr/share/zoneinfo"],
+        }
+    };
+}
+
 /// PostgreSQL. Its pod gives it a script.
-pub(crate) const POSTGRES: Image = Image {
-    name: "lab.local/postgres:1",
-    command: &["/bin/sh", "-ec"],
-    has_shell: true,
-    package: Some(Package {
-        name: "postgresql-15",
-        programs: &[
-            "usr/lib/postgresql/15/bin/initdb",
-            "usr/lib/postgresql/15/bin/postgres",
-        ],
-        data: &[
-            "usr/lib/postgresql/15/lib/dict_snowball.so",
-            "usr/lib/postgresql/15/lib/plpgsql.so",
-            "usr/share/postgresql/15",
-        ],
-    }),
-    files: &[("etc/passwd", "postgres:x:999:999::/:/bin/sh\n")],
-    folders: &["usr/share/zoneinfo"],
-};
+pub(crate) fn postgres() -> Image {
+    if debian::is_13() {
+        postgres!(17)
+    } else {
+        postgres!(15)
+    }
+}
 
 /// MariaDB. Its pod gives it a script.
-pub(crate) const MARIADB: Image = Image {
-    name: "lab.local/mariadb:1",
-    command: &["/bin/sh", "-ec"],
-    has_shell: true,
-    package: Some(Package {
-        name: "mariadb-server-core",
-        programs: &["usr/sbin/mariadbd"],
-        data: &["usr/share/mysql/english"],
-    }),
-    files: &[],
-    folders: &[],
-};
+pub(crate) fn mariadb() -> Image {
+    Image {
+        name: "lab.local/mariadb:1",
+        command: &["/bin/sh", "-ec"],
+        has_shell: true,
+        package: Some(Package {
+            name: "mariadb-server-core",
+            programs: &["usr/sbin/mariadbd"],
+            data: if debian::is_13() {
+                &["usr/share/mariadb/english"]
+            } else {
+                &["usr/share/mysql/english"]
+            },
+        }),
+        files: &[],
+        folders: &[],
+    }
+}
 
 /// The server ends at once on SIGTERM, writes no log, and runs in one process.
 const NGINX_CONFIG: &str = "\
@@ -124,7 +143,7 @@ pid /run/nginx.pid;
 events { worker_connections 1024; }
 http {
   access_log off;
-  server { listen 80 backlog=1024; location / { return 200 \"$hostname\\n\"; } }
+  server { listen 80 backlog=1024; listen [::]:80 backlog=1024; location / { return 200 \"$hostname\\n\"; } }
 }
 ";
 

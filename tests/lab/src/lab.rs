@@ -226,7 +226,10 @@ impl Lab {
     }
 
     /// Imports the archive of an image on all hosts.
-    pub(crate) fn import(&self, archive: &Path) -> Result<()> {
+    ///
+    /// # Errors
+    /// Fails if a host refuses it.
+    pub fn import(&self, archive: &Path) -> Result<()> {
         for host in self.state()?.hosts {
             let socket = format!("/proc/{}/root/run/containerd/containerd.sock", host.init);
             let mut ctr = Command::new("ctr");

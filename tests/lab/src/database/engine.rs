@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::process::Command;
 
+use crate::debian;
 use crate::images::{self, Image};
 use crate::netns::Namespace;
 use crate::topology::Host;
@@ -31,10 +32,10 @@ impl Engine {
         }
     }
 
-    pub(crate) const fn image(self) -> &'static Image {
+    pub(crate) fn image(self) -> Image {
         match self {
-            Self::Postgres => &images::POSTGRES,
-            Self::MariaDb => &images::MARIADB,
+            Self::Postgres => images::postgres(),
+            Self::MariaDb => images::mariadb(),
         }
     }
 
@@ -75,7 +76,11 @@ impl Engine {
         let (program, flags, run) = match self {
             Self::Postgres => (
                 // Debian's `psql` on PATH is a Perl script, which starts slowly.
-                "/usr/lib/postgresql/15/bin/psql",
+                if debian::is_13() {
+                    "/usr/lib/postgresql/17/bin/psql"
+                } else {
+                    "/usr/lib/postgresql/15/bin/psql"
+                },
                 "--no-psqlrc --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 --username=postgres",
                 "--command",
             ),
