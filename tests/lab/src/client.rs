@@ -243,7 +243,7 @@ async fn look_up(target: SocketAddr) -> Request {
 
 async fn send_request(target: SocketAddr, limit: Duration) -> Request {
     let (started, clock) = (Moment::now(), Instant::now());
-    let (outcome, port) = match Connection::new() {
+    let (outcome, port) = match Connection::new(target) {
         Err(_) => (Outcome::Failed, 0),
         Ok(connection) => {
             let outcome = match timeout(limit, get(connection.socket, target)).await {
@@ -272,8 +272,8 @@ struct Connection {
 }
 
 impl Connection {
-    fn new() -> std::io::Result<Self> {
-        let socket = TcpSocket::new_v4()?;
+    fn new(target: SocketAddr) -> std::io::Result<Self> {
+        let socket = socket_for(target)?;
         let same = socket.as_fd().try_clone_to_owned()?;
         Ok(Self { socket, same })
     }
@@ -296,7 +296,7 @@ pub fn await_pods(namespace: &Namespace, target: SocketAddr, count: usize, limit
         let mut seen = BTreeSet::new();
         let deadline = Instant::now() + limit;
         while seen.len() < count && Instant::now() < deadline {
-            match timeout(LIMIT, get(TcpSocket::new_v4()?, target)).await {
+            match timeout(LIMIT, get(socket_for(target)?, target)).await {
                 Ok(Ok(answer)) if is_ok(&answer) => drop(seen.insert(body(&answer))),
                 _ => tokio::time::sleep(PERIOD).await,
             }
@@ -312,6 +312,14 @@ pub fn await_pods(namespace: &Namespace, target: SocketAddr, count: usize, limit
         );
     }
     Ok(())
+}
+
+/// A new socket in the family of this target.
+pub(crate) fn socket_for(target: SocketAddr) -> std::io::Result<TcpSocket> {
+    match target {
+        SocketAddr::V4(_) => TcpSocket::new_v4(),
+        SocketAddr::V6(_) => TcpSocket::new_v6(),
+    }
 }
 
 async fn get(socket: TcpSocket, target: SocketAddr) -> std::io::Result<Vec<u8>> {

@@ -12,7 +12,7 @@ use crate::network::Network;
 use crate::options::{Options, ProxyOptions};
 use crate::service::Service;
 use crate::storage::Driver;
-use crate::topology::{API_PORT, API_SERVICE, CLUSTER_DNS, ETCD_PORT, HUB, Host, POD_SUBNET, SERVICE_SUBNET};
+use crate::topology::{API_PORT, API_SERVICE, CLUSTER_DNS, ETCD_PORT, HUB, Host, Stack};
 
 /// Names of the components of the control plane. They also name logs, kubeconfigs and Leases.
 pub(crate) const ETCD: &str = "etcd";
@@ -103,7 +103,7 @@ impl Components<'_> {
         };
         let flags = vec![
             format!("--etcd-servers=http://{etcd}:{ETCD_PORT}"),
-            format!("--advertise-address={address}"),
+            format!("--advertise-address={}", self.options.stack.primary(address)),
             format!("--secure-port={API_PORT}"),
             format!("--tls-cert-file={}", self.pki("server.crt")),
             format!("--tls-private-key-file={}", self.pki("server.key")),
@@ -111,7 +111,10 @@ impl Components<'_> {
             "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
             format!("--service-account-key-file={}", self.pki("sa.pub")),
             format!("--service-account-signing-key-file={}", self.pki("sa.key")),
-            format!("--service-cluster-ip-range={SERVICE_SUBNET}"),
+            format!(
+                "--service-cluster-ip-range={}",
+                self.options.stack.service_subnets()
+            ),
             "--authorization-mode=Node,RBAC".to_owned(),
             "--enable-admission-plugins=NodeRestriction".to_owned(),
             "--allow-privileged=true".to_owned(),
@@ -192,6 +195,8 @@ impl Components<'_> {
     /// A node's kubelet.
     pub(crate) fn kubelet(&self, host: Host) -> Service {
         let name = host.name();
+        let addresses = self.options.stack.addresses(host.address());
+        let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
         let flags = vec![
             format!(
                 "--config={}",
@@ -199,7 +204,7 @@ impl Components<'_> {
             ),
             format!("--kubeconfig={}", self.kubeconfig(&name)),
             format!("--hostname-override={name}"),
-            format!("--node-ip={}", host.address()),
+            format!("--node-ip={}", addresses.join(",")),
             format!("--node-labels=topology.kubernetes.io/zone={}", host.zone()),
         ];
         self.service(Some(host), "kubelet", flags)
@@ -251,7 +256,7 @@ impl Components<'_> {
             "nodeStatusReportFrequency": "5m",
             // kube-proxy needs none of them. So kubelet creates no iptables chains, as iptables may be missing.
             "makeIPTablesUtilChains": false,
-            "address": host.address(),
+            "address": self.options.stack.primary(host.address()),
             "authentication": {
                 "anonymous": {"enabled": false},
                 "webhook": {"enabled": false},
@@ -287,7 +292,7 @@ impl Components<'_> {
             "mode": options.mode,
             "clientConnection": {"kubeconfig": self.layout.kubeconfig(user)},
             "hostnameOverride": host.name(),
-            "clusterCIDR": POD_SUBNET,
+            "clusterCIDR": self.options.stack.pod_subnets(),
             // These sysctls belong to the machine and not to a namespace.
             "conntrack": {"maxPerCore": 0, "tcpEstablishedTimeout": "0s", "tcpCloseWaitTimeout": "0s"},
             "nftables": settings,
@@ -312,6 +317,7 @@ pub(crate) fn server_names(options: &Options) -> Vec<String> {
     ];
     let nodes = options.stacked_nodes().chain(options.second_api_server());
     let addresses = [HUB, API_SERVICE].into_iter().chain(nodes.map(Host::address));
+    let addresses = addresses.flat_map(|address| Stack::Dual.addresses(address));
     names
         .into_iter()
         .map(str::to_owned)

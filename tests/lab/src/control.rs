@@ -1,7 +1,7 @@
 //! Requests to a running lab: one JSON line in each direction, over the supervisor's unix socket.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -85,8 +85,8 @@ pub struct State {
 pub struct HostState {
     /// `node-1`.
     pub name: String,
-    /// Address on the lab's network.
-    pub address: Ipv4Addr,
+    /// Primary address on the lab's network.
+    pub address: IpAddr,
     /// Failure domain.
     pub zone: String,
     /// Roles of this host.

@@ -64,7 +64,7 @@ pub fn start_script(lab: &Lab, host: Host, program: &Path) -> Result<String> {
          ip link set eth0 up\n",
         on_lan(host.address())
     );
-    for (destination, gateway) in host.routes(setup.options.nodes()) {
+    for (destination, gateway) in host.routes(setup.options.stack, setup.options.nodes()) {
         writeln!(script, "ip route add {destination} via {gateway}")?;
     }
     // Without systemd, nothing has enabled the controllers for the groups of pods.

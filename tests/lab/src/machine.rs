@@ -14,12 +14,13 @@ use crate::kubeconfig::write_json;
 use crate::lab::Launcher;
 use crate::layout::Layout;
 use crate::link::LinkSwitch;
-use crate::netns::{Bridge, Namespace};
+use crate::netns::{Bridge, Namespace, add_address};
 use crate::network::{Network, cni_plugin};
+use crate::options::Options;
 pub use crate::power::{Cut, Power};
 use crate::process::Running;
 use crate::service::{Service, last_lines};
-use crate::topology::{Host, on_lan};
+use crate::topology::{Host, Stack, on_lan};
 use crate::{cgroup, power, process, processes, requirements};
 
 /// A host, with its namespace and its first process.
@@ -40,9 +41,7 @@ pub(crate) struct MachineContext<'a> {
     pub(crate) hub: &'a Namespace,
     /// Names and archives of all images.
     pub(crate) images: &'a [(String, PathBuf)],
-    /// All hosts. With plain routes, each gets those to the pods of the others.
-    pub(crate) peers: &'a [Host],
-    pub(crate) network: Network,
+    pub(crate) options: &'a Options,
     /// Starts this program as a host's init.
     pub(crate) launcher: &'a Launcher,
 }
@@ -56,7 +55,7 @@ impl Machine {
         let path = write_spec(
             context.layout,
             context.images,
-            context.network,
+            context.options,
             host,
             Some(boot_id.clone()),
         )?;
@@ -149,7 +148,7 @@ impl Machine {
 pub(crate) fn write_spec(
     layout: &Layout,
     images: &[(String, PathBuf)],
-    network: Network,
+    options: &Options,
     host: Host,
     boot_id: Option<String>,
 ) -> Result<PathBuf> {
@@ -162,7 +161,7 @@ pub(crate) fn write_spec(
         // On the third node, the agent mounts it.
         has_bpffs: host.0 != 3,
         hides_cpu_groups: false,
-        runtime: Some(runtime(layout, images, network, host)?),
+        runtime: Some(runtime(layout, images, options, host)?),
     };
     let path = layout.config(&name).join("host.json");
     write_json(&path, &serde_json::to_value(&spec)?)?;
@@ -177,12 +176,23 @@ pub(crate) fn services_file(layout: &Layout, host: Host) -> PathBuf {
 /// Creates a network namespace on the bridge, with routes.
 fn connect(context: &MachineContext<'_>, host: Host) -> Result<Namespace> {
     let namespace = Namespace::create(&host.name())?;
-    Bridge::existing(context.hub).connect(&namespace, &host.name(), &on_lan(host.address()))?;
-    let routed = context
-        .peers
-        .iter()
-        .filter(|_| context.network == Network::Routes);
-    for (destination, gateway) in host.routes(routed.copied()) {
+    let Options { network, stack, .. } = *context.options;
+    if stack != Stack::V4 {
+        namespace.sysctl("net.ipv6.conf.all.forwarding", "1")?;
+        // Otherwise each new bridge would forward nothing for a second or two.
+        namespace.sysctl("net.ipv6.conf.default.accept_dad", "0")?;
+    }
+    Bridge::existing(context.hub).connect(
+        &namespace,
+        &host.name(),
+        &on_lan(stack.primary(host.address())),
+    )?;
+    for address in stack.addresses(host.address()).into_iter().skip(1) {
+        add_address(&namespace, "eth0", &on_lan(address))?;
+    }
+    // With plain routes, each host gets those to the pods of the others.
+    let routed = context.options.nodes().filter(|_| network == Network::Routes);
+    for (destination, gateway) in host.routes(stack, routed) {
         namespace.exec(&["ip", "route", "add", &destination, "via", &gateway.to_string()])?;
     }
     namespace.sysctl("net.ipv4.ip_forward", "1")?;
@@ -190,13 +200,12 @@ fn connect(context: &MachineContext<'_>, host: Host) -> Result<Namespace> {
 }
 
 /// Writes the configuration of containerd and CNI.
-fn runtime(layout: &Layout, images: &[(String, PathBuf)], network: Network, host: Host) -> Result<Runtime> {
+fn runtime(layout: &Layout, images: &[(String, PathBuf)], options: &Options, host: Host) -> Result<Runtime> {
     let name = host.name();
     let config = layout.config(&name);
     let cni = config.join("cni");
     fs::create_dir_all(&cni)?;
-    let conflist =
-        serde_json::json!({"cniVersion": "0.4.0", "name": "lab", "plugins": [cni_plugin(network, host)]});
+    let conflist = serde_json::json!({"cniVersion": "0.4.0", "name": "lab", "plugins": [cni_plugin(options.network, options.stack, host)]});
     write_json(&cni.join("10-lab.conflist"), &conflist)?;
     // `restrict_oom_score_adj` is needed because root may lack CAP_SYS_RESOURCE, as in a container.
     let containerd = format!(

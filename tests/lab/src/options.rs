@@ -10,7 +10,7 @@ use xtask_options::MAX_API_DELAY_MS;
 use crate::lab::has_kubernetes;
 use crate::network::{self, Network};
 use crate::progress::Progress;
-use crate::topology::{Host, MAX_HOLLOW, MAX_REAL, STACKED};
+use crate::topology::{Host, MAX_HOLLOW, MAX_REAL, STACKED, Stack};
 
 /// Size and parts of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +41,8 @@ pub struct Options {
     /// The network between the pods of different nodes.
     #[serde(with = "network::by_name")]
     pub network: Network,
+    /// The IP versions of nodes, pods and Services.
+    pub stack: Stack,
     /// Settings of every kube-proxy.
     pub proxy: ProxyOptions,
     /// Whether the nodes can mount the volumes of a [`crate::storage::Storage`].
@@ -150,6 +152,7 @@ impl Options {
             kubernetes: None,
             detector: None,
             network: Network::Routes,
+            stack: Stack::V4,
             proxy: ProxyOptions::default(),
             csi_driver: false,
             quick_node_status: false,
@@ -224,6 +227,15 @@ impl Options {
             bail!(
                 "--network {}: a lab with guests has only routes",
                 self.network.name()
+            );
+        }
+        let is_plain =
+            self.network == Network::Routes && self.guests == 0 && self.hollow == 0 && !self.csi_driver;
+        let has_plain_hub = self.api_servers == 1 && !self.stacked && self.api_delay.is_none();
+        if self.stack != Stack::V4 && !(is_plain && has_plain_hub) {
+            bail!(
+                "stack {:?}: IPv6 needs plain routes, real nodes without volumes, and one API server in the hub",
+                self.stack
             );
         }
         if let Some(version) = &self.kubernetes {

@@ -1,6 +1,8 @@
 //! Names and addresses of a lab. All follow from the numbers of the hosts.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
 
 /// The network that nodes, control plane and client share.
 const LAN: [u8; 3] = [10, 99, 0];
@@ -32,6 +34,76 @@ pub const MAX_REAL: u8 = 30;
 pub const MAX_HOLLOW: u16 = 500;
 /// Number of stewards in `deploy/`. Each needs a node of its own.
 pub const STEWARDS: usize = 3;
+
+/// Addresses of pods in IPv6: a /64 network for each node. They are global, as on EKS.
+pub const POD_SUBNET_V6: &str = "2001:db8:88::/56";
+
+/// The IP versions of a cluster's nodes, pods and Services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stack {
+    /// Only IPv4.
+    V4,
+    /// Both, and IPv4 is the primary one.
+    Dual,
+    /// Only IPv6. The hub and the client keep their IPv4 addresses too.
+    V6,
+}
+
+impl Stack {
+    /// The values of its versions, the primary one first.
+    pub(crate) fn select<T>(self, v4: T, v6: T) -> Vec<T> {
+        match self {
+            Self::V4 => vec![v4],
+            Self::Dual => vec![v4, v6],
+            Self::V6 => vec![v6],
+        }
+    }
+
+    /// The addresses of the host or Service that has this one in IPv4.
+    pub(crate) fn addresses(self, v4: Ipv4Addr) -> Vec<IpAddr> {
+        self.select(v4.into(), in_v6(v4).into())
+    }
+
+    /// The first of these.
+    pub(crate) fn primary(self, v4: Ipv4Addr) -> IpAddr {
+        if self == Self::V6 {
+            in_v6(v4).into()
+        } else {
+            v4.into()
+        }
+    }
+
+    /// The ranges of Services, between commas.
+    pub(crate) fn service_subnets(self) -> String {
+        self.select(SERVICE_SUBNET, "2001:db8:96::/112").join(",")
+    }
+
+    /// The ranges of pods, between commas.
+    pub(crate) fn pod_subnets(self) -> String {
+        self.select(POD_SUBNET, POD_SUBNET_V6).join(",")
+    }
+
+    /// The route to a host's pods in each version, as destination and gateway.
+    pub(crate) fn routes_to(self, host: Host) -> Vec<(String, IpAddr)> {
+        let subnets = self.select(host.pods(), format!("2001:db8:88:{:x}::/64", host.0));
+        subnets.into_iter().zip(self.addresses(host.address())).collect()
+    }
+}
+
+/// The twin of an address on the lab's network, or of a Service: 10.99.0.1 has 2001:db8:99::1.
+pub(crate) fn in_v6(address: Ipv4Addr) -> Ipv6Addr {
+    let [_, network, high, low] = address.octets().map(u16::from);
+    Ipv6Addr::new(
+        0x2001,
+        0xdb8,
+        network / 10 * 16 + network % 10,
+        0,
+        0,
+        0,
+        0,
+        high << 8 | low,
+    )
+}
 
 /// A node on the lab's bridge, by its number. The first one is 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,11 +148,16 @@ impl Host {
     /// Its routes as destination and gateway: out of the cluster, and to the pods of the other hosts.
     pub(crate) fn routes(
         self,
+        stack: Stack,
         hosts: impl Iterator<Item = Self>,
-    ) -> impl Iterator<Item = (String, Ipv4Addr)> {
+    ) -> impl Iterator<Item = (String, IpAddr)> {
         let peers = hosts.filter(move |peer| *peer != self);
         // kubelet finds its address by the default route.
-        std::iter::once(("default".to_owned(), HUB)).chain(peers.map(|peer| (peer.pods(), peer.address())))
+        let defaults = stack
+            .addresses(HUB)
+            .into_iter()
+            .map(|hub| ("default".to_owned(), hub));
+        defaults.chain(peers.flat_map(move |peer| stack.routes_to(peer)))
     }
 }
 
@@ -92,8 +169,11 @@ pub(crate) fn spare_client(number: usize) -> Ipv4Addr {
 
 /// Returns an address with the network's prefix length, as `ip addr add` takes it.
 #[must_use]
-pub fn on_lan(address: Ipv4Addr) -> String {
-    format!("{address}/{LAN_PREFIX}")
+pub fn on_lan(address: impl Into<IpAddr>) -> String {
+    match address.into() {
+        IpAddr::V4(address) => format!("{address}/{LAN_PREFIX}"),
+        IpAddr::V6(address) => format!("{address}/64"),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +20,7 @@ use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::cgroup;
+use crate::client::socket_for;
 use crate::lab::Lab;
 use crate::machine::Power;
 use crate::moment::Moment;
@@ -115,7 +116,7 @@ pub(crate) fn first_after(times: &[Moment], cut: Moment) -> Option<f64> {
 #[derive(Debug, Clone)]
 struct Server {
     name: String,
-    address: Ipv4Addr,
+    addresses: Vec<IpAddr>,
 }
 
 /// All clients.
@@ -133,18 +134,20 @@ impl Callers {
     /// # Errors
     /// Fails if a node has no such pod, or if a server does not answer.
     pub fn start(lab: &Lab, server: &str, tasks: &[Task]) -> Result<Self> {
-        let path =
-            "jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name} {.status.podIP}{\"\\n\"}{end}";
+        let path = "jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name} {.status.podIPs[*].ip}{\"\\n\"}{end}";
         let pods = lab.kubectl(&["get", "pods", "-l", "app=nginx", "-o", path])?;
         let mut by_node: BTreeMap<&str, Vec<Server>> = BTreeMap::new();
         for line in pods.lines() {
             let words: Vec<&str> = line.split(' ').collect();
-            let [node, name, address] = words.as_slice() else {
-                bail!("a pod without an address: {pods}");
+            let [node, name, addresses @ ..] = words.as_slice() else {
+                bail!("a pod without a node: {pods}");
             };
+            let addresses = addresses.iter().map(|address| address.parse());
             by_node.entry(node).or_default().push(Server {
                 name: (*name).to_owned(),
-                address: address.parse()?,
+                addresses: addresses
+                    .collect::<Result<_, _>>()
+                    .with_context(|| pods.clone())?,
             });
         }
         let servers = by_node
@@ -167,7 +170,8 @@ impl Callers {
                 .map(|other| Route::NodePort((other.address, NGINX_PORT).into()));
             let on_host = by_node.get(host.name.as_str()).into_iter().flatten();
             for (client, &task) in on_host.zip(tasks) {
-                let (pod, process) = namespace_of_pod(host.init, client.address)?;
+                let address = client.addresses.first().context("a pod without an address")?;
+                let (pod, process) = namespace_of_pod(host.init, *address)?;
                 let group = (state.network == Network::Bypass)
                     .then(|| cgroup::of_process(process))
                     .transpose()?;
@@ -223,7 +227,7 @@ impl Callers {
 ///
 /// # Errors
 /// Fails if the node has no such pod.
-pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, Ipv4Addr)> {
+pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, IpAddr)> {
     let on_node = format!("--field-selector=spec.nodeName={node}");
     let path = "jsonpath={.items[0].status.podIP}";
     let address = lab
@@ -236,7 +240,7 @@ pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, Ipv4Addr
 }
 
 /// The network namespace of the pod with this address, on the host with this init, and one of its processes.
-fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<(Namespace, u32)> {
+fn namespace_of_pod(init: u32, address: IpAddr) -> Result<(Namespace, u32)> {
     let mut seen = BTreeSet::new();
     for pid in tree(init)? {
         let pid = u32::try_from(pid.as_raw_pid())?;
@@ -248,7 +252,7 @@ fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<(Namespace, u32)> {
             continue;
         }
         let namespace = Namespace::of_process(pid)?;
-        let addresses = namespace.exec(&["ip", "-4", "-o", "addr"])?;
+        let addresses = namespace.exec(&["ip", "-o", "addr"])?;
         if addresses.contains(&format!(" {address}/")) {
             return Ok((namespace, pid));
         }
@@ -256,7 +260,7 @@ fn namespace_of_pod(init: u32, address: Ipv4Addr) -> Result<(Namespace, u32)> {
     Err(anyhow!("no process is in the network of pod {address}"))
 }
 
-/// Calls all servers until each open connection has ended, or until `stop` is set. There is one connection to each server,
+/// Calls all servers until each open connection has ended, or until `stop` is set. There is one connection to each address of each server,
 /// and one through each of the `routes`. If the network translates Services at `connect`, their sockets belong to the pod's `group`.
 fn call(
     servers: &[Server],
@@ -273,7 +277,8 @@ fn call(
         let mut all = Vec::new();
         let direct = servers
             .iter()
-            .map(|server| Route::Pod((server.address, 80).into()));
+            .flat_map(|server| &server.addresses)
+            .map(|&address| Route::Pod((address, 80).into()));
         for route in direct.chain(routes.iter().copied()) {
             let calls = Rc::new(RefCell::new(Calls::new(route, task)));
             if task != Task::SendUdp {
@@ -310,7 +315,7 @@ async fn connect(route: Route, servers: &[Server], group: Option<&Path>) -> Resu
             (Route::Service(_), Some(group)) => {
                 TcpSocket::from_std_stream(cgroup::tcp_socket_in(group)?.into())
             }
-            _ => TcpSocket::new_v4()?,
+            _ => socket_for(address)?,
         };
         let Ok(Ok(mut connection)) = timeout(NEW_LIMIT, socket.connect(address)).await else {
             sleep(REQUEST_PERIOD).await;

@@ -1,7 +1,7 @@
 //! Asks the etcd members of a stacked control plane who leads, and moves the lead. It uses etcd's JSON gateway.
 
 use std::io::{Read, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{IpAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -14,14 +14,14 @@ const LIMIT: Duration = Duration::from_secs(5);
 
 /// A member that answers. The calling thread must be in the lab's network.
 pub(super) struct Member {
-    address: Ipv4Addr,
+    address: IpAddr,
     id: Value,
     pub(super) leads: bool,
 }
 
 impl Member {
     /// Reads the status of the member at this address.
-    pub(super) fn at(address: Ipv4Addr) -> Result<Self> {
+    pub(super) fn at(address: IpAddr) -> Result<Self> {
         let status = call(address, "status", &json!({}))?;
         let id = status
             .pointer("/header/member_id")
@@ -45,7 +45,7 @@ impl Member {
 }
 
 /// Calls a method of the maintenance API. With HTTP/1.0, the body of the answer ends with the connection.
-fn call(address: Ipv4Addr, method: &str, body: &Value) -> Result<Value> {
+fn call(address: IpAddr, method: &str, body: &Value) -> Result<Value> {
     let exchange = || {
         let mut stream = TcpStream::connect_timeout(&(address, ETCD_PORT).into(), LIMIT)?;
         stream.set_read_timeout(Some(LIMIT))?;

@@ -15,7 +15,7 @@ use crate::kubeconfig::write_json;
 use crate::lab::Launcher;
 use crate::layout::Layout;
 use crate::service::Service;
-use crate::topology::{Host, POD_SUBNET};
+use crate::topology::{Host, POD_SUBNET, Stack};
 
 /// The name of the process on each node, of its log and of its kubeconfig.
 pub(crate) const PLUGIN: &str = "network-plugin";
@@ -43,8 +43,13 @@ pub fn program(network: Network) -> Result<Option<PathBuf>> {
 }
 
 /// The configuration of the CNI plugin that connects a pod to its node.
-pub(crate) fn cni_plugin(network: Network, host: Host) -> Value {
-    let ipam = json!({"type": "host-local", "ranges": [[{"subnet": host.pods()}]], "routes": [{"dst": "0.0.0.0/0"}]});
+pub(crate) fn cni_plugin(network: Network, stack: Stack, host: Host) -> Value {
+    let ranges = stack
+        .routes_to(host)
+        .into_iter()
+        .map(|(subnet, _)| json!([{"subnet": subnet}]));
+    let routes = stack.select(json!({"dst": "0.0.0.0/0"}), json!({"dst": "::/0"}));
+    let ipam = json!({"type": "host-local", "ranges": Vec::from_iter(ranges), "routes": routes});
     let bridge = |mtu| json!({"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true, "mtu": mtu, "ipam": ipam});
     match network {
         Network::Routes => bridge(1_500),

@@ -2,7 +2,7 @@
 //! `ControllerPublishVolume` do together.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -38,7 +38,7 @@ pub(super) struct Attacher {
 struct Controller {
     /// The network of the storage server.
     network: Arc<Namespace>,
-    addresses: BTreeMap<String, Ipv4Addr>,
+    addresses: BTreeMap<String, IpAddr>,
     detaches_fail: Arc<AtomicBool>,
     /// Each volume with each node that has been granted access to it.
     access: BTreeSet<(String, String)>,

@@ -1,6 +1,7 @@
 //! Starts a lab: from the certificates to Ready nodes and running agents.
 
 use std::fs;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -79,7 +80,10 @@ impl Supervisor {
         for name in [CONTROLLER_MANAGER, SCHEDULER] {
             users.push((name.to_owned(), format!("system:{name}"), "", local.clone()));
         }
-        let server = format!("https://{HUB}:{API_PORT}");
+        let server = format!(
+            "https://{}",
+            SocketAddr::new(options.stack.primary(HUB), API_PORT)
+        );
         users.push((
             "kube-proxy".to_owned(),
             "system:kube-proxy".to_owned(),
@@ -221,23 +225,13 @@ impl Supervisor {
 
     fn boot_all(&mut self) -> Result<()> {
         for host in self.options().nodes() {
-            self.hub.exec(&[
-                "ip",
-                "route",
-                "add",
-                &host.pods(),
-                "via",
-                &host.address().to_string(),
-            ])?;
+            for (subnet, gateway) in self.options().stack.routes_to(host) {
+                self.hub
+                    .exec(&["ip", "route", "add", &subnet, "via", &gateway.to_string()])?;
+            }
             self.write_services(host)?;
             if host.0 > self.options().booted_by_lab() {
-                machine::write_spec(
-                    &self.layout,
-                    &self.setup.images,
-                    self.options().network,
-                    host,
-                    None,
-                )?;
+                machine::write_spec(&self.layout, &self.setup.images, self.options(), host, None)?;
             } else {
                 let machine = self.boot(host)?;
                 self.machines.push(machine);

@@ -32,12 +32,12 @@ use crate::layout::Layout;
 use crate::link::LinkSwitch;
 use crate::machine::{Machine, MachineContext, Power, services_file};
 use crate::mesh::{Delay, Relay};
-use crate::netns::{Bridge, Namespace};
+use crate::netns::{Bridge, Namespace, add_address};
 use crate::options::Options;
 use crate::progress::Progress;
 use crate::service::{Service, last_lines};
 use crate::signals::Signals;
-use crate::topology::{API_PORT, CLIENT, HUB, Host, on_lan};
+use crate::topology::{API_PORT, CLIENT, HUB, Host, Stack, in_v6, on_lan};
 use crate::{network, sweeper};
 
 /// Interval of checks while waiting.
@@ -120,6 +120,10 @@ impl Supervisor {
         let bridge = Bridge::create(&hub, &on_lan(HUB))?;
         bridge.connect(&client, "client", &on_lan(CLIENT))?;
         client.exec(&["ip", "route", "add", "default", "via", &HUB.to_string()])?;
+        if setup.options.stack != Stack::V4 {
+            add_address(&hub, "br0", &on_lan(in_v6(HUB)))?;
+            add_address(&client, "eth0", &on_lan(in_v6(CLIENT)))?;
+        }
         let relay = setup
             .options
             .api_delay
@@ -162,13 +166,11 @@ impl Supervisor {
     }
 
     fn boot(&self, host: Host) -> Result<Machine> {
-        let peers: Vec<_> = self.options().nodes().collect();
         let context = MachineContext {
             layout: &self.layout,
             hub: &self.hub,
             images: &self.setup.images,
-            peers: &peers,
-            network: self.options().network,
+            options: self.options(),
             launcher: &self.launcher,
         };
         Machine::boot(&context, host)

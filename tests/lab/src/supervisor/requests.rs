@@ -196,7 +196,7 @@ impl Supervisor {
         };
         let host = |machine: &Machine| HostState {
             name: machine.host.name(),
-            address: machine.host.address(),
+            address: self.options().stack.primary(machine.host.address()),
             zone: machine.host.zone(),
             roles: roles(machine.host),
             power: machine.power,

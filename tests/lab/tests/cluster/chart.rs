@@ -337,7 +337,15 @@ fn chart_accepts_the_values_of_the_examples() -> Result<()> {
 #[test]
 fn values_of_the_platforms_reach_the_pods() -> Result<()> {
     for (platforms, settings) in [
-        (&["k3s"][..], &["kube-system/kube-scheduler"][..]),
+        (
+            &["k3s"][..],
+            &[
+                "kube-system/kube-scheduler",
+                "45",
+                "ContainerRuntimeNotRunning.lasts=45",
+            ][..],
+        ),
+        (&["openshift"], &["9273", "9274"]),
         (&["cloud", "cilium"], &["cloud", "own", "cilium-agent"]),
     ] {
         let mut command = helm::command()?;

@@ -24,6 +24,7 @@ mod networks;
 mod no_api_server;
 mod oldest;
 mod plan;
+mod platforms;
 mod rehearsal;
 mod scenarios;
 mod score;
