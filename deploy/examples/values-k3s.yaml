@@ -6,7 +6,7 @@ agent:
   options:
     # A restart of k3s also stops its kubelet and containerd, while the pods run on. Kubernetes tolerates that for 45 s.
     kubelet-down-after: 45
-    problem-rules: [ContainerRuntimeNotRunning.lasts=45]
+    problem-rules: ContainerRuntimeNotRunning.lasts=45
 steward:
   options:
     # In mode enforce, another scheduler then takes over within seconds if its leader dies. The price: if that server

@@ -198,8 +198,20 @@ mod tests {
         output.unwrap().stdout
     }
 
+    /// Whether this test has to skip itself. A minimal system has gzip, but no xz.
+    fn lacks_xz(test: &str) -> bool {
+        let is_missing = Command::new("xz").arg("--version").output().is_err();
+        if is_missing {
+            crate::skip::skipped(test, "xz", "it is not installed").unwrap();
+        }
+        is_missing
+    }
+
     #[test]
     fn each_encoding_and_compression_gives_the_same_text() {
+        if lacks_xz("each_encoding_and_compression_gives_the_same_text") {
+            return;
+        }
         let marked = format!("\u{feff}{TEXT}");
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
         let (first, second) = TEXT.as_bytes().split_at(3);
@@ -221,6 +233,9 @@ mod tests {
 
     #[test]
     fn incomplete_file_and_archive_are_errors() {
+        if lacks_xz("incomplete_file_and_archive_are_errors") {
+            return;
+        }
         for program in ["gzip", "xz"] {
             let bytes = compressed(program, TEXT.as_bytes());
             assert!(text(&bytes[..bytes.len() - 9]).is_err(), "{program}");

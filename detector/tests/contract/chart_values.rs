@@ -33,6 +33,7 @@ fn samples(name: &str, schema: &Value) -> Vec<Value> {
         ],
         "array" if name == "release-leases" => vec![json!([]), json!(["a/b", "c/d"])],
         "array" if name == "evacuate" => vec![json!([]), json!(["all", "link", "a.b/C=False:5"])],
+        "array" if name == "pod-ranges" => vec![json!([]), json!(["2001:db8::/56", "240.0.0.0/4"])],
         "array" => vec![json!([]), json!(["a"]), json!(["a", "b"])],
         other => panic!("{name} has the new type {other}"),
     };

@@ -81,26 +81,31 @@ fn architecture(program: &[u8]) -> Result<&'static str> {
 mod tests {
     use super::{architecture, write};
 
+    /// The header of a static program for this ELF machine. Under plain cargo, the test itself is not static.
+    fn static_program(machine: u8) -> Vec<u8> {
+        let mut header = b"\x7fELF\x02\x01\x01".to_vec();
+        header.resize(18, 0);
+        header.push(machine);
+        header.resize(64, 0);
+        header
+    }
+
     #[test]
     fn image_has_one_program_for_each_architecture() -> anyhow::Result<()> {
-        let own = std::env::current_exe()?;
         let folder = tempfile::tempdir()?;
-        let error = write(&[own.clone(), own], None, &folder.path().join("image.tar")).err();
+        let [amd64, arm64, image] = ["amd64", "arm64", "image.tar"].map(|name| folder.path().join(name));
+        std::fs::write(&amd64, static_program(62))?;
+        std::fs::write(&arm64, static_program(183))?;
+        write(&[amd64.clone(), arm64], None, &image)?;
+        let error = write(&[amd64.clone(), amd64], None, &image).err();
         assert!(error.is_some_and(|error| error.to_string().contains("already")));
         Ok(())
     }
 
     #[test]
     fn only_static_programs_are_accepted() {
-        let own = std::env::current_exe()
-            .and_then(std::fs::read)
-            .unwrap_or_default();
-        let expected = if cfg!(target_arch = "aarch64") {
-            "arm64"
-        } else {
-            "amd64"
-        };
-        assert_eq!(architecture(&own).ok(), Some(expected), "tests are static");
+        let found = [62, 183, 243].map(|machine| architecture(&static_program(machine)).ok());
+        assert_eq!(found, [Some("amd64"), Some("arm64"), None]);
         let shell = std::fs::read("/bin/bash").unwrap_or_default();
         let error = architecture(&shell).err().map(|error| error.to_string());
         assert!(error.is_some_and(|error| error.contains("needs libraries")));
