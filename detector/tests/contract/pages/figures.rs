@@ -12,6 +12,7 @@ pub(super) const PARTS: &[Part] = &[
     ("budget", budget),
     ("detection", detection),
     ("scheduling", scheduling),
+    ("requests", requests),
     ("failover", failover),
     ("production", production),
     ("groups", groups),
@@ -250,6 +251,21 @@ fn scheduling() -> Result<String> {
         ("Normal", "busy/tc/normal/verdict"),
     ])?;
     Ok(times("Scheduling", rows) + &run.method())
+}
+
+fn requests() -> Result<String> {
+    let run = Run::load(Source(
+        "detection-requests",
+        "detection --load --realtime nice --request 20,100,250,500 --only busy/tc --echo tc --kills 20",
+    ))?;
+    let rows = ["20m", "100m", "250m", "500m"].into_iter().map(|request| {
+        let series = format!("busy/tc/nice/{request}/verdict");
+        if run.figure(&series, "n")? == 0.0 {
+            return Ok([request, "none", "none", "0"].map(str::to_owned).into());
+        }
+        run.row(request, &series)
+    });
+    Ok(times("CPU request", rows.collect::<Result<_>>()?) + &run.method())
 }
 
 fn failover() -> Result<String> {

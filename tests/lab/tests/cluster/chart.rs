@@ -361,6 +361,22 @@ fn values_of_the_platforms_reach_the_pods() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn values_for_talos_change_only_the_cpu_requests() -> Result<()> {
+    let values = format!("--values={CHART}/../examples/values-talos.yaml");
+    let template = |arguments: &[&str]| run(helm::command()?, arguments, &[])?.map_err(anyhow::Error::msg);
+    let (plain, talos) = (
+        template(&["template", NAME, CHART])?,
+        template(&["template", NAME, CHART, &values])?,
+    );
+    let changes = plain.lines().zip(talos.lines()).filter(|(old, new)| old != new);
+    assert_eq!(
+        changes.map(|(_, new)| new.trim()).collect::<Vec<_>>(),
+        ["cpu: 250m"; 2]
+    );
+    Ok(())
+}
+
 /// Writes the manifests anew if they are out of date, and fails all the same. So the change gets into a commit.
 #[test]
 fn manifests_are_those_of_the_chart() -> Result<()> {
