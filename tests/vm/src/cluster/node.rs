@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use detector_lab::lab::Lab;
 use detector_lab::topology::Host;
 use detector_lab::{guest_node, process};
@@ -168,11 +168,19 @@ impl<'a> GuestNode<'a> {
 
     /// Starts a script in the guest, and does not wait for its end.
     pub(super) fn start_script(&self, lab: &Lab, script: &str) -> Result<()> {
+        self.run_script(lab, &format!("({script}) </dev/null >/dev/console 2>&1 & true"))
+    }
+
+    /// Runs a script that prints nothing in the guest, and fails if the script does.
+    pub(super) fn run_script(&self, lab: &Lab, script: &str) -> Result<()> {
         let address = (self.host.address(), SHELL_PORT);
         let mut shell = lab.hub()?.enter(|| TcpStream::connect(address))??;
         shell.set_read_timeout(Some(COPY_LIMIT))?;
-        writeln!(shell, "({script}) </dev/null >/dev/console 2>&1 & echo")?;
-        Ok(shell.read_exact(&mut [0])?)
+        writeln!(shell, "{script}; printf $(($? != 0))")?;
+        let mut status = [0];
+        shell.read_exact(&mut status)?;
+        ensure!(status == *b"0", "`{script}` has failed in {}", self.host.name());
+        Ok(())
     }
 
     /// Lets its disk move this number of bytes a second. None: any number.

@@ -18,17 +18,25 @@ use detector_lab::wait::until;
 use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx};
 
 use super::node::GuestNode;
-use super::{LIMIT, PROFILE, Programs, boot};
+use super::{LIMIT, Programs, boot};
 use crate::kernel::Kernel;
 use crate::softirq::Load;
 
 const GUEST: Host = Host(4);
+
+/// While its kernel reclaims memory, the emulated CPU has stalled for up to 3.7 s. With a shorter window, the guest would be
+/// declared dead before any sickness is found.
+const WINDOW: &str = "5s";
 
 /// The loops of `bench softirq`, in a cgroup as those of pods are.
 const START_LOOPS: &str = "mkdir /sys/fs/cgroup/busy && echo 0 >/sys/fs/cgroup/busy/cgroup.procs &&
 for i in $(seq 16); do while :; do :; done & done";
 const END_LOOPS: &str = "echo 1 >/sys/fs/cgroup/busy/cgroup.kill";
 const BUSY_FOR: Duration = Duration::from_secs(45);
+
+/// Reads the whole program with the kubelet into the page cache. Otherwise the kubelet may need a further page while the disk hangs.
+/// With one CPU, that stops all its goroutines, and the pods leave for the cause `kubelet` before the disk is found.
+const CACHE_KUBELET: &str = "set -- $(pidof control-plane); cat /proc/$1/exe >/dev/null";
 
 /// Something uses the disk, as on each real node.
 const WRITE: &str =
@@ -63,7 +71,7 @@ const SLOW_DISK: u64 = 1 << 20;
 /// # Errors
 /// If the busy guest loses pods, or if the sick one keeps them.
 pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut Progress) -> Result<()> {
-    let detector = evacuating(DetectorOptions::new(&programs.detector, PROFILE, "enforce"));
+    let detector = evacuating(DetectorOptions::new(&programs.detector, WINDOW, "enforce"));
     let options = Options {
         real: GUEST.0,
         guests: 1,
@@ -80,8 +88,12 @@ pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut P
     let busy = progress.stage("16 busy loops and a flood of packets: it is not sick", |_| {
         be_busy(&lab, &guest)
     });
+    if let Err(error) = &busy {
+        progress.print(format!("the busy guest counts as sick: {error:#}"));
+    }
     restore(&lab)?;
 
+    guest.run_script(&lab, CACHE_KUBELET)?;
     let began = Moment::now();
     guest.limit_disk(Some(1))?;
     guest.start_script(&lab, WRITE)?;
