@@ -68,6 +68,10 @@ fn healthy() -> Facts {
     }
 }
 
+fn find(facts: &Facts, check: &str) -> Option<Finding> {
+    diagnose(facts).into_iter().find(|finding| finding.check == check)
+}
+
 /// The findings that are problems, after this change of a healthy cluster.
 fn problems(change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
     let mut facts = healthy();

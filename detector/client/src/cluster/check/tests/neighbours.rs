@@ -4,10 +4,6 @@ use super::*;
 
 const PLUGIN: &str = "RemovePodsViolatingNodeTaints";
 
-fn find(facts: &Facts, check: &str) -> Option<Finding> {
-    diagnose(facts).into_iter().find(|finding| finding.check == check)
-}
-
 fn with_policy(policy: &str) -> Facts {
     let map = json!({
         "metadata": {"namespace": "kube-system", "name": "descheduler"},

@@ -2,10 +2,6 @@
 
 use super::*;
 
-fn find(facts: &Facts, check: &str) -> Option<Finding> {
-    diagnose(facts).into_iter().find(|finding| finding.check == check)
-}
-
 fn with_variable(name: &str, value: &str) -> Option<Workload> {
     let containers = json!([{"env": [{"name": name, "value": value}]}]);
     let workload = json!({
