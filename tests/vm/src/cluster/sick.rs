@@ -4,14 +4,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use detector_lab::failover::round::{all_alive, await_recovery};
 use detector_lab::failover::sickness::{diagnoses, evacuating, serving};
 use detector_lab::lab::Lab;
 use detector_lab::mesh::load::Flood;
 use detector_lab::moment::Moment;
 use detector_lab::options::{DetectorOptions, Options};
-use detector_lab::pods::steward_statuses;
+use detector_lab::pods::{incidents, steward_statuses};
 use detector_lab::progress::Progress;
 use detector_lab::topology::{Host, STEWARDS};
 use detector_lab::wait::until;
@@ -24,8 +24,7 @@ use crate::softirq::Load;
 
 const GUEST: Host = Host(4);
 
-/// While its kernel reclaims memory, the emulated CPU has stalled for up to 3.7 s. With a shorter window, the guest would be
-/// declared dead before any sickness is found.
+/// While its memory fills up, the emulated CPU can stall for seconds. The guest must not be declared dead for that.
 const WINDOW: &str = "5s";
 
 /// The loops of `bench softirq`, in a cgroup as those of pods are.
@@ -166,8 +165,11 @@ fn await_evacuation(lab: &Lab, cause: &str, began: Moment) -> Result<String> {
     let first = found
         .first()
         .filter(|(first, _)| *first == cause && ready == "True");
-    let (_, evidence) =
-        first.with_context(|| format!("after {seconds:.1} s, Ready is {ready}: {found:?}"))?;
+    let Some((_, evidence)) = first else {
+        let records = incidents(lab, &lab.state()?, began)?;
+        let steps = Vec::from_iter(records.iter().map(|record| (&record.node, &record.step)));
+        bail!("after {seconds:.1} s, Ready is {ready}: {found:?}\nThe stewards have recorded: {steps:?}");
+    };
     Ok(format!(
         "all pods serve elsewhere after {seconds:.1} s ({evidence})"
     ))
