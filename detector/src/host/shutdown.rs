@@ -26,15 +26,8 @@ pub struct HostState {
 /// A shutdown of an unknown kind counts as a reboot, as the deletes then wait longer.
 #[must_use]
 pub fn goodbye_reason(state: &HostState) -> GoodbyeReason {
-    let starts = |unit: &str| state.starting.iter().flatten().any(|started| started == unit);
-    if starts("reboot.target") || starts("kexec.target") || starts("soft-reboot.target") {
-        return GoodbyeReason::Reboot;
-    }
-    if starts("poweroff.target") || starts("halt.target") {
-        return GoodbyeReason::PowerOff;
-    }
-    if starts("shutdown.target") {
-        return GoodbyeReason::Reboot;
+    if let Some(reason) = state.starting.as_deref().and_then(shutdown_in_jobs) {
+        return reason;
     }
     if state.preparing == Some(true) {
         return match state.scheduled.as_deref() {
@@ -43,6 +36,19 @@ pub fn goodbye_reason(state: &HostState) -> GoodbyeReason {
         };
     }
     GoodbyeReason::Restart { ttl: RESTART_TTL }
+}
+
+/// The shutdown that systemd carries out, if it has start jobs for these units. It cannot be cancelled any more.
+#[must_use]
+pub fn shutdown_in_jobs(starting: &[String]) -> Option<GoodbyeReason> {
+    let starts = |unit: &str| starting.iter().any(|started| started == unit);
+    if starts("reboot.target") || starts("kexec.target") || starts("soft-reboot.target") {
+        Some(GoodbyeReason::Reboot)
+    } else if starts("poweroff.target") || starts("halt.target") {
+        Some(GoodbyeReason::PowerOff)
+    } else {
+        starts("shutdown.target").then_some(GoodbyeReason::Reboot)
+    }
 }
 
 #[cfg(test)]

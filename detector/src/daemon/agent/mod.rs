@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -23,7 +24,7 @@ use detector::datapath::{Config, Datapath, HookEvents, find_or_mount_bpffs, upda
 use detector::disk::StateDir;
 use detector::gate::{GateWorker, may_be_virtual};
 use detector::host::shutdown::goodbye_reason;
-use detector::host::systemd::{BUS_SOCKET, SYSTEMD_SOCKET, host_state};
+use detector::host::systemd::{BUS_SOCKET, SYSTEMD_SOCKET, await_shutdown, host_state};
 use detector::host::{kernel_log, kubelet};
 use detector::metrics::server::MetricsServer;
 use detector::netlink::monitor::CarrierMonitor;
@@ -41,7 +42,7 @@ use detector_core::identity::MemberId;
 use detector_core::message::GoodbyeReason;
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::roster::{Names, PairSecrets, addresses};
 use super::{WorkerThread, return_start_memory};
@@ -235,6 +236,8 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
     let mut metrics_requests = MetricsServer::listen(common.metrics);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let service_ended = Notify::new();
+    let mut shutdown = pin!(await_shutdown(Path::new(SYSTEMD_SOCKET), &service_ended));
     let mut carrier = CarrierMonitor::open().context("rtnetlink")?;
     let mut key_checks = tokio::time::interval(host_key::CHECK_INTERVAL);
     key_checks.reset();
@@ -246,7 +249,12 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
             // 1. Requests to end: nothing may delay the goodbye.
             _ = terminate.recv() => service.leave(read_goodbye_reason().await),
             _ = interrupt.recv() => service.leave(read_goodbye_reason().await),
+            reason = &mut shutdown, if !service.is_leaving => service.leave(reason),
             signal = signals.next() => {
+                // Some network agents are started for each probe of their pod.
+                if matches!(&signal, KernelSignal::Exited { who, .. } if !config.health.network_agents.contains(&who.name)) {
+                    service_ended.notify_one();
+                }
                 if matches!(signal, KernelSignal::Carrier | KernelSignal::Lost(_)) {
                     service.handle_link(carrier.is_up());
                 }
