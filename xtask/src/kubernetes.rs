@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask_options::DEFAULT_KUBERNETES;
 
 use crate::cache::Entry;
 use crate::command::{succeeds, tool};
@@ -13,9 +14,6 @@ use crate::go_program::publish;
 use crate::steps::Steps;
 use crate::workspace::Workspace;
 use crate::{control_plane, helm};
-
-/// The release that demos and labs run where the control plane is not compiled.
-pub(crate) const DEMO: &str = "1.34.3";
 
 /// Programs that install conda packages, the fastest first.
 const INSTALLERS: [&str; 3] = ["micromamba", "mamba", "conda"];
@@ -35,17 +33,17 @@ pub(crate) fn has_compiled(workspace: &Workspace) -> bool {
 /// Provides the Kubernetes of labs that name no release. It is compiled only if it cannot be downloaded, or if this
 /// checkout has compiled it before. Returns which one the labs will run.
 pub(crate) fn install_default(workspace: &Workspace, steps: &Steps) -> Result<String> {
-    if has_compiled(workspace) || !is_available(workspace, DEMO) {
+    if has_compiled(workspace) || !is_available(workspace, DEFAULT_KUBERNETES) {
         return compile(workspace, steps);
     }
-    if let Err(error) = download(workspace, steps, DEMO) {
+    if let Err(error) = download(workspace, steps, DEFAULT_KUBERNETES) {
         steps.print(&format!(
             "{error:#}\nThe labs will run a compiled control plane instead."
         ));
         return compile(workspace, steps);
     }
     control_plane::etcd().build(workspace, steps)?;
-    Ok(format!("Kubernetes {DEMO}"))
+    Ok(format!("Kubernetes {DEFAULT_KUBERNETES}"))
 }
 
 /// Builds the control plane and helm, unless the cache has them. Returns what the labs will run.
@@ -74,7 +72,7 @@ pub(crate) fn download(workspace: &Workspace, steps: &Steps, version: &str) -> R
         )
     })?;
     let link = |name: &str| publish(&folder.join("env"), &workspace.root.join("target").join(name));
-    if version == DEMO {
+    if version == DEFAULT_KUBERNETES {
         link("kubernetes")?;
     }
     link(&format!("kubernetes-{version}"))

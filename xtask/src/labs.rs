@@ -77,7 +77,10 @@ fn demo_release<'a>(
     steps: &Steps,
     options: &'a DemoOptions,
 ) -> Result<Option<&'a str>> {
-    let version = options.kubernetes.as_deref().unwrap_or(kubernetes::DEMO);
+    let version = options
+        .kubernetes
+        .as_deref()
+        .unwrap_or(xtask_options::DEFAULT_KUBERNETES);
     let is_wanted = options.kubernetes.is_some() || !control_plane::program().is_built(workspace)?;
     if !(options.needs_cluster() && is_wanted && kubernetes::is_available(workspace, version)) {
         return Ok(None);

@@ -41,6 +41,10 @@ pub(crate) enum Need<'a> {
     Network(Network),
     /// The test of `deploy/Dockerfile`. It is slow, so `setup` leaves its tools out.
     Dockerfile,
+    /// Guests with Debian and kubeadm. They are slow, so `setup` leaves their tools out.
+    Kubeadm,
+    /// The same under Vagrant.
+    Vagrant,
     /// Guests with other kernels.
     Guests,
     /// `cargo xtask lint`.
@@ -96,6 +100,14 @@ impl Need<'_> {
             ],
             Self::Proxies => &["microsocks", "tinyproxy-bin"],
             Self::Dockerfile => &["buildah", "mmdebstrap"],
+            Self::Kubeadm => &["ipset", "mmdebstrap", "openssh-client"],
+            Self::Vagrant => &[
+                "dnsmasq-base",
+                "libvirt-daemon",
+                "libvirt-daemon-driver-qemu",
+                "vagrant",
+                "vagrant-libvirt",
+            ],
             Self::Guests => &[
                 "busybox-static",
                 "dmsetup",
@@ -159,7 +171,9 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::Prometheus => add_ons::download(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
-            Need::Mesh | Need::Proxies | Need::Dockerfile | Need::Guests => Ok(()),
+            Need::Mesh | Need::Proxies | Need::Dockerfile | Need::Kubeadm | Need::Vagrant | Need::Guests => {
+                Ok(())
+            }
         });
     }
     let missing: Vec<String> = results

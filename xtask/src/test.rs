@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use xtask_options::{GuestOptions, Network, OLDEST_KUBERNETES};
+use xtask_options::{DEFAULT_KUBERNETES, GuestOptions, Network, OLDEST_KUBERNETES};
 
 use crate::arch::Arch;
 use crate::artifacts::{Artifacts, Program};
@@ -51,15 +51,21 @@ const ALL_GUESTS: [&[&str]; 5] = [
         "--scene=mesh",
         "--scene=softirq",
     ],
-    &["--kernel=6.1", "--scene=cluster", "--scene=sick"],
+    &[
+        "--kernel=6.1",
+        "--scene=cluster",
+        "--scene=systemd",
+        "--scene=sick",
+    ],
     &["--kernel=6.12", "--scene=gate"],
 ];
 
 /// These scenes run several agents and stewards. On emulated processors, the unoptimised detector is too slow for them.
-const OPTIMISED_SCENES: [&str; 5] = [
+const OPTIMISED_SCENES: [&str; 6] = [
     "--scene=key",
     "--scene=mesh",
     "--scene=cluster",
+    "--scene=systemd",
     "--scene=sick",
     "--scene=gate",
 ];
@@ -167,23 +173,26 @@ impl<'a> Tests<'a> {
             ]);
         }
         needs.extend((self.options.all && !self.options.vm).then_some(Need::Dockerfile));
+        let (guests, all) = (&self.options.guests, self.options.all);
+        let needs_kubeadm = all || guests.has_cluster() || guests.has_systemd() || guests.has_sick_node();
+        needs.extend(needs_kubeadm.then_some(Need::Kubeadm));
+        needs.extend((all || guests.has_cluster()).then_some(Need::Vagrant));
         table.run_stage("packages", || {
             setup::install_packages(&steps, &needs).map(|()| String::new())
         });
         let has_labs = !self.options.no_labs && !self.options.vm;
-        let guests = &self.options.guests;
-        // Guests run the compiled control plane, as it is one static program.
-        let needs_compiled =
-            self.options.all || guests.has_cluster() || guests.has_sick_node() || guests.has_gate();
-        let has_clusters = has_labs || (needs_compiled && !self.options.no_labs);
+        let has_clusters = has_labs || ((needs_kubeadm || guests.has_gate()) && !self.options.no_labs);
         let (built, control_plane) = std::thread::scope(|scope| {
             let build_programs = || {
-                let note = if needs_compiled {
+                let note = if all {
                     kubernetes::compile(workspace, &steps)?
                 } else {
                     kubernetes::install_default(workspace, &steps)?
                 };
-                if self.options.all {
+                if needs_kubeadm && kubernetes::is_available(workspace, DEFAULT_KUBERNETES) {
+                    kubernetes::install(workspace, &steps, DEFAULT_KUBERNETES)?;
+                }
+                if all {
                     crate::add_ons::install(workspace, &steps)?;
                     crate::networks::install(workspace, &steps, Network::Flannel)?;
                 }

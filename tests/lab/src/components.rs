@@ -117,6 +117,7 @@ impl Components<'_> {
             ),
             "--authorization-mode=Node,RBAC".to_owned(),
             "--enable-admission-plugins=NodeRestriction".to_owned(),
+            format!("--enable-bootstrap-token-auth={}", self.options.guests > 0),
             "--allow-privileged=true".to_owned(),
             "--profiling=false".to_owned(),
             // It calls a webhook at an endpoint of its Service, because the hub has no kube-proxy.
@@ -148,6 +149,7 @@ impl Components<'_> {
             // A claim that it sees before its volume is bound only at the next sync, by default after 15 s.
             "--pvclaimbinder-sync-period=1s".to_owned(),
         ]);
+        flags.extend((self.options.guests > 0).then(|| "--controllers=*,bootstrapsigner".to_owned()));
         self.service(on, CONTROLLER_MANAGER, flags)
     }
 

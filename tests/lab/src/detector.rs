@@ -130,23 +130,30 @@ pub(crate) fn image(layout: &Layout) -> PathBuf {
     layout.root().join("detector.tar")
 }
 
-/// Copies the program without its symbols, and writes its image. Each host imports the image, and symbols would double
-/// its size.
+/// Writes the lab's copy of the detector, its image, and the link that makes it a plugin of kubectl.
 pub(crate) fn prepare(layout: &Layout, options: &DetectorOptions) -> Result<()> {
-    let copy = copy_of_binary(layout);
-    let mut strip = Command::new("strip");
-    strip.arg("-o").arg(&copy).arg(&options.binary);
-    process::output(&mut strip, LIMIT).with_context(|| {
-        format!(
-            "copying {} (`cargo xtask build` builds it; the program `strip` comes with gcc)",
-            options.binary.display()
-        )
-    })?;
     let plugin = layout.root().join("kubectl-detector");
     if !plugin.exists() {
         symlink("detector", &plugin).with_context(|| plugin.display().to_string())?;
     }
-    xtask_image::detector::write(&[copy], None, &image(layout)).context("the image of the detector")
+    write_image(&options.binary, copy_of_binary(layout), &image(layout))
+}
+
+/// Copies the detector without its symbols, and writes the image of that copy. Each host imports the image, and symbols would
+/// double its size.
+///
+/// # Errors
+/// Fails if the program is not built.
+pub fn write_image(binary: &Path, copy: PathBuf, archive: &Path) -> Result<()> {
+    let mut strip = Command::new("strip");
+    strip.arg("-o").arg(&copy).arg(binary);
+    process::output(&mut strip, LIMIT).with_context(|| {
+        format!(
+            "copying {} (`cargo xtask build` builds it; the program `strip` comes with gcc)",
+            binary.display()
+        )
+    })?;
+    xtask_image::detector::write(&[copy], None, archive).context("the image of the detector")
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ const ARCHIVE: &str = "image.tar";
 #[derive(Debug)]
 pub(crate) struct Image {
     pub(crate) name: &'static str,
-    command: &'static [&'static str],
+    pub(crate) command: &'static [&'static str],
     /// Whether it has the busybox of this machine, as `/bin/sh` and `/bin/sleep`.
     has_shell: bool,
     package: Option<Package>,
@@ -197,7 +197,7 @@ impl Image {
 }
 
 /// Adds a file, or a directory with all its files.
-fn copy(layer: &mut Layer, from: &Path, to: &str) -> Result<()> {
+pub(crate) fn copy(layer: &mut Layer, from: &Path, to: &str) -> Result<()> {
     if !from.is_dir() {
         let content = fs::read(from).with_context(|| format!("reading {}", from.display()))?;
         return layer.file(to, &content, 0o755);
@@ -231,15 +231,24 @@ pub(crate) fn webhook(program: &Path, archive: &Path) -> Result<()> {
 pub(crate) fn of_program(name: &str, program: &Path, archive: &Path) -> Result<()> {
     let mut layer = Layer::default();
     copy(&mut layer, program, "bin/program")?;
-    // A position-independent Go program needs the loader, although `ldd` lists nothing for it.
-    let with_loader = libraries(Path::new("/bin/true"))?;
-    for library in libraries(program)?.union(&with_loader) {
-        copy(&mut layer, Path::new(library), library.trim_start_matches('/'))?;
-    }
+    copy_libraries(&mut layer, &[program.to_owned()])?;
     write(name, &["/bin/program"], layer, archive)
 }
 
-fn write(name: &str, command: &[&str], layer: Layer, archive: &Path) -> Result<()> {
+/// Adds the libraries that these programs load.
+pub(crate) fn copy_libraries(layer: &mut Layer, programs: &[PathBuf]) -> Result<()> {
+    // A position-independent Go program needs the loader, although `ldd` lists nothing for it.
+    let mut needed = libraries(Path::new("/bin/true"))?;
+    for program in programs {
+        needed.extend(libraries(program)?);
+    }
+    for library in needed {
+        copy(layer, Path::new(&library), library.trim_start_matches('/'))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn write(name: &str, command: &[&str], layer: Layer, archive: &Path) -> Result<()> {
     let image = xtask_image::Image {
         name,
         command,

@@ -50,8 +50,8 @@ pub mod images;
 // Parts of a lab.
 mod components;
 pub mod detector;
-pub mod guest_node;
 pub mod init;
+pub mod kubeadm;
 pub mod layout;
 pub mod machine;
 pub mod network;

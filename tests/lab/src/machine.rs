@@ -52,13 +52,7 @@ impl Machine {
         let name = host.name();
         let namespace = connect(context, host).with_context(|| format!("the network of {name}"))?;
         let boot_id = init::new_boot_id()?;
-        let path = write_spec(
-            context.layout,
-            context.images,
-            context.options,
-            host,
-            Some(boot_id.clone()),
-        )?;
+        let path = write_spec(context, host, &boot_id)?;
         let log = context.layout.log(&format!("{name}/init"));
         let init = init::start(context.launcher, &namespace, &path, &log, |_| ())
             .with_context(|| format!("starting {name}"))?;
@@ -145,23 +139,18 @@ impl Machine {
 }
 
 /// Writes the description of a host for its init, and the configuration of its container runtime. Returns the path.
-pub(crate) fn write_spec(
-    layout: &Layout,
-    images: &[(String, PathBuf)],
-    options: &Options,
-    host: Host,
-    boot_id: Option<String>,
-) -> Result<PathBuf> {
+fn write_spec(context: &MachineContext<'_>, host: Host, boot_id: &str) -> Result<PathBuf> {
+    let layout = context.layout;
     let name = host.name();
     let spec = HostSpec {
         name: name.clone(),
-        boot_id,
+        boot_id: Some(boot_id.to_owned()),
         disk: layout.disk(&name),
         services: services_file(layout, host),
         // On the third node, the agent mounts it.
         has_bpffs: host.0 != 3,
         hides_cpu_groups: false,
-        runtime: Some(runtime(layout, images, options, host)?),
+        runtime: Some(runtime(layout, context.images, context.options, host)?),
     };
     let path = layout.config(&name).join("host.json");
     write_json(&path, &serde_json::to_value(&spec)?)?;

@@ -19,8 +19,8 @@ pub struct Options {
     pub name: String,
     /// Real nodes: kubelet, containerd, kube-proxy, agent; 0 to 30.
     pub real: u8,
-    /// The number of real nodes that the caller boots, as guests with kernels of their own. They are the last ones, and the lab
-    /// writes only their files.
+    /// The number of real nodes that the caller boots, as guests with kernels of their own. They are the last ones, and join
+    /// by [`crate::kubeadm`].
     pub guests: u8,
     /// Hollow nodes: kubelets without containers, which only fill the API; 0 to 500.
     pub hollow: u16,
@@ -239,8 +239,8 @@ impl Options {
             );
         }
         if let Some(version) = &self.kubernetes {
-            if self.hollow > 0 || self.guests > 0 {
-                bail!("--kubernetes {version}: hollow nodes and guests need the compiled control plane");
+            if self.hollow > 0 {
+                bail!("--kubernetes {version}: hollow nodes need the compiled control plane");
             }
             if self.proxy.mode == ProxyMode::Nftables && !self.has_nftables() {
                 bail!("--kubernetes {version}: its kube-proxy has no mode nftables; use iptables");

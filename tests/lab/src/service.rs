@@ -55,8 +55,6 @@ impl Service {
             .args(arguments)
             .env_clear()
             .env("PATH", crate::requirements::PATH);
-        // See `guest_node.rs`.
-        command.envs(std::env::var_os("GOGC").map(|value| ("GOGC", value)));
         command.envs(self.environment.iter().cloned());
         command
             .stdin(std::process::Stdio::null())

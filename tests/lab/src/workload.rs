@@ -11,6 +11,7 @@ use crate::client::await_pods;
 use crate::control::State;
 use crate::lab::Lab;
 use crate::machine::Power;
+use crate::process;
 use crate::wait::until;
 
 /// Deployment and Service `nginx`: six pods behind a NodePort.
@@ -84,8 +85,9 @@ pub(crate) fn scale(lab: &Lab, pods: usize, limit: Duration) -> Result<()> {
 }
 
 fn await_rollout(lab: &Lab, limit: Duration) -> Result<()> {
-    let timeout = format!("--timeout={}s", limit.as_secs());
-    let rollout = lab.kubectl(&["rollout", "status", "deployment/nginx", &timeout]);
+    // `Lab::kubectl` would give up after two minutes.
+    let mut kubectl = lab.kubectl_command()?;
+    let rollout = process::output(kubectl.args(["rollout", "status", "deployment/nginx"]), limit);
     rollout.map(drop).map_err(|error| {
         let pods = lab.kubectl(&["get", "pods", "-o", "wide"]).unwrap_or_default();
         error.context(format!("nginx is not Ready:\n{pods}"))

@@ -15,7 +15,7 @@ use crate::plan::GuestMessage;
 /// Parameters that turn off slow features of the kernel. An emulated CPU leaks nothing, so the mitigations
 /// only cost time. `khugepaged` has the lowest priority. On a busy CPU, it can delay RCU for a minute. The
 /// removal of a kernel program then waits too.
-const SLOW_FEATURES_OFF: &str = "mitigations=off init_on_alloc=0 transparent_hugepage=never";
+pub(crate) const SLOW_FEATURES_OFF: &str = "mitigations=off init_on_alloc=0 transparent_hugepage=never";
 
 /// The emulated processor. With cx16, guests with 6.12 crash under QEMU 7.2. QEMU emulates AVX so slowly that
 /// programs are faster without it.

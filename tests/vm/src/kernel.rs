@@ -146,6 +146,11 @@ impl Kernel {
                 fetch(pattern, line, folder)
             })
         })?;
+        Self::in_folder(folder)
+    }
+
+    /// The kernel whose files are in this folder.
+    pub(crate) fn in_folder(folder: PathBuf) -> Result<Self> {
         let release = fs::read_to_string(folder.join("release"))?;
         Ok(Self { release, folder })
     }

@@ -19,10 +19,16 @@ pub struct GuestOptions {
 }
 
 impl GuestOptions {
-    /// Whether the Kubernetes cluster of guests runs. It runs only if its name is given, and has only one kernel.
+    /// Whether the cluster of `tests/vagrant` runs. It runs only if its name is given, and has only one kernel.
     #[must_use]
     pub fn has_cluster(&self) -> bool {
         self.names("cluster", CLUSTER_KERNEL)
+    }
+
+    /// The same for the guest that reboots in several ways.
+    #[must_use]
+    pub fn has_systemd(&self) -> bool {
+        self.names("systemd", CLUSTER_KERNEL)
     }
 
     /// The same for the guest that turns sick.

@@ -23,19 +23,22 @@ pub use self::lab::{AddOn, LabOptions, LabVerb, MAX_API_DELAY_MS, Network, UpOpt
 /// Kernels of the guests. `newest` is the newest kernel in Debian's backports.
 pub const KERNELS: [&str; 5] = ["5.10", "6.1", "6.12", "6.18", "newest"];
 
-/// The kernel of the nodes in the cluster of guests. With the newest one, the container runtime of Debian 12 hangs.
+/// The kernel of the guests that run Debian 12 and kubeadm.
 pub const CLUSTER_KERNEL: &str = "6.1";
 
 /// The kernel of the guest with a gate.
 pub const GATE_KERNEL: &str = "6.12";
 
 /// Names of the groups of checks in guests.
-pub const SCENES: [&str; 8] = [
-    "echo", "lockdown", "key", "mesh", "softirq", "cluster", "sick", "gate",
+pub const SCENES: [&str; 9] = [
+    "echo", "lockdown", "key", "mesh", "softirq", "cluster", "systemd", "sick", "gate",
 ];
 
 /// Parser for the values of the detector's `--profile`: a name, or a window.
 pub const PROFILES: fn(&str) -> Result<String, String> = profile;
+
+/// The release of Kubernetes that guests run, and that demos and labs run where the control plane is not compiled.
+pub const DEFAULT_KUBERNETES: &str = "1.34.3";
 
 /// The oldest Kubernetes that the detector supports.
 pub const OLDEST_KUBERNETES: &str = "1.30";

@@ -20,7 +20,7 @@ use crate::network::{Network, PLUGIN};
 use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::topology::{API_PORT, CLUSTER_DNS, HUB, Host, STEWARDS};
-use crate::{detector, helm, machine};
+use crate::{detector, helm};
 
 /// Time limit from the certificates to the API server, on a machine where three of them share two busy cores.
 const API_LIMIT: Duration = Duration::from_secs(120);
@@ -229,10 +229,8 @@ impl Supervisor {
                 self.hub
                     .exec(&["ip", "route", "add", &subnet, "via", &gateway.to_string()])?;
             }
-            self.write_services(host)?;
-            if host.0 > self.options().booted_by_lab() {
-                machine::write_spec(&self.layout, &self.setup.images, self.options(), host, None)?;
-            } else {
+            if host.0 <= self.options().booted_by_lab() {
+                self.write_services(host)?;
                 let machine = self.boot(host)?;
                 self.machines.push(machine);
             }

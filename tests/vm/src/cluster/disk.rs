@@ -1,86 +1,108 @@
-//! The disk of a guest that is a node: programs and files of this machine at their usual paths.
+//! A disk with Debian 12 and kubeadm, and the kernel that boots it.
 
+use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use detector_lab::guest_node::TOOLS;
-use detector_lab::libraries::libraries;
-use detector_lab::{process, requirements};
+use anyhow::{Context, Result, ensure};
+use detector_lab::cache::{Cache, Key};
+use detector_lab::progress::Progress;
+use detector_lab::{kubeadm, process, requirements};
 
-/// Size of the disk. The file takes only the space that is used.
-const SIZE: &str = "4G";
+use super::PROVISION;
+use crate::kernel::Kernel;
+
+/// The parameter with which the kernel finds the disk.
+pub(super) const ROOT_PARAMETER: &str = "root=/dev/vda";
+/// The directory from which `provision.sh` imports images.
+pub(super) const IMAGES: &str = "/var/cache/images";
+
+const RECIPE: &str = include_str!("box.sh");
+const BUILD_LIMIT: Duration = Duration::from_mins(15);
 /// Time limit of a copy of some hundred megabytes.
-const LIMIT: Duration = Duration::from_secs(120);
+const COPY_LIMIT: Duration = Duration::from_secs(120);
 
-/// Folders that the first process or the kubelet mounts on, or expects.
-const FOLDERS: [&str; 10] = [
-    "dev", "etc", "opt", "proc", "root", "run", "sys", "tmp", "var/lib", "var/log",
-];
-
-/// Files that container runtimes and kube-proxy read. Without `protocols`, nft prints numbers, and kube-proxy then removes
-/// its own rules.
-const TEXTS: [(&str, &str); 5] = [
-    ("etc/passwd", "root:x:0:0:root:/root:/bin/sh\n"),
-    ("etc/group", "root:x:0:\n"),
-    ("etc/protocols", "tcp 6 TCP\nudp 17 UDP\nsctp 132 SCTP\n"),
-    ("etc/hosts", "127.0.0.1 localhost\n"),
-    ("etc/resolv.conf", ""),
-];
-
-/// Writes a disk with these files and folders, and with the tools of a node.
-///
-/// # Errors
-/// If a tool is missing, or if this machine's disk is full.
-pub(super) fn write(files: &[PathBuf], to: &Path) -> Result<()> {
-    let scratch = tempfile::tempdir()?;
-    let root = scratch.path();
-    for folder in FOLDERS {
-        fs::create_dir_all(root.join(folder))?;
-    }
-    for (path, text) in TEXTS {
-        fs::write(root.join(path), text)?;
-    }
-    for tool in TOOLS {
-        let program = requirements::find(tool).with_context(|| format!("{tool} is not installed"))?;
-        for library in libraries(&program)? {
-            copy(Path::new(&library), root)?;
-        }
-        copy(&program, root)?;
-    }
-    fs::create_dir_all(root.join("bin"))?;
-    symlink(requirements::busybox()?, root.join("bin/sh"))?;
-    symlink("/run", root.join("var/run"))?;
-    for file in files {
-        copy(file, root)?;
-    }
-    let program = requirements::find("mke2fs")
-        .context("mke2fs is not installed: `cargo xtask setup` installs e2fsprogs")?;
-    let mut make = Command::new(program);
-    make.args(["-q", "-F", "-t", "ext4", "-d"])
-        .arg(root)
-        .arg(to)
-        .arg(SIZE);
-    process::output(&mut make, LIMIT)?;
-    Ok(())
+/// A copy of the disk that `box.sh` makes. It is removed with this value.
+pub(super) struct Disk {
+    /// A raw ext4 file system.
+    pub(super) file: PathBuf,
+    /// The entry of the cache with the original.
+    original: PathBuf,
 }
 
-/// Copies a file or a folder to the same path below `root`. Links become what they lead to.
-fn copy(path: &Path, root: &Path) -> Result<()> {
-    let target = root.join(path.strip_prefix("/").unwrap_or(path));
-    let folder = target.parent().context("a file without a folder")?;
-    fs::create_dir_all(folder)?;
-    let mut copy = Command::new("cp");
-    copy.args([
-        "--recursive",
-        "--dereference",
-        "--preserve=mode",
-        "--no-target-directory",
-    ])
-    .args([path, &target]);
-    process::output(&mut copy, LIMIT)?;
-    Ok(())
+impl Disk {
+    /// Copies the original to this path, and makes it first if the cache lacks it.
+    pub(super) fn create(file: PathBuf, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+        let programs = kubeadm::program_folder()?;
+        let key = Key::default().text(RECIPE).file(Path::new(PROVISION))?;
+        let original = cache.entry("box", &key.text(&programs.display().to_string()), |folder| {
+            let mut make = Command::new("sh");
+            process::die_with_parent(&mut make);
+            make.args(["-ec", RECIPE, "box.sh", PROVISION]).arg(&programs);
+            make.env("PATH", requirements::PATH).current_dir(folder);
+            progress.stage("disk with Debian made", |_| {
+                process::output(&mut make, BUILD_LIMIT).map(drop)
+            })
+        })?;
+        let mut copy = Command::new("cp");
+        copy.arg("--sparse=always").arg(original.join("disk")).arg(&file);
+        process::output(&mut copy, COPY_LIMIT)?;
+        Ok(Self { file, original })
+    }
+
+    pub(super) fn kernel(&self) -> Result<Kernel> {
+        Kernel::in_folder(self.original.clone())
+    }
+
+    pub(super) fn initramfs(&self) -> PathBuf {
+        self.original.join("initrd")
+    }
+
+    /// The private key with which root and `vagrant` log in.
+    pub(super) fn ssh_key(&self) -> PathBuf {
+        self.original.join("key")
+    }
+
+    /// Writes a file of this machine to the disk, in place of any file at that path. No guest may run.
+    pub(super) fn add_file(&self, from: &Path, to: &str) -> Result<()> {
+        let (folder, name) = to.rsplit_once('/').context("a relative path")?;
+        let mut script = String::new();
+        for part in folder.split('/').skip(1) {
+            writeln!(script, "mkdir {part}\ncd {part}")?;
+        }
+        writeln!(script, "rm {name}\nwrite \"{}\" {name}", from.display())?;
+        let commands = tempfile::NamedTempFile::new()?;
+        fs::write(commands.path(), script)?;
+        let mut debugfs = Command::new(requirements::find("debugfs").context("debugfs is not installed")?);
+        debugfs.args(["-w", "-f"]).args([commands.path(), &self.file]);
+        // It goes on after an error, such as a directory that exists, and always exits with 0.
+        let output = process::output(&mut debugfs, COPY_LIMIT)?;
+        ensure!(
+            output.contains("Allocated inode"),
+            "{to} was not written:\n{output}"
+        );
+        Ok(())
+    }
+
+    /// The same for a text.
+    pub(super) fn add_text(&self, text: &str, to: &str) -> Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        fs::write(file.path(), text)?;
+        self.add_file(file.path(), to)
+    }
+
+    /// The same for archives of images, which all have the same file name.
+    pub(super) fn add_images(&self, archives: &[PathBuf], folder: &str) -> Result<()> {
+        let mut numbered = archives.iter().enumerate();
+        numbered.try_for_each(|(number, archive)| self.add_file(archive, &format!("{folder}/{number}.tar")))
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // The next run replaces a file that stays.
+        let _ = fs::remove_file(&self.file);
+    }
 }

@@ -1,186 +1,164 @@
-//! A guest that is a node of a lab.
+//! A lab of three nodes, and a guest that has joined it by kubeadm. The stewards run on the three.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use detector_lab::lab::Lab;
-use detector_lab::topology::Host;
-use detector_lab::{guest_node, process};
+use anyhow::{Context, Result};
+use detector_controller::incident::Step;
+use detector_lab::cache::Cache;
+use detector_lab::failover::round::{all_alive, await_recovery};
+use detector_lab::failover::sickness::serving;
+use detector_lab::lab::{Lab, Launcher};
+use detector_lab::moment::Moment;
+use detector_lab::options::{DetectorOptions, Options};
+use detector_lab::pods::{incidents, steward_statuses};
+use detector_lab::progress::Progress;
+use detector_lab::topology::{HUB, Host, STEWARDS, on_lan};
+use detector_lab::wait::until;
+use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx};
+use detector_lab::{kubeadm, process, requirements};
 use serde_json::json;
+use xtask_options::DEFAULT_KUBERNETES;
 
+use super::disk::{Disk, IMAGES, ROOT_PARAMETER};
+use super::{LIMIT, PROVISION, Programs};
 use crate::guest::{CardModel, Device, Guest};
-use crate::kernel::Kernel;
 use crate::machine::Machine;
-use crate::plan::{GuestMessage, Plan, Step};
-use crate::rootfs::{Content, Rootfs};
 
-/// Memory of a guest in MiB.
+pub(super) const GUEST: Host = Host(4);
+
+/// Memory of the guest in MiB.
 const MEMORY: u32 = 2_048;
-/// The port at which a guest runs scripts. Only the lab's own network reaches it.
-const SHELL_PORT: u16 = 7_000;
-const COPY_LIMIT: Duration = Duration::from_secs(120);
 
-/// Modules for the network card, the disk, pods and kube-proxy. A guest cannot load more later.
-const MODULES: [&str; 30] = [
-    "virtio_pci",
-    "virtio_net",
-    "virtio_blk",
-    "ext4",
-    "overlay",
-    "ipv6",
-    "tcp_diag",
-    "af_packet",
-    "veth",
-    "bridge",
-    "br_netfilter",
-    "sch_ingress",
-    "cls_bpf",
-    "nf_conntrack",
-    "nf_conntrack_netlink",
-    "nf_nat",
-    "nf_tables",
-    "nft_chain_nat",
-    "nft_ct",
-    "nft_fib_ipv4",
-    "nft_fib_ipv6",
-    "nft_fib_inet",
-    "nft_limit",
-    "nft_log",
-    "nft_masq",
-    "nft_nat",
-    "nft_numgen",
-    "nft_reject_inet",
-    "nft_reject_ipv4",
-    "nft_reject_ipv6",
+/// The guest is made for this run, and only the lab's own network reaches it.
+const SSH_OPTIONS: [&str; 5] = [
+    "BatchMode=yes",
+    "ConnectTimeout=30",
+    "LogLevel=error",
+    "StrictHostKeyChecking=no",
+    "UserKnownHostsFile=/dev/null",
 ];
 
-/// Makes the disk the root of all files, and runs the node's own script there.
-///
-/// ext4 would write new files only after half a minute. After a power cut, they would be empty. The shell starts its
-/// built-in programs by `/proc`, so `/proc` moves last.
-const START: &str =
-    "mkdir /disk && mount -t ext4 -o nodelalloc,commit=1 /dev/vda /disk && cp /start-node /disk/etc || exit 1
-for folder in dev sys proc; do mount -o move /$folder /disk/$folder || exit 1; done
-exec busybox switch_root /disk /bin/sh /etc/start-node";
-
-/// A guest, on or off.
-pub(super) struct GuestNode<'a> {
-    pub(super) host: Host,
-    /// Its disk, which survives power cuts.
-    pub(super) disk: PathBuf,
-    /// Id of the present boot, once it is known.
-    pub(super) boot_id: Option<String>,
-    kernel: &'a Kernel,
-    initramfs: PathBuf,
+/// The guest, on or off, and its lab.
+pub(super) struct GuestNode {
+    machine: Option<Machine>,
+    disk: Disk,
     /// Folder for its console.
     folder: PathBuf,
-    machine: Option<Machine>,
+    pub(super) lab: Lab,
 }
 
-impl<'a> GuestNode<'a> {
-    /// Creates the guest with a copy of this disk, and its place in the lab's network. `lab_program` is the program `lab`.
-    pub(super) fn new(
-        lab: &Lab,
-        host: Host,
-        kernel: &'a Kernel,
-        rootfs: &Rootfs,
-        lab_program: &Path,
-        first_disk: &Path,
+impl GuestNode {
+    /// Starts the lab and the guest, and gives the guest two pods of nginx. Its console is kept in `folder`.
+    pub(super) fn start(
+        detector: DetectorOptions,
+        programs: &Programs,
         folder: &Path,
+        progress: &mut Progress,
     ) -> Result<Self> {
-        let name = host.name();
-        let node = Self {
-            host,
-            disk: folder.join(format!("{name}.disk")),
-            boot_id: None,
-            kernel,
-            initramfs: folder.join(format!("{name}.initramfs")),
-            folder: folder.join(&name),
-            machine: None,
+        let cache = Cache::open()?;
+        fs::create_dir_all(folder)?;
+        let disk = Disk::create(folder.join("disk"), &cache, progress)?;
+        let options = Options {
+            real: GUEST.0,
+            guests: 1,
+            detector: Some(detector),
+            ..Options::new(&format!("guest-{}", std::process::id())).with_kubernetes(DEFAULT_KUBERNETES)
         };
-        let mut copy = Command::new("cp");
-        copy.arg("--sparse=always").args([first_disk, &node.disk]);
-        process::output(&mut copy, COPY_LIMIT)?;
-        let start = Step {
-            name: "node".to_owned(),
-            argv: ["/bin/sh", "-c", START].map(str::to_owned).into(),
-            env: BTreeMap::new(),
-            folder: PathBuf::from("/"),
-            limit_s: 0,
-        };
-        let plan = Plan {
-            successor: Some(start),
-            ..Plan::default()
-        };
-        let script = Content {
-            path: "/start-node".into(),
-            bytes: format!(
-                "nc -ll -p {SHELL_PORT} -e /bin/sh &\n{}",
-                guest_node::start_script(lab, host, lab_program)?
-            )
-            .into(),
-            mode: 0o755,
-        };
-        rootfs.write(kernel, &MODULES, &plan, &[script], &node.initramfs)?;
+        let launcher = Launcher::program(programs.lab.to_str().context("a path in UTF-8")?);
+        let lab = Lab::up(&options, &launcher, progress)?;
+        deploy_nginx(&lab, LIMIT)?;
+        let name = GUEST.name();
+        let mut images = kubeadm::node_images(&cache, progress)?;
+        images.extend(kubeadm::invite(&lab, GUEST, &cache, progress)?);
+        disk.add_images(&images, IMAGES)?;
+        disk.add_file(Path::new(PROVISION), "/root/provision.sh")?;
+        disk.add_file(&requirements::busybox()?, "/usr/local/bin/busybox")?;
+        disk.add_text(&name, "/etc/hostname")?;
+        let address = on_lan(GUEST.address());
+        let interfaces = format!(
+            "auto lo eth0\niface lo inet loopback\niface eth0 inet static\naddress {address}\ngateway {HUB}\n"
+        );
+        disk.add_text(&interfaces, "/etc/network/interfaces")?;
         let hub = lab.hub()?;
         hub.exec(&["ip", "tuntap", "add", &name, "mode", "tap"])?;
         hub.exec(&["ip", "link", "set", &name, "master", "br0", "up"])?;
-        Ok(node)
+
+        let mut guest = Self {
+            machine: None,
+            disk,
+            folder: folder.to_owned(),
+            lab,
+        };
+        progress.stage("Debian has booted", |_| guest.power_on())?;
+        let addresses = Vec::from_iter(options.nodes().map(|host| host.address().to_string()));
+        let steps = [
+            ("node", format!("{} {}", GUEST.0, addresses.join(" "))),
+            ("join", format!("{HUB} {}", kubeadm::TOKEN)),
+        ];
+        for (step, arguments) in steps {
+            progress.stage(&format!("provision.sh {step}"), |_| {
+                guest.run_script(&format!("/root/provision.sh {step} {arguments}"))
+            })?;
+        }
+        progress.stage("two pods of nginx run on the guest", |_| guest.restore())?;
+        Ok(guest)
     }
 
-    /// Boots the guest.
-    pub(super) fn power_on(&mut self, lab: &Lab) -> Result<()> {
+    /// Boots the guest, and waits until it runs scripts.
+    pub(super) fn power_on(&mut self) -> Result<()> {
         let guest = Guest {
-            kernel: self.kernel,
-            parameters: "",
-            initramfs: &self.initramfs,
+            kernel: &self.disk.kernel()?,
+            // After a panic, Debian's kernel does not reboot.
+            parameters: &format!("{ROOT_PARAMETER} net.ifnames=0 panic=0"),
+            initramfs: &self.disk.initramfs(),
             memory: MEMORY,
             devices: vec![
                 Device::Card {
-                    tap: self.host.name(),
-                    last_byte: self.host.0,
+                    tap: GUEST.name(),
+                    last_byte: GUEST.0,
                     model: CardModel::Virtio,
                 },
-                Device::Disk(self.disk.clone()),
+                Device::Disk(self.disk.file.clone()),
             ],
             folder: &self.folder,
         };
-        let hub = lab.hub()?;
-        self.boot_id = None;
-        let adjust = |qemu: &mut Command| {
+        let hub = self.lab.hub()?;
+        self.machine = Some(guest.start(|qemu| {
             hub.enter_command(qemu);
-            // Emulation uses all processors. The API server would answer the guests too late.
+            // Emulation takes a whole processor. The API server would answer the guest too late.
             process::lower_priority(qemu);
-        };
-        self.machine = Some(guest.start(adjust)?);
-        Ok(())
+        })?);
+        until("the guest runs a script", LIMIT, || {
+            Ok(self.run_script("true").is_ok())
+        })
+        .with_context(|| format!("its console is in {}", self.folder.display()))
     }
 
-    pub(super) fn is_on(&self) -> bool {
-        self.machine.is_some()
+    /// Kills QEMU.
+    pub(super) fn power_off(&mut self) {
+        self.machine = None;
     }
 
-    /// Starts a script in the guest, and does not wait for its end.
-    pub(super) fn start_script(&self, lab: &Lab, script: &str) -> Result<()> {
-        self.run_script(lab, &format!("({script}) </dev/null >/dev/console 2>&1 & true"))
+    /// Waits until the guest switches itself off, or asks for a reset. QEMU ends with both.
+    pub(super) fn await_end(&mut self) -> Result<()> {
+        let machine = self.machine.as_mut().context("the guest is off")?;
+        until("the guest has ended", LIMIT, || machine.has_ended())
     }
 
-    /// Runs a script that prints nothing in the guest, and fails if the script does.
-    pub(super) fn run_script(&self, lab: &Lab, script: &str) -> Result<()> {
-        let address = (self.host.address(), SHELL_PORT);
-        let mut shell = lab.hub()?.enter(|| TcpStream::connect(address))??;
-        shell.set_read_timeout(Some(COPY_LIMIT))?;
-        writeln!(shell, "{script}; printf $(($? != 0))")?;
-        let mut status = [0];
-        shell.read_exact(&mut status)?;
-        ensure!(status == *b"0", "`{script}` has failed in {}", self.host.name());
-        Ok(())
+    /// Runs a script as root, and returns its output.
+    pub(super) fn run_script(&self, script: &str) -> Result<String> {
+        let mut ssh = self.lab.hub()?.command("ssh");
+        ssh.args(["-F", "none", "-i"]).arg(self.disk.ssh_key());
+        ssh.args(SSH_OPTIONS.map(|option| format!("-o{option}")));
+        ssh.arg(format!("root@{}", GUEST.address())).arg(script);
+        process::output(&mut ssh, LIMIT)
+    }
+
+    /// Starts a script, and does not wait for its end.
+    pub(super) fn start_script(&self, script: &str) -> Result<()> {
+        let detached = format!("({script}) </dev/null >/dev/console 2>&1 & true");
+        self.run_script(&detached).map(drop)
     }
 
     /// Lets its disk move this number of bytes a second. None: any number.
@@ -190,38 +168,46 @@ impl<'a> GuestNode<'a> {
         machine.monitor("block_set_io_throttle", &limits).map(drop)
     }
 
-    /// Kills QEMU.
-    pub(super) fn power_off(&mut self) {
-        self.machine = None;
+    /// Waits until nothing is left of a fault, and gives the guest two pods again.
+    pub(super) fn restore(&self) -> Result<()> {
+        self.await_alive()?;
+        await_recovery(&self.lab, &GUEST.name(), LIMIT)?;
+        await_returned_pods(&self.lab, LIMIT)?;
+        crowd_nginx(&self.lab, &GUEST.name(), 2, LIMIT)?;
+        self.await_alive()
     }
 
-    /// Reads the messages of the first process. Fails if the guest could not start, or has ended.
-    pub(super) fn check(&mut self) -> Result<()> {
-        let name = self.host.name();
-        let Some(machine) = &mut self.machine else {
-            bail!("{name} is off");
-        };
-        while let Some(line) = machine.try_next() {
-            match line.message {
-                GuestMessage::Booted { boot_id, .. } => self.boot_id = Some(boot_id),
-                GuestMessage::Problem(problem) => bail!("{name}: {problem}"),
-                _ => {}
-            }
-        }
-        if machine.has_ended()? {
-            let console = self.folder.join("console");
-            let text = String::from_utf8_lossy(&fs::read(&console)?).into_owned();
-            let lines: Vec<_> = text
-                .lines()
-                .take_while(|line| !line.contains("Kernel panic"))
-                .collect();
-            let end = lines.get(lines.len().saturating_sub(12)..).unwrap_or_default();
-            bail!(
-                "{name} has ended. Its console {}:\n{}",
-                console.display(),
-                end.join("\n")
-            );
-        }
-        Ok(())
+    pub(super) fn await_alive(&self) -> Result<()> {
+        let state = self.lab.state()?;
+        let mut last = Vec::new();
+        until("every steward finds every node alive", LIMIT, || {
+            last = Vec::from_iter(steward_statuses(&self.lab, &state).into_iter().flatten());
+            let agreed = last
+                .iter()
+                .filter(|status| all_alive(status, GUEST.0.into(), STEWARDS));
+            Ok(agreed.count() == STEWARDS)
+        })
+        .with_context(|| json!(last.first()))
+    }
+
+    /// Waits until all pods serve on the other nodes. Returns the seconds since `began`.
+    pub(super) fn await_moved_pods(&self, began: Moment) -> Result<f64> {
+        until("all pods serve on the other nodes", LIMIT, || {
+            let nodes = serving(&self.lab, "nginx-")?;
+            Ok(nodes.len() == NGINX_PODS && !nodes.contains(&GUEST.name()))
+        })?;
+        Ok(Moment::now().ms_since(began) / 1e3)
+    }
+
+    /// The stewards' records since this moment, as the name of the node and the step.
+    pub(super) fn records(&self, since: Moment) -> Result<Vec<(String, Step)>> {
+        let records = incidents(&self.lab, &self.lab.state()?, since)?.into_iter();
+        Ok(records.map(|record| (record.node, record.step)).collect())
+    }
+
+    /// Ends the guest and the lab.
+    pub(super) fn down(mut self) -> Result<()> {
+        self.power_off();
+        self.lab.down()
     }
 }

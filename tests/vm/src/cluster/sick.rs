@@ -4,25 +4,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use detector_lab::failover::round::{all_alive, await_recovery};
-use detector_lab::failover::sickness::{diagnoses, evacuating, serving};
-use detector_lab::lab::Lab;
+use anyhow::{Result, bail, ensure};
+use detector_lab::failover::sickness::{diagnoses, evacuating};
 use detector_lab::mesh::load::Flood;
 use detector_lab::moment::Moment;
-use detector_lab::options::{DetectorOptions, Options};
-use detector_lab::pods::{incidents, steward_statuses};
+use detector_lab::options::DetectorOptions;
 use detector_lab::progress::Progress;
-use detector_lab::topology::{Host, STEWARDS};
-use detector_lab::wait::until;
-use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx};
 
-use super::node::GuestNode;
-use super::{LIMIT, Programs, boot};
-use crate::kernel::Kernel;
+use super::Programs;
+use super::node::{GUEST, GuestNode};
+use super::trials::Trials;
 use crate::softirq::Load;
-
-const GUEST: Host = Host(4);
 
 /// While its memory fills up, the emulated CPU can stall for seconds. The guest must not be declared dead for that.
 const WINDOW: &str = "5s";
@@ -33,13 +25,12 @@ for i in $(seq 16); do while :; do :; done & done";
 const END_LOOPS: &str = "echo 1 >/sys/fs/cgroup/busy/cgroup.kill";
 const BUSY_FOR: Duration = Duration::from_secs(45);
 
-/// Reads the whole program with the kubelet into the page cache. Otherwise the kubelet may need a further page while the disk hangs.
-/// With one CPU, that stops all its goroutines, and the pods leave for the cause `kubelet` before the disk is found.
-const CACHE_KUBELET: &str = "set -- $(pidof control-plane); cat /proc/$1/exe >/dev/null";
+/// Reads the whole kubelet into the page cache. Otherwise it may need a further page while the disk hangs. With one CPU, that
+/// stops all its goroutines, and the pods leave for the cause `kubelet` before the disk is found.
+const CACHE_KUBELET: &str = "cat /usr/bin/kubelet >/dev/null";
 
 /// Something uses the disk, as on each real node.
-const WRITE: &str =
-    "for i in 1 2 3 4 5; do dd if=/dev/zero of=/var/log/written bs=4k count=1 conv=fsync 2>/dev/null; done";
+const WRITE: &str = "for i in $(seq 10); do dd if=/dev/zero of=/var/log/written bs=4k count=1 conv=fsync status=none; sleep 1; done";
 
 /// Fills the memory with files, which the kernel can neither kill nor swap out. It stops short of the OOM killer, and leaves 16 MB
 /// for the pages of all programs. Its own program is among these files, so that it does not wait for the disk itself.
@@ -48,7 +39,7 @@ const WRITE: &str =
 /// for seconds, and the guest would be a stalled kernel instead of a node without memory. So the script allocates the pages
 /// without writing them, and switches off proactive compaction, which copies pages.
 const FILL_MEMORY: &str = r#"echo 0 >/proc/sys/vm/compaction_proactiveness || exit
-mkdir /full && mount -t tmpfs -o size=100% full /full && cp /bin/sh /full/sh || exit
+mkdir /full && mount -t tmpfs -o size=100% full /full && cp /usr/local/bin/busybox /full/sh || exit
 ln -s sh /full/fallocate; ln -s sh /full/sleep
 exec /full/sh -c 'size=0
 grow() { /full/fallocate -o ${size}k -l ${1}k /full/file && size=$((size + $1)); }
@@ -65,110 +56,59 @@ done'"#;
 /// The speed of a network disk that has used up its credits, in bytes a second.
 const SLOW_DISK: u64 = 1 << 20;
 
-/// Runs the three trials. Consoles and disks are kept below `folder` until the next run.
+/// Runs the three trials. The console is kept in `folder` until the next run.
 ///
 /// # Errors
 /// If the busy guest loses pods, or if the sick one keeps them.
-pub fn run(kernel: &Kernel, programs: &Programs, folder: &Path, progress: &mut Progress) -> Result<()> {
+pub fn run(programs: &Programs, folder: &Path, progress: &mut Progress) -> Result<()> {
     let detector = evacuating(DetectorOptions::new(&programs.detector, WINDOW, "enforce"));
-    let options = Options {
-        real: GUEST.0,
-        guests: 1,
-        detector: Some(detector),
-        ..Options::new(&format!("sick-guest-{}", std::process::id()))
-    };
-    let (lab, mut nodes) = boot(&options, kernel, programs, folder, progress)?;
-    let guest = nodes.pop().context("no guest")?;
-    progress.stage("two pods of nginx run on the guest", |_| {
-        deploy_nginx(&lab, LIMIT)?;
-        give_pods(&lab)
-    })?;
-    // The other trials do not depend on this one, so its failure is reported after them.
-    let busy = progress.stage("16 busy loops and a flood of packets: it is not sick", |_| {
-        be_busy(&lab, &guest)
-    });
-    if let Err(error) = &busy {
-        progress.print(format!("the busy guest counts as sick: {error:#}"));
+    let guest = GuestNode::start(detector, programs, folder, progress)?;
+    let mut trials = Trials::new(progress);
+    if !trials.report("16 busy loops and a flood of packets", be_busy(&guest)) {
+        guest.restore()?;
     }
-    restore(&lab)?;
 
-    guest.run_script(&lab, CACHE_KUBELET)?;
+    guest.run_script(CACHE_KUBELET)?;
+    guest.start_script(WRITE)?;
     let began = Moment::now();
     guest.limit_disk(Some(1))?;
-    guest.start_script(&lab, WRITE)?;
-    progress.print(format!(
-        "its root disk hangs: {}",
-        await_evacuation(&lab, "storage", began)?
-    ));
+    trials.report("its root disk hangs", await_evacuation(&guest, "storage", began));
     guest.limit_disk(None)?;
-    restore(&lab)?;
+    guest.restore()?;
 
     let began = Moment::now();
     guest.limit_disk(Some(SLOW_DISK))?;
-    guest.start_script(&lab, FILL_MEMORY)?;
-    progress.print(format!(
-        "its memory fills up: {}",
-        await_evacuation(&lab, "kubelet", began)?
-    ));
-    drop(guest);
-    lab.down().and(busy)
+    guest.start_script(FILL_MEMORY)?;
+    trials.report("its memory fills up", await_evacuation(&guest, "kubelet", began));
+    guest.down().and(trials.end())
 }
 
-/// Waits until an evacuation is over, and gives the guest its pods again.
-fn restore(lab: &Lab) -> Result<()> {
-    await_recovery(lab, &GUEST.name(), LIMIT)?;
-    await_returned_pods(lab, LIMIT)?;
-    give_pods(lab)
-}
-
-fn give_pods(lab: &Lab) -> Result<()> {
-    crowd_nginx(lab, &GUEST.name(), 2, LIMIT)?;
-    await_alive(lab)
-}
-
-fn await_alive(lab: &Lab) -> Result<()> {
-    let state = lab.state()?;
-    until("every steward finds every node alive", LIMIT, || {
-        let statuses = steward_statuses(lab, &state).into_iter().flatten();
-        Ok(statuses
-            .filter(|status| all_alive(status, GUEST.0.into(), STEWARDS))
-            .count()
-            == STEWARDS)
-    })
-}
-
-fn be_busy(lab: &Lab, guest: &GuestNode<'_>) -> Result<()> {
+fn be_busy(guest: &GuestNode) -> Result<String> {
     let began = Moment::now();
-    guest.start_script(lab, START_LOOPS)?;
-    let flood = Flood::start(&lab.hub()?, Load::HEAVY.rate)?;
+    guest.start_script(START_LOOPS)?;
+    let flood = Flood::start(&guest.lab.hub()?, Load::HEAVY.rate)?;
     flood.set_target(Some(GUEST.address().into()));
     std::thread::sleep(BUSY_FOR);
     drop(flood);
-    guest.start_script(lab, END_LOOPS)?;
-    await_alive(lab)?;
-    let found = diagnoses(lab, began)?;
+    guest.run_script(END_LOOPS)?;
+    guest.await_alive()?;
+    let found = diagnoses(&guest.lab, began)?;
     ensure!(found.is_empty(), "{found:?}");
-    Ok(())
+    Ok("it is not sick".to_owned())
 }
 
 /// Waits until all pods serve on the other nodes, for this cause and before Kubernetes notices. Returns what has happened.
-fn await_evacuation(lab: &Lab, cause: &str, began: Moment) -> Result<String> {
-    let name = GUEST.name();
-    until("all pods serve on the other nodes", LIMIT, || {
-        let nodes = serving(lab, "nginx-")?;
-        Ok(nodes.len() == NGINX_PODS && !nodes.contains(&name))
-    })?;
-    let seconds = Moment::now().ms_since(began) / 1e3;
+fn await_evacuation(guest: &GuestNode, cause: &str, began: Moment) -> Result<String> {
+    let seconds = guest.await_moved_pods(began)?;
     let path = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-    let ready = lab.kubectl(&["get", "node", &name, "-o", path])?;
-    let found = diagnoses(lab, began)?;
+    let ready = guest.lab.kubectl(&["get", "node", &GUEST.name(), "-o", path])?;
+    let found = diagnoses(&guest.lab, began)?;
     let first = found
         .first()
         .filter(|(first, _)| *first == cause && ready == "True");
     let Some((_, evidence)) = first else {
-        let records = incidents(lab, &lab.state()?, began)?;
-        let steps = Vec::from_iter(records.iter().map(|record| (&record.node, &record.step)));
-        bail!("after {seconds:.1} s, Ready is {ready}: {found:?}\nThe stewards have recorded: {steps:?}");
+        let records = guest.records(began)?;
+        bail!("after {seconds:.1} s, Ready is {ready}: {found:?}\nThe stewards have recorded: {records:?}");
     };
     Ok(format!(
         "all pods serve elsewhere after {seconds:.1} s ({evidence})"

@@ -9,9 +9,10 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use clap::Args;
 use detector_lab::cache::Cache;
+use detector_lab::lab::has_kubernetes;
 use detector_lab::progress::Progress;
 use serde::Serialize;
-use xtask_options::{CLUSTER_KERNEL, GATE_KERNEL, GuestOptions};
+use xtask_options::{DEFAULT_KUBERNETES, GATE_KERNEL, GuestOptions};
 
 use super::count::CheckCount;
 use super::programs::{BuiltPrograms, existing};
@@ -21,6 +22,7 @@ use crate::gate;
 use crate::kernel::{Kernel, Line};
 use crate::matrix::{self, CheckSelection};
 use crate::mesh;
+use crate::results::Outcome;
 use crate::signal_programs::SignalPrograms;
 use crate::table::Table;
 
@@ -40,6 +42,9 @@ pub struct TestOptions {
     #[arg(long, value_name = "PATH")]
     pub detector: Option<PathBuf>,
 }
+
+/// A scene whose guests are nodes with kubeadm.
+type NodeScene = fn(&cluster::Programs, &Path, &mut Progress) -> Result<()>;
 
 /// The kernels of one run.
 #[derive(Debug, PartialEq, Eq)]
@@ -95,17 +100,23 @@ pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
         let outcome = softirq::test(checks.lines, &programs, folder, &mut count);
         count.add_error("softirq", outcome);
     }
-    if options.guests.has_cluster() {
-        count.add_check(
-            "cluster",
-            check_cluster(cluster::run, &programs, &folder.join("cluster")),
-        );
-    }
-    if options.guests.has_sick_node() {
-        count.add_check(
-            "sick node",
-            check_cluster(cluster::sick::run, &programs, &folder.join("sick")),
-        );
+    let node_scenes: [(_, _, NodeScene); 3] = [
+        ("cluster", options.guests.has_cluster(), cluster::vagrant::run),
+        ("systemd", options.guests.has_systemd(), cluster::systemd::run),
+        ("sick", options.guests.has_sick_node(), cluster::sick::run),
+    ];
+    for (name, _, run) in node_scenes.into_iter().filter(|(_, is_chosen, _)| *is_chosen) {
+        if has_kubernetes(DEFAULT_KUBERNETES) {
+            let programs = lab_programs(&programs)?;
+            count.add_check(
+                name,
+                run(&programs, &folder.join(name), &mut Progress::terminal()),
+            );
+        } else {
+            let reason = "kubeadm needs micromamba, mamba or conda on the PATH";
+            println!("skipped: {name}: {reason}");
+            count.add(&Outcome::Skipped(reason.to_owned()));
+        }
     }
     if options.guests.has_gate() {
         for fault in gate::Fault::ALL {
@@ -182,16 +193,6 @@ fn check_mesh(
     report.rows.iter().for_each(|row| count.add(&row.outcome));
     reports.push(report);
     Ok(())
-}
-
-fn check_cluster(
-    run: fn(&Kernel, &cluster::Programs, &Path, &mut Progress) -> Result<()>,
-    programs: &BuiltPrograms,
-    folder: &Path,
-) -> Result<()> {
-    let mut progress = Progress::terminal();
-    let kernel = super::kernel(CLUSTER_KERNEL, &mut progress)?;
-    run(&kernel, &lab_programs(programs)?, folder, &mut progress)
 }
 
 fn check_gate(fault: gate::Fault, programs: &BuiltPrograms, folder: &Path) -> Result<()> {
