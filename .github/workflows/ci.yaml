@@ -31,3 +31,37 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static
       - run: cargo xtask lint
       - run: cargo xtask test --no-labs
+
+  # The recipe of deploy/platforms.md#kind. The runner has Docker, kind, Helm and kubectl.
+  kind:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: docker build -f deploy/Dockerfile --tag node-failure-detector:dev .
+      - run: kind create cluster --config deploy/examples/kind.yaml --wait 5m && kind load docker-image node-failure-detector:dev
+      - run: helm install node-failure-detector deploy/chart --wait --set mode=enforce --set options.profile=cloud
+      - run: kubectl apply -f tests/vagrant/nginx.yaml && kubectl rollout status deployment/nginx --timeout 5m
+      - name: All four nodes are alive
+        timeout-minutes: 3
+        run: |
+          docker cp "$(docker create node-failure-detector:dev):/usr/local/bin/detector" "$RUNNER_TEMP"
+          until [ "$("$RUNNER_TEMP/detector" cluster status | grep --count --word-regexp Alive)" = 4 ]; do sleep 2; done
+      # Kubernetes alone needs more than 5 minutes.
+      - name: The pods of a killed node serve elsewhere
+        timeout-minutes: 1
+        run: |
+          serving() {
+            kubectl get endpointslices --selector kubernetes.io/service-name=nginx \
+              --output 'jsonpath={range .items[*].endpoints[?(@.conditions.ready==true)]}{.nodeName}{"\n"}{end}'
+          }
+          victim=$(serving | sed --quiet 1p)
+          docker kill "$victim"
+          until [ "$(serving | grep --count --invert-match --line-regexp "$victim")" = 6 ]; do sleep 1; done
+      - if: failure()
+        run: kubectl logs --namespace node-failure-detector --selector app.kubernetes.io/component=steward --tail 100 --prefix --ignore-errors

@@ -1,0 +1,8 @@
+# A cluster for `kind create cluster --config`. deploy/platforms.md#kind has the other steps.
+apiVersion: kind.x-k8s.io/v1alpha4
+kind: Cluster
+nodes:
+- role: control-plane
+- role: worker
+- role: worker
+- role: worker
