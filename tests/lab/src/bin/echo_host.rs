@@ -41,9 +41,11 @@ fn main() -> Result<()> {
     followed_members.send_replace(members);
     let socket = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, host.port))?;
     socket.set_read_timeout(Some(Duration::from_millis(50)))?;
-    print_status(&EchoStatus::of(&hooks))?;
+    let status = EchoStatus::of(&hooks);
     // Without `watch`, the hooks stay as they are.
     let watch = if host.watch { Some(watch(hooks)?) } else { None };
+    // A test changes links once it has read this line, so their events must already be received.
+    print_status(&status)?;
     answer(&socket, datapath, watch)
 }
 
