@@ -1,6 +1,5 @@
 //! Builds container images without a registry, from programs and packages of this machine.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,7 +23,7 @@ pub const WEBHOOK: &str = "lab.local/webhook:1";
 /// Time limit for a copy of a program.
 const COPY_LIMIT: Duration = Duration::from_secs(60);
 /// File name of an image in its entry of the cache.
-const ARCHIVE: &str = "image.tar";
+pub(crate) const ARCHIVE: &str = "image.tar";
 
 /// The content of an image. All these values are part of the cache key.
 #[derive(Debug)]
@@ -164,28 +163,24 @@ impl Image {
 
     fn build(&self, archive: &Path) -> Result<()> {
         let mut layer = Layer::default();
-        let mut needed = BTreeSet::new();
+        let mut programs = Vec::new();
         if self.has_shell {
             let busybox = requirements::busybox()?;
             copy(&mut layer, &busybox, "bin/busybox")?;
-            needed.extend(libraries(&busybox)?);
+            programs.push(busybox);
             layer.link("bin/sleep", "busybox")?;
             layer.link("bin/sh", "busybox")?;
         }
+        let unpacked = tempfile::tempdir()?;
         if let Some(package) = &self.package {
             // An installation would start a server on this machine.
-            let unpacked = tempfile::tempdir()?;
             debian::unpack(Command::new("apt-get"), package.name, unpacked.path())?;
             for path in package.programs.iter().chain(package.data) {
                 copy(&mut layer, &unpacked.path().join(path), path)?;
             }
-            for program in package.programs {
-                needed.extend(libraries(&unpacked.path().join(program))?);
-            }
+            programs.extend(package.programs.iter().map(|path| unpacked.path().join(path)));
         }
-        for library in needed {
-            copy(&mut layer, Path::new(&library), library.trim_start_matches('/'))?;
-        }
+        copy_libraries(&mut layer, &programs)?;
         for (path, text) in self.files {
             layer.file(path, text.as_bytes(), 0o644)?;
         }

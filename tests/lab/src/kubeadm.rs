@@ -78,6 +78,7 @@ fn component_image(cache: &Cache, component: &str) -> Result<PathBuf> {
     let (program, _) = programs()?.command(component);
     let key = Key::default()
         .text(FORMAT)
+        .text(include_str!("kubeadm.rs"))
         .text(&name)
         .text(&program.display().to_string());
     let folder = cache.entry("image", &key, |folder| {
@@ -88,9 +89,9 @@ fn component_image(cache: &Cache, component: &str) -> Result<PathBuf> {
             all.extend(copy_proxy_tools(&mut layer)?);
         }
         images::copy_libraries(&mut layer, &all)?;
-        images::write(&name, &[component], layer, &folder.join("image.tar"))
+        images::write(&name, &[component], layer, &folder.join(images::ARCHIVE))
     })?;
-    Ok(folder.join("image.tar"))
+    Ok(folder.join(images::ARCHIVE))
 }
 
 /// Adds what kube-proxy runs in the modes iptables and ipvs. Returns the files whose libraries it needs.
