@@ -142,7 +142,14 @@ END
 }
 
 deploy() {
-  until [ "$(kubectl get nodes --no-headers | grep --count --word-regexp Ready)" -ge "$1" ]; do sleep 5; done
+  local deadline=$((SECONDS + 900))
+  until [ "$(kubectl get nodes --no-headers | grep --count --word-regexp Ready)" -ge "$1" ]; do
+    if [ $SECONDS -ge $deadline ]; then
+      echo "fewer than $1 nodes are Ready after 15 minutes; on a worker, read \`journalctl --unit join\`" >&2
+      exit 1
+    fi
+    sleep 5
+  done
   helm upgrade --install node-failure-detector "$HERE/chart" --wait --timeout 15m \
     --set mode=enforce --set options.profile=$PROFILE
   kubectl apply --filename "$HERE/nginx.yaml"

@@ -1,5 +1,6 @@
 //! Runs `tests/vagrant` as a user does: `vagrant up`, and `vagrant halt --force` of a worker.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -49,6 +50,8 @@ const UP_LIMIT: Duration = Duration::from_mins(50);
 const LIMIT: Duration = Duration::from_mins(12);
 /// Where a steward answers, in its pod.
 const STEWARD_SOCKET: &str = "/run/node-failure-detector/steward.sock";
+/// The file with a line for each change of a Node: its name, and the keys of its taints.
+const TAINTS: &str = "taints";
 /// Pause before each check, as the checks also take CPU time from the guests.
 const PAUSE: Duration = Duration::from_secs(2);
 
@@ -67,6 +70,7 @@ pub fn run(programs: &Programs, folder: &Path, progress: &mut Progress) -> Resul
     progress.stage("vagrant up", |_| vagrant.run(&["up", "--no-destroy-on-error"]))?;
     let kubeconfig = vagrant.run(&["ssh", "--no-tty", "--command", "cat .kube/config"])?;
     fs::write(scratch.path().join("kubeconfig"), kubeconfig)?;
+    let mut taints = vagrant.watch_taints()?;
     progress.stage("every steward finds every node alive", |_| vagrant.await_alive())?;
     vagrant.await_answers()?;
     let nodes = vagrant.nodes_of_nginx()?;
@@ -97,6 +101,17 @@ pub fn run(programs: &Programs, folder: &Path, progress: &mut Progress) -> Resul
     let mut dead = vagrant.get(&events, "{.items[*].involvedObject.name}")?;
     dead.dedup();
     ensure!(dead == [VICTIM], "these Nodes were declared dead: {dead:?}");
+    ensure!(
+        taints.child().try_wait()?.is_none(),
+        "the watch of the taints has ended early"
+    );
+    let lines = fs::read_to_string(scratch.path().join(TAINTS))?;
+    let tainted = lines.lines().filter(|line| line.contains(DEAD_TAINT));
+    let tainted: BTreeSet<_> = tainted.filter_map(|line| line.split(' ').next()).collect();
+    ensure!(
+        tainted == [VICTIM].into(),
+        "these Nodes had our taint: {tainted:?}"
+    );
     Ok(())
 }
 
@@ -200,12 +215,26 @@ impl Vagrant {
         process::output(&mut vagrant, UP_LIMIT)
     }
 
-    /// Runs kubectl on this machine, where it takes no time from the VMs.
-    fn kubectl(&self, arguments: &[&str]) -> Result<String> {
+    /// kubectl runs on this machine, where it takes no time from the VMs.
+    fn kubectl_command(&self, arguments: &[&str]) -> Result<Command> {
         let mut kubectl = self.network.command(kubeadm::program_folder()?.join("kubectl"));
         kubectl.env_clear().env("HOME", &self.scratch);
-        kubectl.env("KUBECONFIG", self.scratch.join("kubeconfig"));
-        process::output(kubectl.args(arguments), LIMIT)
+        kubectl
+            .env("KUBECONFIG", self.scratch.join("kubeconfig"))
+            .args(arguments);
+        Ok(kubectl)
+    }
+
+    fn kubectl(&self, arguments: &[&str]) -> Result<String> {
+        process::output(&mut self.kubectl_command(arguments)?, LIMIT)
+    }
+
+    /// Writes [`TAINTS`] until the result is dropped.
+    fn watch_taints(&self) -> Result<Running> {
+        let output = r#"--output=jsonpath={.metadata.name} {.spec.taints[*].key}{"\n"}"#;
+        let mut watch = self.kubectl_command(&["get", "nodes", "--watch", output])?;
+        watch.stdout(File::create(self.scratch.join(TAINTS))?);
+        Running::start(watch)
     }
 
     /// The words at this path of some objects.
