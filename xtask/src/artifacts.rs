@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use crate::command::tool;
 use crate::steps::Log;
-use crate::workspace::Workspace;
 
 /// All programs of one build.
 #[derive(Default)]
@@ -42,14 +41,11 @@ impl Program {
 }
 
 impl Artifacts {
-    /// Builds all programs and all tests with one call of cargo.
-    pub(crate) fn build(workspace: &Workspace, log: &Log) -> Result<Self> {
-        let mut build = workspace.cargo("build");
-        build
-            .args(["--locked", "--workspace", "--all-targets"])
-            .arg("--message-format=json-render-diagnostics");
+    /// Runs a `cargo build` that has selected its programs and tests.
+    pub(crate) fn build(build: &mut Command, log: &Log) -> Result<Self> {
+        build.args(["--locked", "--message-format=json-render-diagnostics"]);
         let mut artifacts = Self::default();
-        for line in log.capture(&mut build)?.lines() {
+        for line in log.capture(build)?.lines() {
             artifacts.read_message(&serde_json::from_str(line).context("a message of cargo")?)?;
         }
         Ok(artifacts)

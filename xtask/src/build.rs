@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use clap::Args;
 use xtask_ebpf::compiler::Compiler;
 use xtask_ebpf::remap_paths;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::command::{capture, cargo, tool};
 use crate::setup::{self, Need};
 use crate::steps::Steps;
@@ -81,6 +81,18 @@ pub(crate) fn build_product(
     profile: Profile,
     arch: Arch,
 ) -> Result<PathBuf> {
+    build_with(
+        prepare(workspace, steps, arch)?,
+        workspace,
+        steps,
+        names,
+        profile,
+        arch,
+    )
+}
+
+/// Installs the compilers for this architecture, and builds the kernel programs. Returns a `cargo build` of the workspace.
+pub(crate) fn prepare(workspace: &Workspace, steps: &Steps, arch: Arch) -> Result<Command> {
     setup::install_packages(steps, &[Need::KernelPrograms])?;
     ebpf::build(workspace, steps, arch)?;
     let cargo = if arch == Arch::HOST {
@@ -88,14 +100,7 @@ pub(crate) fn build_product(
     } else {
         cross_cargo(steps, arch)?
     };
-    build_with(
-        select_product(cargo, workspace),
-        workspace,
-        steps,
-        names,
-        profile,
-        arch,
-    )
+    Ok(select_product(cargo, workspace))
 }
 
 /// Builds these programs for this machine, and gives the path of the first one. The others are in the same folder.

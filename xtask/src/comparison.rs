@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::build::{self, Profile};
 use crate::command::{self, run as run_command, with_time_limit};
 use crate::go_program::{GoProgram, publish};

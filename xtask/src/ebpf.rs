@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use xtask_ebpf::compiler::Compiler;
 use xtask_ebpf::{Build, OBJECTS};
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::linker::find_or_build;
 use crate::steps::Steps;
 use crate::workspace::Workspace;

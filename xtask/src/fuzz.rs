@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::command::{cargo, run as run_command, tool};
 use crate::workspace::Workspace;
 

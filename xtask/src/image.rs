@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::build::{self, Profile};
 use crate::command::{capture, tool};
 use crate::steps::Steps;

@@ -1,6 +1,6 @@
 //! The manifest of the plugin for krew, the plugin manager of kubectl.
 
-use crate::arch::Arch;
+use xtask_options::Arch;
 
 /// Name of the manifest. krew needs the name of the plugin.
 pub(crate) const FILE: &str = "detector.yaml";
@@ -80,8 +80,7 @@ spec:
 
 #[cfg(test)]
 mod tests {
-    use super::{Archive, System, manifest};
-    use crate::arch::Arch;
+    use super::{Arch, Archive, System, manifest};
 
     #[test]
     fn each_platform_has_its_archive() {

@@ -6,9 +6,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use xtask_options::{Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Operation};
+use xtask_options::{Arch, Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Operation};
 
-use crate::arch::Arch;
 use crate::build::{self, Profile};
 use crate::command::{interactive_tool, tool};
 use crate::setup::{self, Need};

@@ -7,7 +7,6 @@
 )]
 
 mod add_ons;
-mod arch;
 mod artifacts;
 mod build;
 mod cache;

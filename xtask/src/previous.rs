@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::build::Profile;
 use crate::cache::Entry;
 use crate::command::{capture, cargo, succeeds, tool};

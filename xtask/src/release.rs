@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::build::{self, Profile};
 use crate::client;
 use crate::command::{capture, tool};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::cache::install_crate;
 use crate::command::{capture, cargo, succeeds, tool};
 use crate::steps::Steps;

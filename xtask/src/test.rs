@@ -7,9 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use xtask_options::{DEFAULT_KUBERNETES, GuestOptions, Network, OLDEST_KUBERNETES};
+use xtask_options::{Arch, DEFAULT_KUBERNETES, GuestOptions, Network, OLDEST_KUBERNETES};
 
-use crate::arch::Arch;
 use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
 use crate::command::tool;
@@ -25,8 +24,8 @@ use crate::{client, comparison, csi_driver, debian, ebpf, kubernetes, lint, prev
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
 const MINUTES: u64 = 85;
-/// Limit of a run with `--all`, which takes more than an hour.
-const MINUTES_OF_ALL: u64 = 240;
+/// Limit of a run with `--all`, which takes some hours.
+const MINUTES_OF_ALL: u64 = 360;
 /// Build time on two cores, with all dependencies.
 const BUILD_TIME: Duration = Duration::from_secs(8 * 60);
 const IMAGES_TIME: Duration = Duration::from_secs(10);
@@ -34,8 +33,8 @@ const IMAGES_TIME: Duration = Duration::from_secs(10);
 /// Guests of every run: the echo on one other kernel.
 const QUICK_GUESTS: &[&str] = &["--kernel=6.1", "--scene=echo"];
 
-/// Guests with `--all`. In the first two, two guests run at a time.
-const ALL_GUESTS: [&[&str]; 5] = [
+/// Guests with `--all`. Each run must end within the time limit of one test program.
+const ALL_GUESTS: [&[&str]; 8] = [
     &[
         "--kernel=5.10",
         "--kernel=6.1",
@@ -51,17 +50,19 @@ const ALL_GUESTS: [&[&str]; 5] = [
         "--scene=mesh",
         "--scene=softirq",
     ],
-    &[
-        "--kernel=6.1",
-        "--scene=cluster",
-        "--scene=systemd",
-        "--scene=sick",
-    ],
+    &["--kernel=6.1", "--scene=cluster"],
+    &["--kernel=6.1", "--scene=systemd"],
+    &["--kernel=6.1", "--scene=sick"],
     &["--kernel=6.12", "--scene=gate"],
+    &["--kernel=6.12", "--scene=echo", ARM64],
 ];
 
-/// These scenes run several agents and stewards. On emulated processors, the unoptimised detector is too slow for them.
-const OPTIMISED_SCENES: [&str; 6] = [
+const ARM64: &str = "--arch=arm64";
+
+/// On emulated processors, the unoptimised detector is too slow for these: on arm64, it needs about a minute to start, and the
+/// scenes run several agents and stewards.
+const NEED_OPTIMISED: [&str; 7] = [
+    ARM64,
     "--scene=key",
     "--scene=mesh",
     "--scene=cluster",
@@ -326,7 +327,8 @@ impl<'a> Tests<'a> {
             let kernels = guests.kernels.iter().map(|kernel| format!("--kernel={kernel}"));
             let scenes = guests.scenes.iter().map(|scene| format!("--scene={scene}"));
             let whole = guests.whole.then(|| "--whole".to_owned());
-            return vec![kernels.chain(scenes).chain(whole).collect()];
+            let arch = (guests.arch == Arch::Arm64).then(|| ARM64.to_owned());
+            return vec![kernels.chain(scenes).chain(whole).chain(arch).collect()];
         }
         let runs: &[&[&str]] = if self.options.all {
             &ALL_GUESTS
@@ -345,6 +347,12 @@ impl<'a> Tests<'a> {
         let command = || -> Result<Command> {
             let mut command = tool(built.binary("guests")?);
             command.arg("test").args(arguments);
+            let is_arm64 = arguments.iter().any(|word| word == ARM64);
+            let arm64 = is_arm64.then(|| build_for_arm64(self.workspace)).transpose()?;
+            let built = arm64.as_ref().unwrap_or(built);
+            command
+                .arg("--programs")
+                .args(built.binary("guest_init")?.parent());
             for (option, name) in [("--echo-tests", "echo"), ("--mesh-tests", "mesh")] {
                 command
                     .arg(option)
@@ -352,7 +360,8 @@ impl<'a> Tests<'a> {
             }
             if needs_optimised(arguments) {
                 let steps = self.workspace.steps()?;
-                let detector = build::build_detector(self.workspace, &steps, Profile::Release, Arch::HOST)?;
+                let arch = if is_arm64 { Arch::Arm64 } else { Arch::HOST };
+                let detector = build::build_detector(self.workspace, &steps, Profile::Release, arch)?;
                 command.arg("--detector").arg(detector);
             }
             command.arg("--folder").arg(self.workspace.target.join("guests"));
@@ -469,13 +478,13 @@ impl<'a> Tests<'a> {
     }
 }
 
-/// Whether one of the scenes in these arguments needs the optimised detector. Without a scene, all of them run.
+/// Whether these arguments need the optimised detector. Without a scene, all of them run.
 fn needs_optimised(arguments: &[String]) -> bool {
-    let mut scenes = arguments
-        .iter()
-        .filter(|word| word.starts_with("--scene="))
-        .peekable();
-    scenes.peek().is_none() || scenes.any(|scene| OPTIMISED_SCENES.contains(&scene.as_str()))
+    let has_scene = arguments.iter().any(|word| word.starts_with("--scene="));
+    !has_scene
+        || arguments
+            .iter()
+            .any(|word| NEED_OPTIMISED.contains(&word.as_str()))
 }
 
 /// Builds the kernel programs, then all programs and tests.
@@ -487,7 +496,10 @@ fn build(workspace: &Workspace, steps: &Steps, table: &mut Table) -> Option<Arti
     if has_programs {
         table.run_stage("build", || {
             let artifacts = steps.run("programs and tests", BUILD_TIME, |log| {
-                Artifacts::build(workspace, log)
+                Artifacts::build(
+                    workspace.cargo("build").args(["--workspace", "--all-targets"]),
+                    log,
+                )
             })?;
             let summary = artifacts.summary();
             built = Some(artifacts);
@@ -495,6 +507,20 @@ fn build(workspace: &Workspace, steps: &Steps, table: &mut Table) -> Option<Arti
         });
     }
     built
+}
+
+/// Builds the tests and their helpers for a guest with arm64, and installs its emulator.
+fn build_for_arm64(workspace: &Workspace) -> Result<Artifacts> {
+    let steps = workspace.steps()?;
+    debian::install(&steps, &["qemu-system-arm"])?;
+    let mut cargo = build::prepare(workspace, &steps, Arch::Arm64)?;
+    cargo
+        .arg(format!("--target={}", Arch::Arm64.triple()))
+        .args(["echo_host", "guest_init", "lab"].map(|name| format!("--bin={name}")))
+        .args(["--test=echo", "--test=mesh"]);
+    steps.run("programs and tests for arm64", BUILD_TIME, |log| {
+        Artifacts::build(&mut cargo, log)
+    })
 }
 
 /// Installs the oldest Kubernetes that we promise. Without an installer, its slow test is skipped.
@@ -584,6 +610,7 @@ mod tests {
             |words: &[&str]| needs_optimised(&words.iter().map(|&word| word.to_owned()).collect::<Vec<_>>());
         assert!(needs(&["--kernel=6.1"]));
         assert!(needs(&["--scene=echo", "--scene=key"]));
+        assert!(needs(&["--scene=echo", "--arch=arm64"]));
         assert!(!needs(&["--kernel=6.1", "--scene=echo"]));
     }
 

@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use xtask_ebpf::cache_folder;
 use xtask_ebpf::linker::tools_folder;
+use xtask_options::Arch;
 
-use crate::arch::Arch;
 use crate::build::Profile;
 use crate::command::{self, cargo};
 use crate::steps::{Steps, Terminal};

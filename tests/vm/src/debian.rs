@@ -1,4 +1,4 @@
-//! Kernels from Debian's packages, also of other releases. apt uses a state folder of our own, so the apt
+//! Kernels and tools from Debian's packages, also of other releases and architectures. apt uses a state folder of our own, so the apt
 //! state of this machine does not change.
 
 use std::fs;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use detector_lab::{debian, process};
+use xtask_options::Arch;
 
 const INDEX_LIMIT: Duration = Duration::from_secs(300);
 const LOCAL_LIMIT: Duration = Duration::from_secs(60);
@@ -16,12 +17,13 @@ const LOCAL_LIMIT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct Suite {
     folder: PathBuf,
+    arch: Arch,
 }
 
 impl Suite {
     /// Fetches the index of `suite` (for example `bookworm-backports`). It uses the mirror that is configured
     /// on this machine.
-    pub(crate) fn open(suite: &str, folder: &Path) -> Result<Self> {
+    pub(crate) fn open(suite: &str, arch: Arch, folder: &Path) -> Result<Self> {
         let mirror = mirror(suite)?;
         for part in ["state/lists/partial", "cache/archives/partial"] {
             fs::create_dir_all(folder.join(part))?;
@@ -32,6 +34,7 @@ impl Suite {
         )?;
         let suite = Self {
             folder: folder.to_owned(),
+            arch,
         };
         process::output(suite.apt("apt-get").args(["update", "-qq"]), INDEX_LIMIT)?;
         Ok(suite)
@@ -52,6 +55,23 @@ impl Suite {
         debian::unpack(self.apt("apt-get"), package, into)
     }
 
+    /// The same for several packages, with all that they depend on.
+    pub(crate) fn unpack_with_dependencies(&self, packages: &[&str], into: &Path) -> Result<()> {
+        let mut download = self.apt("apt-get");
+        download.args(["install", "-qq", "--download-only", "--no-install-recommends"]);
+        process::output(download.args(packages), INDEX_LIMIT)?;
+        for entry in fs::read_dir(self.folder.join("cache/archives"))? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "deb") {
+                process::output(
+                    Command::new("dpkg-deb").arg("-x").arg(path).arg(into),
+                    LOCAL_LIMIT,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
     fn apt(&self, program: &str) -> Command {
         let option = |name: &str, path: &str| format!("{name}={}", self.folder.join(path).display());
         let mut command = Command::new(program);
@@ -59,6 +79,8 @@ impl Suite {
             option("Dir::State", "state"),
             option("Dir::Cache", "cache"),
             option("Dir::Etc::sourcelist", "sources.list"),
+            format!("APT::Architecture={}", self.arch.name()),
+            format!("APT::Architectures={}", self.arch.name()),
             "Dir::State::status=/dev/null".to_owned(),
             "Dir::Etc::sourceparts=/dev/null".to_owned(),
             "Acquire::Languages=none".to_owned(),

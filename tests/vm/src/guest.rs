@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use detector_lab::process::{Running, die_with_parent};
+use xtask_options::Arch;
 
 use crate::kernel::Kernel;
 use crate::machine::Machine;
@@ -17,9 +18,36 @@ use crate::plan::GuestMessage;
 /// removal of a kernel program then waits too.
 pub(crate) const SLOW_FEATURES_OFF: &str = "mitigations=off init_on_alloc=0 transparent_hugepage=never";
 
-/// The emulated processor. With cx16, guests with 6.12 crash under QEMU 7.2. QEMU emulates AVX so slowly that
-/// programs are faster without it.
-const CPU: &str = "max,cx16=off,avx=off,avx2=off";
+/// What differs between the machines of two architectures.
+struct Board {
+    machine: &'static str,
+    cpu: &'static str,
+    /// The kernel's name for the first serial port.
+    console: &'static str,
+    /// QEMU's arguments for the second one.
+    results: [&'static str; 2],
+}
+
+impl Board {
+    const fn of(arch: Arch) -> Self {
+        match arch {
+            Arch::Amd64 => Self {
+                machine: "pc",
+                // With cx16, guests with 6.12 crash under QEMU 7.2. QEMU emulates AVX so slowly that programs are faster without it.
+                cpu: "max,cx16=off,avx=off,avx2=off",
+                console: "ttyS0",
+                results: ["-serial", "chardev:results"],
+            },
+            Arch::Arm64 => Self {
+                machine: "virt",
+                // The core of Graviton2 and Ampere Altra. It has no pointer authentication, which is slow to emulate.
+                cpu: "neoverse-n1",
+                console: "ttyAMA0",
+                results: ["-device", "pci-serial,chardev=results"],
+            },
+        }
+    }
+}
 
 /// The configuration of a guest.
 #[derive(Debug, Clone)]
@@ -137,8 +165,8 @@ impl Guest<'_> {
         let _ = fs::remove_file(&monitor);
         let mut command = self.command(&monitor);
         adjust(&mut command);
-        let running = Running::start(command)
-            .context("guests need qemu-system-x86_64: `cargo xtask setup` installs it")?;
+        let running =
+            Running::start(command).context("guests need QEMU: `cargo xtask test --vm` installs it")?;
         Machine::new(running, monitor)
     }
 
@@ -147,10 +175,12 @@ impl Guest<'_> {
     }
 
     fn command(&self, monitor: &Path) -> Command {
-        let mut qemu = Command::new("qemu-system-x86_64");
+        let board = Board::of(self.kernel.arch);
+        let mut qemu = Command::new(format!("qemu-system-{}", self.kernel.arch.rust()));
         die_with_parent(&mut qemu);
         // KVM may open and still hang a guest, but emulation always works.
-        qemu.args(["-accel", "tcg", "-cpu", CPU, "-smp", "1"])
+        qemu.args(["-accel", "tcg", "-smp", "1"])
+            .args(["-machine", board.machine, "-cpu", board.cpu])
             .args(["-m", &self.memory.to_string()])
             .args(["-nodefaults", "-no-user-config", "-no-reboot", "-display", "none"])
             .arg("-kernel")
@@ -159,8 +189,8 @@ impl Guest<'_> {
             .arg(self.initramfs)
             .arg("-append")
             .arg(format!(
-                "console=ttyS0 loglevel=5 panic=-1 rdinit=/init {SLOW_FEATURES_OFF} {}",
-                self.parameters
+                "console={} loglevel=5 panic=-1 rdinit=/init {SLOW_FEATURES_OFF} {}",
+                board.console, self.parameters
             ));
         let file = |option: &str, path: &Path| format!("{option}{}", path.display());
         qemu.arg("-serial")
@@ -170,7 +200,7 @@ impl Guest<'_> {
                 "stdio,id=results,signal=off,logfile=",
                 &self.folder.join("results"),
             ))
-            .args(["-serial", "chardev:results"])
+            .args(board.results)
             .arg("-qmp")
             .arg(format!("unix:{},server=on,wait=off", monitor.display()));
         for device in &self.devices {

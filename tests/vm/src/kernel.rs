@@ -9,13 +9,14 @@ use anyhow::{Context, Result, bail, ensure};
 use detector_lab::cache::{Cache, Key};
 use detector_lab::progress::Progress;
 use serde::{Deserialize, Serialize};
+use xtask_options::Arch;
 
 use crate::debian::Suite;
 
-/// Pattern for the packages with kernels for VMs. They are small, and boot quickly.
-const CLOUD: &str = "^linux-(image|binary|modules)-[0-9].*-cloud-amd64$";
+/// Pattern for the packages with kernels for VMs, up to the architecture. They are small, and boot quickly.
+const CLOUD: &str = "^linux-(image|binary|modules)-[0-9].*-cloud";
 /// Pattern for the packages with kernels that have all drivers.
-const GENERIC: &str = "^linux-(image|binary|modules)-[0-9].*[0-9]-amd64$";
+const GENERIC: &str = "^linux-(image|binary|modules)-[0-9].*[0-9]";
 /// Version of the files in a cache entry. With a new version, kernels are downloaded again.
 const ENTRY_FORMAT: &str = "1";
 
@@ -110,6 +111,8 @@ impl Version {
 pub struct Kernel {
     /// `uname -r`.
     pub release: String,
+    /// The architecture of its guests.
+    pub arch: Arch,
     folder: PathBuf,
 }
 
@@ -125,7 +128,12 @@ impl Kernel {
     /// # Errors
     /// If Debian's packages cannot be downloaded.
     pub fn find(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
-        Self::among(CLOUD, line, cache, progress)
+        Self::find_for(Arch::Amd64, line, cache, progress)
+    }
+
+    /// The same for this architecture.
+    pub(crate) fn find_for(arch: Arch, line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+        Self::among(CLOUD, arch, line, cache, progress)
     }
 
     /// The same with the drivers for real hardware.
@@ -133,26 +141,31 @@ impl Kernel {
     /// # Errors
     /// If Debian's packages cannot be downloaded.
     pub fn find_generic(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
-        Self::among(GENERIC, line, cache, progress)
+        Self::among(GENERIC, Arch::Amd64, line, cache, progress)
     }
 
-    fn among(pattern: &str, line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+    fn among(flavour: &str, arch: Arch, line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
+        let pattern = format!("{flavour}-{}$", arch.name());
         let key = Key::default()
             .text(ENTRY_FORMAT)
-            .text(pattern)
+            .text(&pattern)
             .text(&format!("{:?}", line.source()));
         let folder = cache.entry(&format!("kernel-{}", line.name()), &key, |folder| {
             progress.stage(&format!("kernel {} fetched", line.name()), |_| {
-                fetch(pattern, line, folder)
+                fetch(&pattern, arch, line, folder)
             })
         })?;
-        Self::in_folder(folder)
+        Self::in_folder(folder, arch)
     }
 
     /// The kernel whose files are in this folder.
-    pub(crate) fn in_folder(folder: PathBuf) -> Result<Self> {
+    pub(crate) fn in_folder(folder: PathBuf, arch: Arch) -> Result<Self> {
         let release = fs::read_to_string(folder.join("release"))?;
-        Ok(Self { release, folder })
+        Ok(Self {
+            release,
+            arch,
+            folder,
+        })
     }
 
     /// Path of the kernel image.
@@ -176,10 +189,10 @@ impl Kernel {
 
 /// Downloads the newest kernel of a line. An index can name packages that its mirror no longer has. Then the
 /// previous release is used.
-fn fetch(pattern: &str, line: Line, folder: &Path) -> Result<()> {
+fn fetch(pattern: &str, arch: Arch, line: Line, folder: &Path) -> Result<()> {
     let (suite, _) = line.source();
     let apt = tempfile::tempdir_in(folder)?;
-    let suite = Suite::open(suite, apt.path())?;
+    let suite = Suite::open(suite, arch, apt.path())?;
     let names = suite.names(pattern)?;
     let mut errors = Vec::new();
     for (release, packages) in candidates(line, &names) {

@@ -8,6 +8,7 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use detector_lab::cache::Cache;
 use detector_lab::progress::{Event, Progress};
+use xtask_options::Arch;
 
 use crate::filters;
 use crate::kernel::{Kernel, Line};
@@ -19,9 +20,15 @@ use crate::table::{Column, Table};
 /// Number of guests that run at once. Each emulated guest uses a whole CPU core.
 const AT_ONCE: usize = 2;
 
+/// The tools that tests run, and Debian's packages that contain them.
+const TOOLS: [&str; 7] = ["busybox", "dmsetup", "ip", "nft", "sleep", "ss", "tc"];
+const TOOL_PACKAGES: [&str; 5] = ["busybox-static", "coreutils", "dmsetup", "iproute2", "nftables"];
+
 /// The programs of this checkout that guests run.
 #[derive(Debug)]
 pub struct GuestPrograms {
+    /// The architecture for which they were built.
+    pub arch: Arch,
     /// First process of the guests.
     pub init: PathBuf,
     /// The test program `echo` of tests/lab.
@@ -67,20 +74,28 @@ pub fn run(
     folder: &Path,
     progress: &mut Progress,
 ) -> Result<Table> {
-    filters::check(programs)?;
+    // The check runs the test programs on this machine.
+    if programs.arch == Arch::HOST {
+        filters::check(programs)?;
+    }
     let kernels = selection
         .lines
         .iter()
-        .map(|line| Ok((*line, Kernel::find(*line, cache, progress)?)))
+        .map(|line| Ok((*line, Kernel::find_for(programs.arch, *line, cache, progress)?)))
         .collect::<Result<Vec<_>>>()?;
     let mut all_programs = programs.others.clone();
     all_programs.extend([&programs.detector, &programs.echo, &programs.mesh].map(Clone::clone));
-    let rootfs = Rootfs::gather(&Parts {
+    let parts = Parts {
         init: programs.init.clone(),
         programs: all_programs,
-        tools: &["busybox", "dmsetup", "ip", "nft", "sleep", "ss", "tc"],
+        tools: &TOOLS,
         folders: vec![programs.package.clone()],
-    })?;
+    };
+    let rootfs = if programs.arch == Arch::HOST {
+        Rootfs::gather(&parts)?
+    } else {
+        Rootfs::gather_foreign(&parts, programs.arch, &TOOL_PACKAGES, cache)?
+    };
     let mut scenes = Scene::all(programs, selection.whole);
     scenes.retain(|scene| selection.includes(scene.name));
     let runs = kernels.iter().enumerate().flat_map(|(at, kernel)| {

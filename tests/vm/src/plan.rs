@@ -9,8 +9,12 @@ use serde::{Deserialize, Serialize};
 pub const PLAN: &str = "/plan.json";
 /// Folder of the kernel modules. Each file name begins with its place in the load order.
 pub const MODULES: &str = "/modules";
-/// The second serial port. It carries only [`GuestMessage`]s, one on each line.
-pub const RESULTS: &str = "/dev/ttyS1";
+/// The second serial port. It carries only [`GuestMessage`]s, one on each line. On arm64, the first one has another driver.
+pub const RESULTS: &str = if cfg!(target_arch = "aarch64") {
+    "/dev/ttyS0"
+} else {
+    "/dev/ttyS1"
+};
 /// Tests append a line `CHECK<tab>FEATURE<tab>REASON` to this file for each check that this kernel cannot do.
 pub const SKIPPED: &str = "/tmp/skipped";
 

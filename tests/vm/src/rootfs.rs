@@ -7,10 +7,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use detector_lab::cache::{Cache, Key};
 use detector_lab::libraries::libraries;
 use detector_lab::{process, requirements};
+use xtask_options::Arch;
 
 use crate::archive::Archive;
+use crate::debian::Suite;
 use crate::kernel::Kernel;
 use crate::modules::Modules;
 use crate::plan::{MODULES, PLAN, Plan};
@@ -58,28 +61,39 @@ impl Rootfs {
     /// # Errors
     /// If a program or one of its libraries is missing.
     pub fn gather(parts: &Parts<'_>) -> Result<Self> {
-        let mut archive = Archive::new(Vec::new());
-        for folder in [
-            "/dev", "/proc", "/run", "/sys", "/tmp", "/root", "/etc", "/var/lib", "/var/log",
-        ] {
-            archive.folder(Path::new(folder))?;
-        }
-        for folder in &parts.folders {
-            archive.folder(folder)?;
-        }
+        let mut archive = own_files(parts, Arch::HOST)?;
         let find = |tool: &str| requirements::find(tool).with_context(|| format!("{tool} is not installed"));
-        let mut programs = parts.programs.clone();
         for tool in parts.tools {
-            programs.push(find(tool)?);
-        }
-        add_program(&mut archive, &parts.init, Path::new("/init"))?;
-        for program in &programs {
-            add_program(&mut archive, program, program)?;
+            let program = find(tool)?;
+            add_program(&mut archive, &program, &program, Arch::HOST)?;
         }
         // Some programs look for these tools at other paths.
         for (link, tool) in [("/bin/sh", "busybox"), ("/usr/sbin/ip", "ip")] {
             archive.link(Path::new(link), &find(tool)?.display().to_string())?;
         }
+        Ok(Self {
+            shared: archive.finish()?,
+        })
+    }
+
+    /// The same for another architecture than that of this machine. The tools come from these packages of Debian 12.
+    pub(crate) fn gather_foreign(
+        parts: &Parts<'_>,
+        arch: Arch,
+        packages: &[&str],
+        cache: &Cache,
+    ) -> Result<Self> {
+        let key = Key::default().text(arch.name()).text(&packages.join(" "));
+        let root = cache.entry("tools", &key, |folder| {
+            let apt = tempfile::tempdir_in(folder)?;
+            Suite::open("bookworm", arch, apt.path())?.unpack_with_dependencies(packages, folder)
+        })?;
+        let mut archive = own_files(parts, arch)?;
+        for folder in ["bin", "etc", "lib", "sbin", "usr/bin", "usr/lib", "usr/sbin"] {
+            add_tree(&mut archive, &root.join(folder), &Path::new("/").join(folder))?;
+        }
+        archive.link(Path::new("/bin/sh"), "busybox")?;
+        archive.link(Path::new("/usr/sbin/ip"), "/bin/ip")?;
         Ok(Self {
             shared: archive.finish()?,
         })
@@ -125,8 +139,40 @@ impl Rootfs {
     }
 }
 
-fn add_program(archive: &mut Archive<Vec<u8>>, program: &Path, at: &Path) -> Result<()> {
-    archive.file(at, &stripped(program)?, 0o755)?;
+/// Begins an archive with the folders and the programs of this checkout.
+fn own_files(parts: &Parts<'_>, arch: Arch) -> Result<Archive<Vec<u8>>> {
+    let mut archive = Archive::new(Vec::new());
+    for folder in [
+        "/dev", "/proc", "/run", "/sys", "/tmp", "/root", "/etc", "/var/lib", "/var/log",
+    ] {
+        archive.folder(Path::new(folder))?;
+    }
+    for folder in &parts.folders {
+        archive.folder(folder)?;
+    }
+    add_program(&mut archive, &parts.init, Path::new("/init"), arch)?;
+    for program in &parts.programs {
+        add_program(&mut archive, program, program, arch)?;
+    }
+    Ok(archive)
+}
+
+fn add_tree(archive: &mut Archive<Vec<u8>>, from: &Path, at: &Path) -> Result<()> {
+    if from.is_symlink() {
+        return archive.link(at, &fs::read_link(from)?.to_string_lossy());
+    }
+    if from.is_file() {
+        return archive.file(at, &fs::read(from)?, 0o755);
+    }
+    for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
+        let entry = entry?;
+        add_tree(archive, &entry.path(), &at.join(entry.file_name()))?;
+    }
+    Ok(())
+}
+
+fn add_program(archive: &mut Archive<Vec<u8>>, program: &Path, at: &Path, arch: Arch) -> Result<()> {
+    archive.file(at, &stripped(program, arch)?, 0o755)?;
     for library in libraries(program)? {
         archive.file(Path::new(&library), &fs::read(&library)?, 0o755)?;
     }
@@ -134,7 +180,7 @@ fn add_program(archive: &mut Archive<Vec<u8>>, program: &Path, at: &Path) -> Res
 }
 
 /// Reads a program. A large program is read without its symbols.
-fn stripped(program: &Path) -> Result<Vec<u8>> {
+fn stripped(program: &Path, arch: Arch) -> Result<Vec<u8>> {
     let size = fs::metadata(program)
         .with_context(|| program.display().to_string())?
         .len();
@@ -142,7 +188,7 @@ fn stripped(program: &Path) -> Result<Vec<u8>> {
         return Ok(fs::read(program)?);
     }
     let small = tempfile::NamedTempFile::new()?;
-    let mut strip = Command::new("strip");
+    let mut strip = Command::new(format!("{}-linux-gnu-strip", arch.rust()));
     strip.arg("-o").arg(small.path()).arg(program);
     process::output(&mut strip, LIMIT)
         .context("this needs the program `strip`, which binutils installs with gcc")?;

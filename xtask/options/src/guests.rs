@@ -2,10 +2,10 @@
 
 use clap::Args;
 
-use crate::{CLUSTER_KERNEL, GATE_KERNEL, KERNELS, SCENES};
+use crate::{Arch, CLUSTER_KERNEL, GATE_KERNEL, KERNELS, SCENES};
 
 /// Boots guests with other kernels and runs checks in them.
-#[derive(Debug, Clone, Default, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct GuestOptions {
     /// Boots only this kernel (may be repeated); default: 5.10, 6.1 and newest, or all with --whole
     #[arg(long = "kernel", value_name = "V", value_parser = KERNELS)]
@@ -16,6 +16,9 @@ pub struct GuestOptions {
     /// Runs all checks of the echo; default: only those whose result may depend on the kernel
     #[arg(long)]
     pub whole: bool,
+    /// Architecture of the guests; arm64 needs --scene echo
+    #[arg(long, value_enum, default_value_t = Arch::Amd64, requires_if("arm64", "scenes"))]
+    pub arch: Arch,
 }
 
 impl GuestOptions {

@@ -5,11 +5,13 @@
 
 use std::path::PathBuf;
 
+mod arch;
 mod bench;
 mod demo;
 mod guests;
 mod lab;
 
+pub use self::arch::Arch;
 pub use self::bench::{
     ApiServerOptions, Bench, BenchOptions, ChaosOptions, CostOptions, DetectionOptions, Echo, EchoOptions,
     FailoverOptions, MaintenanceOptions, Mishap, Operation, OverheadOptions, PapersOptions, PeerName,

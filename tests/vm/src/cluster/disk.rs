@@ -53,7 +53,7 @@ impl Disk {
     }
 
     pub(super) fn kernel(&self) -> Result<Kernel> {
-        Kernel::in_folder(self.original.clone())
+        Kernel::in_folder(self.original.clone(), xtask_options::Arch::Amd64)
     }
 
     pub(super) fn initramfs(&self) -> PathBuf {

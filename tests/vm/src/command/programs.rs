@@ -19,7 +19,7 @@ impl BuiltPrograms {
         Self::in_folder(this.parent().context("this program has no folder")?, detector)
     }
 
-    fn in_folder(folder: &Path, detector: Option<&Path>) -> Result<Self> {
+    pub(super) fn in_folder(folder: &Path, detector: Option<&Path>) -> Result<Self> {
         let detector = match detector {
             // The path must be absolute. Guests have the detector at the same path, but start in another
             // folder.

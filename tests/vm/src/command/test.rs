@@ -6,13 +6,13 @@ use std::process::ExitCode;
 use std::str::FromStr as _;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use detector_lab::cache::Cache;
 use detector_lab::lab::has_kubernetes;
 use detector_lab::progress::Progress;
 use serde::Serialize;
-use xtask_options::{DEFAULT_KUBERNETES, GATE_KERNEL, GuestOptions};
+use xtask_options::{Arch, DEFAULT_KUBERNETES, GATE_KERNEL, GuestOptions};
 
 use super::count::CheckCount;
 use super::programs::{BuiltPrograms, existing};
@@ -38,7 +38,10 @@ pub struct TestOptions {
     /// The test program `mesh` of tests/lab
     #[arg(long, value_name = "PATH")]
     pub mesh_tests: PathBuf,
-    /// The detector to check; default: the one in the folder of this program
+    /// The folder with the programs for the guests; default: that of this program
+    #[arg(long, value_name = "PATH")]
+    pub programs: Option<PathBuf>,
+    /// The detector to check; default: the one in that folder
     #[arg(long, value_name = "PATH")]
     pub detector: Option<PathBuf>,
 }
@@ -56,6 +59,11 @@ struct KernelSelection {
 
 impl KernelSelection {
     fn of(options: &GuestOptions) -> Result<Self> {
+        ensure!(
+            options.arch == Arch::Amd64 || options.scenes == ["echo"],
+            "guests with arm64 cannot run the scenes {:?}: use --scene echo",
+            options.scenes
+        );
         let named = options.kernels.iter().map(|name| Line::from_str(name));
         let named: Vec<Line> = named.collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
         let (lines, mesh_lines) = match (named.is_empty(), options.whole) {
@@ -70,7 +78,11 @@ impl KernelSelection {
 /// Boots the guests, prints the tables, and writes them to `folder`.
 pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
     let started = Instant::now();
-    let programs = BuiltPrograms::beside_this(options.detector.as_deref())?;
+    let detector = options.detector.as_deref();
+    let programs = match &options.programs {
+        Some(folder) => BuiltPrograms::in_folder(&std::path::absolute(folder)?, detector)?,
+        None => BuiltPrograms::beside_this(detector)?,
+    };
     let kernels = KernelSelection::of(&options.guests)?;
     let checks = CheckSelection {
         lines: &kernels.lines,
@@ -135,6 +147,7 @@ pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
 fn guest_programs(options: &TestOptions, programs: &BuiltPrograms) -> Result<matrix::GuestPrograms> {
     let test_program = |path: &Path| existing(std::path::absolute(path)?);
     Ok(matrix::GuestPrograms {
+        arch: options.guests.arch,
         init: programs.init()?,
         echo: test_program(&options.echo_tests)?,
         mesh: test_program(&options.mesh_tests)?,
@@ -225,7 +238,7 @@ fn write_json(path: &Path, result: &impl Serialize) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use anyhow::Result;
-    use xtask_options::{GuestOptions, KERNELS};
+    use xtask_options::{Arch, GuestOptions, KERNELS};
 
     use super::KernelSelection;
     use crate::kernel::Line;
@@ -237,6 +250,7 @@ mod tests {
                 kernels: kernels.iter().map(|&name| name.to_owned()).collect(),
                 scenes: Vec::new(),
                 whole,
+                arch: Arch::Amd64,
             })
         };
         let selection = |lines: &[Line], mesh_lines: &[Line]| KernelSelection {

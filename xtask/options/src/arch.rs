@@ -1,10 +1,10 @@
-//! Architectures for which images are built.
+//! Architectures of images and guests.
 
 use clap::ValueEnum;
 
 /// An architecture of hosts, by its name in container images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Arch {
+pub enum Arch {
     /// x86-64
     Amd64,
     /// 64-bit ARM
@@ -13,14 +13,15 @@ pub(crate) enum Arch {
 
 impl Arch {
     /// The architecture of this machine.
-    pub(crate) const HOST: Self = if cfg!(target_arch = "aarch64") {
+    pub const HOST: Self = if cfg!(target_arch = "aarch64") {
         Self::Arm64
     } else {
         Self::Amd64
     };
 
     /// The name in container images.
-    pub(crate) const fn name(self) -> &'static str {
+    #[must_use]
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Amd64 => "amd64",
             Self::Arm64 => "arm64",
@@ -28,7 +29,8 @@ impl Arch {
     }
 
     /// The name that Rust gives it.
-    pub(crate) const fn rust(self) -> &'static str {
+    #[must_use]
+    pub const fn rust(self) -> &'static str {
         match self {
             Self::Amd64 => "x86_64",
             Self::Arm64 => "aarch64",
@@ -36,7 +38,8 @@ impl Arch {
     }
 
     /// The target of programs for Linux.
-    pub(crate) const fn triple(self) -> &'static str {
+    #[must_use]
+    pub const fn triple(self) -> &'static str {
         match self {
             Self::Amd64 => "x86_64-unknown-linux-gnu",
             Self::Arm64 => "aarch64-unknown-linux-gnu",
