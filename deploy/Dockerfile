@@ -8,13 +8,14 @@
 ARG BASE=docker.io/library/rust:1.95.0-bookworm
 
 # This stage compiles for the target on the builder's own architecture, so it needs no emulation.
-FROM --platform=$BUILDPLATFORM $BASE AS build
+# The defaults are for Docker without BuildKit, which sets neither variable, and for buildah 1.28, which sets only the second.
+FROM --platform=${BUILDPLATFORM:-linux/amd64} $BASE AS build
 ARG TARGETARCH
 # Otherwise xtask would install Debian's compiler for the eBPF programs, whose version changes.
 ENV EBPF_RUSTC=rustc
 WORKDIR /src
 COPY . .
-RUN program=$(cargo run --locked --package xtask -- build --release --arch "$TARGETARCH") \
+RUN program=$(cargo run --locked --package xtask -- build --release --arch "${TARGETARCH:-amd64}") \
     && mv "$program" /detector \
     && rm -r target
 

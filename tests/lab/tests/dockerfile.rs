@@ -21,6 +21,7 @@ use detector_lab::workload::deploy_nginx;
 use detector_lab::{process, requirements};
 
 const TEST: &str = "node_dies_under_the_image_of_the_dockerfile";
+const INSTALL: &str = "`cargo xtask test --all` installs it on Debian 12";
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const BASE: &str = "localhost/base:1";
 const IMAGE: &str = "localhost/built:1";
@@ -39,6 +40,13 @@ mmdebstrap --quiet --variant=apt --include=gcc,libc6-dev,ca-certificates \
 cp /etc/ssl/certs/ca-certificates.crt "$1/etc/ssl/certs"
 cp -R "$2/bin" "$2/lib" "$1/usr/local"
 cp -RT "$3" "$1/usr/local/lib/rustlib/src"
+"#;
+
+/// Fills the directory `$1` with the busybox `$2`, and with a cargo whose product is the list of its arguments.
+const MAKE_DOUBLE: &str = r#"
+for name in mkdir mv rm sh; do install -D "$2" "$1/bin/$name"; done
+printf '#!/bin/sh\nmkdir target; echo "$@" >/product; echo /product\n' >"$1/bin/cargo"
+chmod +x "$1/bin/cargo"
 "#;
 
 fn run(command: &mut Command) -> Result<String> {
@@ -79,11 +87,13 @@ fn rust_sources(toolchain: &Path, folder: &Path) -> Result<Option<PathBuf>> {
     Ok(Some(prefix.join(SOURCES)))
 }
 
-fn make_base(folder: &Path, toolchain: &Path, sources: &Path) -> Result<()> {
+/// Makes [`BASE`] from the directory that this script fills.
+fn make_base(folder: &Path, script: &str, arguments: &[&Path]) -> Result<()> {
     let root = folder.join("root");
     run(Command::new("sh")
-        .args(["-ec", MAKE_ROOT, "sh"])
-        .args([&root, toolchain, sources]))?;
+        .args(["-ec", script, "sh"])
+        .arg(&root)
+        .args(arguments))?;
     run(buildah(folder).args(["from", "--name=base", "scratch"]))?;
     run(buildah(folder).args(["copy", "base"]).arg(&root).arg("/"))?;
     run(buildah(folder).args(["config", &format!("--env=PATH={}", requirements::PATH), "base"]))?;
@@ -91,8 +101,7 @@ fn make_base(folder: &Path, toolchain: &Path, sources: &Path) -> Result<()> {
     Ok(fs::remove_dir_all(root)?)
 }
 
-/// Returns the archive of the image.
-fn build(folder: &Path) -> Result<PathBuf> {
+fn build(folder: &Path, options: &[&str]) -> Result<String> {
     run(buildah(folder)
         .args([
             "build",
@@ -100,8 +109,14 @@ fn build(folder: &Path) -> Result<PathBuf> {
             "--isolation=chroot",
             "--file=deploy/Dockerfile",
         ])
-        .args([&format!("--build-arg=BASE={BASE}"), "--tag", IMAGE, "."])
-        .current_dir(REPOSITORY))?;
+        .args(options)
+        .args([&format!("--build-arg=BASE={BASE}"), "."])
+        .current_dir(REPOSITORY))
+}
+
+/// Builds [`IMAGE`], and returns its archive.
+fn build_archive(folder: &Path) -> Result<PathBuf> {
+    build(folder, &["--tag", IMAGE])?;
     let archive = folder.join("image.tar");
     run(buildah(folder).args([
         "push",
@@ -147,6 +162,25 @@ fn start(archive: &Path) -> Result<Lab> {
     Ok(lab)
 }
 
+/// The base exists only for this machine, so the build fails if it asks for emulation.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn each_platform_is_compiled_on_the_native_base() -> Result<()> {
+    if requirements::find("buildah").is_none() {
+        return skipped("each_platform_is_compiled_on_the_native_base", "buildah", INSTALL);
+    }
+    let folder = tempfile::tempdir()?;
+    make_base(folder.path(), MAKE_DOUBLE, &[&requirements::busybox()?])?;
+    for arch in ["amd64", "arm64"] {
+        let files = folder.path().join(arch);
+        let output = format!("--output={}", files.display());
+        build(folder.path(), &[&format!("--platform=linux/{arch}"), &output])?;
+        let arguments = fs::read_to_string(files.join("usr/local/bin/detector"))?;
+        ensure!(arguments.ends_with(&format!(" --arch {arch}\n")), "{arguments}");
+    }
+    Ok(())
+}
+
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn node_dies_under_the_image_of_the_dockerfile() -> Result<()> {
@@ -154,7 +188,7 @@ fn node_dies_under_the_image_of_the_dockerfile() -> Result<()> {
         .into_iter()
         .find(|name| requirements::find(name).is_none())
     {
-        return skipped(TEST, missing, "`cargo xtask test --all` installs it on Debian 12");
+        return skipped(TEST, missing, INSTALL);
     }
     // The build needs some gigabytes, and /tmp may be small.
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
@@ -163,8 +197,10 @@ fn node_dies_under_the_image_of_the_dockerfile() -> Result<()> {
         return skipped(TEST, "rust-src", "`rustup component add rust-src` installs it");
     };
     let mut progress = Progress::terminal();
-    progress.stage("base image", |_| make_base(folder.path(), &toolchain, &sources))?;
-    let archive = progress.stage("deploy/Dockerfile", |_| build(folder.path()))?;
+    progress.stage("base image", |_| {
+        make_base(folder.path(), MAKE_ROOT, &[&toolchain, &sources])
+    })?;
+    let archive = progress.stage("deploy/Dockerfile", |_| build_archive(folder.path()))?;
 
     let lab = start(&archive)?;
     deploy_nginx(&lab, LIMIT)?;
