@@ -1,5 +1,5 @@
-//! Kernels and tools from Debian's packages, also of other releases and architectures. apt uses a state folder of our own, so the apt
-//! state of this machine does not change.
+//! Kernels and tools from Debian's packages, also of other releases and architectures. apt uses a state folder of our
+//! own, so the apt state of this machine does not change.
 
 use std::fs;
 use std::path::{Path, PathBuf};

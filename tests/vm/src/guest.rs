@@ -18,7 +18,7 @@ use crate::plan::GuestMessage;
 /// removal of a kernel program then waits too.
 pub(crate) const SLOW_FEATURES_OFF: &str = "mitigations=off init_on_alloc=0 transparent_hugepage=never";
 
-/// What differs between the machines of two architectures.
+/// The emulated hardware of an architecture.
 struct Board {
     machine: &'static str,
     cpu: &'static str,
