@@ -1,6 +1,6 @@
 //! The roster in agents and stewards: its source, and the secrets, names and addresses that they take from it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use detector::disk::RosterFile;
@@ -70,8 +70,8 @@ impl PairSecrets {
         let members = roster.keyed().map(|(id, _, key)| (id, *key));
         let stewards = roster.stewards.iter().map(|steward| (steward.id, steward.key));
         let wanted: Vec<_> = members.chain(stewards).filter(|(id, _)| *id != own).collect();
-        self.known
-            .retain(|known, _| wanted.iter().any(|(_, key)| key == known));
+        let keys: BTreeSet<_> = wanted.iter().map(|(_, key)| key).collect();
+        self.known.retain(|known, _| keys.contains(known));
         let mut pairs = BTreeMap::new();
         for (id, public) in wanted {
             let secret = match self.known.get(&public) {
