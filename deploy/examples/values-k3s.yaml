@@ -6,6 +6,7 @@ agent:
   options:
     # A restart of k3s also stops its kubelet and containerd, while the pods run on. Kubernetes tolerates that for 45 s.
     kubelet-down-after: 45
+    # If you set rules of your own, repeat this one: your value replaces it.
     problem-rules: ContainerRuntimeNotRunning.lasts=45
 steward:
   options:
