@@ -31,6 +31,8 @@ use rustix::net::{
 };
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+use crate::clock;
+
 /// Smallest MTU that IPv4 allows.
 const MTU: libc::c_int = 68;
 /// Length of a ping, in bytes. It gives 200 fragments of 48 bytes. That is well above 64, and well below the
@@ -45,8 +47,10 @@ const MAX_TRIES: [usize; 2] = [30, 12];
 /// So many tries must show that softirqs run at once, without and with SCHED_FIFO. One delayed softirq is
 /// enough for the opposite result.
 const MIN_PASSED: [usize; 2] = [5, 3];
-/// Most tries in the background. They take half a minute, and a tenth of a processor.
+/// Most tries in the background. They take half a minute, or longer on a slow processor.
 const BACKGROUND_TRIES: usize = 3_000;
+/// The longest rest between two tries. A try also seems long if the host was paused.
+const LONGEST_REST: Duration = Duration::from_secs(1);
 /// Number of datagrams in one try.
 const DATAGRAMS: usize = 4;
 /// After this pause, ksoftirqd has had a processor on any usable machine.
@@ -104,7 +108,7 @@ pub fn test_deferral() -> Deferral {
     deferral
 }
 
-/// Continues the experiment in the background. The receiver gets the result, or `Unknown` after half a minute.
+/// Continues the experiment in the background. The receiver gets the result, or `Unknown` after the last try.
 #[must_use]
 pub fn test_deferral_in_background() -> mpsc::Receiver<Deferral> {
     let (sender, receiver) = mpsc::channel();
@@ -154,6 +158,15 @@ fn limit_for(numbers: [usize; 2], realtime: bool) -> usize {
     if realtime { with } else { without }
 }
 
+/// The rest after so many tries, of which the last one `took` so long. It limits the background test to a tenth of a processor.
+/// With SCHED_FIFO, slow tries would otherwise starve the agent and all pods there.
+fn rest_after(tries: usize, took: Duration, realtime: bool) -> Duration {
+    if !realtime || tries <= limit_for(MAX_TRIES, realtime) {
+        return Duration::ZERO;
+    }
+    took.saturating_sub(PAUSE).saturating_mul(9).min(LONGEST_REST)
+}
+
 /// Runs the experiment on the sender's thread. Only this thread moves to a new network namespace.
 fn experiment(max_tries: [usize; 2]) -> io::Result<Deferral> {
     let describe = |what: &str| {
@@ -193,11 +206,13 @@ fn experiment(max_tries: [usize; 2]) -> io::Result<Deferral> {
             while tries.len() < limit_for(max_tries, realtime)
                 && matches!(conclude(&tries, realtime), Deferral::Unknown(_))
             {
+                let begun = clock::now();
                 // The sender is less urgent on the same processor. It runs when this thread waits.
                 if to_sender.send(()).is_err() {
                     break;
                 }
                 tries.push(examine_once(&examiner_pings, &datagrams)?);
+                thread::sleep(rest_after(tries.len(), clock::now().since(begun), realtime));
             }
             Ok::<_, io::Error>(conclude(&tries, realtime))
         })?;
@@ -319,7 +334,18 @@ fn raise_loopback() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Deferral, ExperimentResult, conclude, test_deferral};
+    use std::time::Duration;
+
+    use super::{Deferral, ExperimentResult, conclude, rest_after, test_deferral};
+
+    #[test]
+    fn only_real_time_tries_in_the_background_rest() {
+        let rest = |tries, ms, realtime| rest_after(tries, Duration::from_millis(ms), realtime).as_millis();
+        assert_eq!(rest(13, 33, true), 270, "30 ms of work are a tenth of 300 ms");
+        assert_eq!(rest(13, 30_000, true), 1_000, "the host was paused");
+        assert_eq!(rest(12, 33, true), 0, "the agent's start waits for this try");
+        assert_eq!(rest(100, 33, false), 0);
+    }
 
     #[test]
     fn one_delayed_softirq_decides_the_result() {
