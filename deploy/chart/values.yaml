@@ -54,6 +54,9 @@ options: {}
   # Whether connections to dead pods are rejected instead of getting no answer: auto or on (yes, as far as the network
   # plugin lets nftables see them), or off
   #   refuse-connections: auto
+  # Whether a new connection that a Service has sent to a dead pod gets another pod instead of being rejected: on or
+  # off. It needs refuse-connections, and kube-proxy with iptables or nftables
+  #   redraw: on
   # Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods
   # rejected, and pods pinged. Agents and stewards both need it, and `kubectl detector check` prints a value. Example:
   # 2001:db8:42::/56

@@ -13,6 +13,10 @@ pub(crate) const PACKAGE: &str = "detector-lab";
 /// Test program and name of each test. A name that ends with `::` stands for all tests of that module.
 const TESTS: &[(&str, &str)] = &[
     ("cluster", "upgrade::two_versions_work_together"),
+    (
+        "cluster",
+        "redraws::no_connection_fails_while_the_api_server_is_stopped",
+    ),
     // The kernel of the quick guest has no tcx, so these tests are skipped there.
     ("echo", "gate::"),
     ("production", "chaos::three_minutes_of_random_faults"),

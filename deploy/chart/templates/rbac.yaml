@@ -21,7 +21,9 @@ rules:
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
 - {apiGroups: [""], resources: [pods], verbs: [list, watch, patch, delete]}
 - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
-- {apiGroups: [""], resources: [namespaces, persistentvolumeclaims, persistentvolumes, replicationcontrollers], verbs: [get]}
+# The watch lets redraws respect opt-outs while the API server is down.
+- {apiGroups: [""], resources: [namespaces], verbs: [get, list, watch]}
+- {apiGroups: [""], resources: [persistentvolumeclaims, persistentvolumes, replicationcontrollers], verbs: [get]}
 # To leave Services with `publishNotReadyAddresses` alone.
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 - {apiGroups: [apps], resources: [replicasets, deployments], verbs: [get]}

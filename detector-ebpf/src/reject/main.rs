@@ -8,6 +8,8 @@
 //! ```
 //!
 //! The answer arrives like a packet of the pod, so the programs need not know how the plugin translates addresses.
+//!
+//! The program `reenter` is for the other hosts: it serves their redraws.
 #![cfg_attr(target_arch = "bpf", no_std, no_main)]
 #![cfg_attr(
     any(target_arch = "bpf", clippy),
@@ -26,6 +28,8 @@ mod ip;
 mod ip_headers;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
 mod programs;
+#[cfg(any(target_arch = "bpf", clippy, doc))]
+mod reenter;
 #[cfg(any(target_arch = "bpf", clippy, doc))]
 mod tunnel;
 

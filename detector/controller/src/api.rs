@@ -83,6 +83,24 @@ pub enum RequiredVerdict {
     Exactly(Verdict),
 }
 
+/// The watches on which a steward relies while it cannot ask the API server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Watch {
+    /// Nodes, for their opt-outs.
+    Nodes,
+    /// Namespaces, for the same.
+    Namespaces,
+    /// EndpointSlices, for the addresses of pods.
+    Slices,
+    /// The pause switch.
+    Settings,
+}
+
+impl Watch {
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::Nodes, Self::Namespaces, Self::Slices, Self::Settings];
+}
+
 /// Input from the API server.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ApiEvent {
@@ -108,6 +126,20 @@ pub enum ApiEvent {
         name: ServiceName,
         /// Its field `publishNotReadyAddresses`. False if the Service was deleted.
         publishes_unready: bool,
+    },
+    /// The watch shows a namespace.
+    Namespace {
+        /// Its name.
+        name: String,
+        /// Whether it exists, has not opted out, and is not only observed.
+        is_open: bool,
+    },
+    /// A watch has started or ended.
+    Watching {
+        /// Which one.
+        watch: Watch,
+        /// Whether it runs now.
+        is_running: bool,
     },
     /// The watch shows a pod with the label [`detector_core::names::HANDED_OVER`].
     HandedOverPod(Box<Pod>),

@@ -24,6 +24,7 @@ use crate::stores::sick::SickNodes;
 use crate::stores::slices::{LastEndpoints, SliceIndex};
 use crate::stores::stragglers::Stragglers;
 use crate::stores::verdicts::Verdicts;
+use crate::stores::watches::Watches;
 use crate::stores::webhooks::Webhooks;
 use crate::task::{Incident, Moment, RuleId, Task};
 use detector_core::agent::alive::Announcement;
@@ -82,6 +83,7 @@ pub(super) struct Context {
     pub(super) verdicts: Verdicts,
     pub(super) nodes: Nodes,
     pub(super) slices: SliceIndex,
+    pub(super) watches: Watches,
     pub(super) cache: Cache,
     pub(super) webhooks: Webhooks,
     pub(super) ledger: LedgerStore,
@@ -118,6 +120,7 @@ impl Context {
             verdicts: Verdicts::default(),
             nodes: Nodes::default(),
             slices: SliceIndex::default(),
+            watches: Watches::default(),
             cache: Cache::default(),
             webhooks: Webhooks::default(),
             ledger: LedgerStore::default(),
@@ -185,6 +188,11 @@ impl Context {
         };
         let own = vouched_until(&self.config.own_node).filter(|_| has_better());
         !self.reached(self.deaf_until.max(own.unwrap_or_default()))
+    }
+
+    /// Whether the API server hears this member, although its observers do not.
+    pub(super) fn is_vouched(&self, subject: MemberId) -> bool {
+        self.vouched.iter().any(|(member, _)| *member == subject)
     }
 
     fn suspected_nodes(&self) -> BTreeSet<&str> {

@@ -283,6 +283,14 @@ impl Remediator {
                 name,
                 publishes_unready,
             } => self.context.slices.set_service(name, publishes_unready),
+            ApiEvent::Namespace { name, is_open } => {
+                if self.context.watches.set_namespace(name, is_open) {
+                    self.remediations.touch_all();
+                }
+            }
+            ApiEvent::Watching { watch, is_running } => {
+                self.context.watches.set_running(watch, is_running, now);
+            }
             ApiEvent::HandedOverPod(pod) => {
                 self.rebalancer.note(&pod, &self.context);
                 self.remediations.note_handover(&pod);

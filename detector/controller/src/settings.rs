@@ -28,6 +28,8 @@ pub struct Settings {
     /// After this time, existing connections to the pods of a dead node end. New ones are refused at once. None: agents
     /// refuse no connections at all.
     pub end_connections_after: Option<Duration>,
+    /// Whether agents are asked to redraw before a node has its entry in the ledger.
+    pub redraws: bool,
     /// The addresses that agents are asked to reject or to ping.
     pub pod_ranges: PodRanges,
     /// The Leases whose holder is emptied if it ran on a dead node.

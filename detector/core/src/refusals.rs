@@ -7,21 +7,21 @@
 //! - A steward sends an empty list, as it hears the host again.
 //! - A packet from the address arrives. The packet filter then removes the address itself. Its new owner may only listen, so
 //!   the agent pings the addresses in turn.
-//! - No list has arrived for [`REFUSED_FOR`].
+//! - No list has arrived for [`REFUSED_FOR`]. For a list that only asks for redraws, its first arrival counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::identity::MemberId;
-use crate::message::refusal_list::{REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress};
+use crate::message::refusal_list::{ListKind, REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress};
 use crate::pod_ranges::PodRanges;
 use crate::time::Instant;
 
 /// Maximum number of refused addresses. Further ones get no refusal, so their clients wait as they did before.
 pub const MAX_REFUSED: usize = 4_096;
 
-/// Maximum number of dead hosts whose lists are kept. It is the budget of the largest cluster.
+/// Maximum number of dead hosts whose lists of one kind are kept. It is the budget of the largest cluster.
 const MAX_HOSTS: usize = 1_000;
 
 /// The same addresses are not applied again within this time. All stewards send their lists at about the same moment.
@@ -41,7 +41,7 @@ pub type RefusedAddresses = BTreeMap<IpAddr, RefusalScope>;
 struct StewardList {
     /// The steward's clock when it made the list.
     sent_at: Instant,
-    /// When its last part arrived.
+    /// It expires [`REFUSED_FOR`] after this time.
     received_at: Instant,
     parts: BTreeMap<u8, Vec<RefusedAddress>>,
 }
@@ -69,7 +69,8 @@ impl DeadHost {
 pub struct Refusals {
     pod_ranges: PodRanges,
     node_addresses: BTreeSet<IpAddr>,
-    hosts: BTreeMap<MemberId, DeadHost>,
+    hosts: BTreeMap<(ListKind, MemberId), DeadHost>,
+    can_redraw: bool,
     /// The addresses that the packet filter got at `applied_at`.
     applied: RefusedAddresses,
     applied_at: Instant,
@@ -94,13 +95,20 @@ impl Refusals {
         self.node_addresses = addresses.into_iter().collect();
     }
 
+    /// Sets whether this host can redraw. Otherwise, the scope `Redraw` is not wanted.
+    pub const fn set_can_redraw(&mut self, can_redraw: bool) {
+        self.can_redraw = can_redraw;
+    }
+
     /// Handles a part of a list. The steward's clock showed `sent_at` when it made the list. Returns whether the part is
     /// new.
     pub fn handle_list(&mut self, from: MemberId, sent_at: Instant, list: RefusalList, now: Instant) -> bool {
-        if self.hosts.len() >= MAX_HOSTS && !self.hosts.contains_key(&list.subject) {
+        let key = (list.kind, list.subject);
+        let of_kind = self.hosts.keys().filter(|(kind, _)| *kind == list.kind);
+        if !self.hosts.contains_key(&key) && of_kind.count() >= MAX_HOSTS {
             return false;
         }
-        let host = self.hosts.entry(list.subject).or_default();
+        let host = self.hosts.entry(key).or_default();
         let known = host.lists.entry(from).or_insert_with(|| StewardList {
             sent_at,
             received_at: now,
@@ -109,7 +117,10 @@ impl Refusals {
         if sent_at < known.sent_at {
             return false;
         }
-        (known.sent_at, known.received_at) = (sent_at, now);
+        known.sent_at = sent_at;
+        if list.kind == ListKind::Reject || known.parts.is_empty() {
+            known.received_at = now;
+        }
         if list.is_end() {
             host.heard.clear();
             host.lists.values_mut().for_each(|list| list.parts.clear());
@@ -153,8 +164,8 @@ impl Refusals {
             let has_room = wanted.len() < MAX_REFUSED || wanted.contains_key(&refused.address);
             let is_of_pod =
                 self.pod_ranges.covers(refused.address) && !self.node_addresses.contains(&refused.address);
-            if has_room && is_of_pod {
-                let scope = wanted.entry(refused.address).or_default();
+            if has_room && is_of_pod && (self.can_redraw || refused.scope > RefusalScope::Redraw) {
+                let scope = wanted.entry(refused.address).or_insert(refused.scope);
                 *scope = (*scope).max(refused.scope);
             }
         }
@@ -231,6 +242,7 @@ mod tests {
             scope: RefusalScope::New,
         };
         RefusalList {
+            kind: ListKind::Reject,
             subject: HOST,
             incident: IncidentId(1),
             part,
@@ -404,6 +416,7 @@ mod tests {
                 scope: RefusalScope::All,
             });
             let pods = RefusalList {
+                kind: ListKind::Reject,
                 subject: MemberId(u64::from(host) + 1),
                 incident: IncidentId(1),
                 part: 0,
@@ -415,5 +428,40 @@ mod tests {
         let wanted = refusals.wanted(at(0));
         assert_eq!(wanted.len(), MAX_REFUSED);
         assert!(wanted.values().all(|scope| *scope == RefusalScope::All));
+    }
+
+    fn redraws(addresses: &[u8]) -> RefusalList {
+        let mut list = list(0, 1, addresses);
+        list.kind = ListKind::Redraw;
+        list.addresses
+            .iter_mut()
+            .for_each(|dead| dead.scope = RefusalScope::Redraw);
+        list
+    }
+
+    #[test]
+    fn redraws_neither_weaken_nor_end_a_refusal() {
+        let mut refusals = Refusals::default();
+        let (rejected, redrawn) = (
+            (address(1), RefusalScope::New),
+            (address(2), RefusalScope::Redraw),
+        );
+        refusals.handle_list(STEWARDS[0], at(1), redraws(&[1, 2]), at(1));
+        refusals.handle_list(STEWARDS[0], at(0), list(0, 1, &[1]), at(1));
+        assert_eq!(refusals.wanted(at(1)), [rejected].into());
+        refusals.set_can_redraw(true);
+        assert_eq!(refusals.wanted(at(1)), [rejected, redrawn].into());
+        refusals.handle_list(STEWARDS[0], at(2), redraws(&[]), at(2));
+        assert_eq!(refusals.wanted(at(2)), [rejected].into());
+    }
+
+    #[test]
+    fn changed_list_does_not_prolong_redraws() {
+        let mut refusals = Refusals::default();
+        refusals.set_can_redraw(true);
+        refusals.handle_list(STEWARDS[0], at(0), redraws(&[1, 2]), at(0));
+        refusals.handle_list(STEWARDS[0], at(20), redraws(&[1]), at(20));
+        assert_eq!(refused(&mut refusals, at(29)), [address(1)]);
+        assert_eq!(refused(&mut refusals, at(30)), [] as [IpAddr; 0]);
     }
 }

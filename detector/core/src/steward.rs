@@ -250,6 +250,7 @@ impl Steward {
     /// Handles a request from the remediation.
     pub fn handle_request(&mut self, request: &JudgeRequest, now: Instant) {
         if let JudgeRequest::SendRefusalList {
+            kind,
             subject,
             incident,
             addresses,
@@ -259,8 +260,8 @@ impl Steward {
                 !self.other_stewards.contains(peer) && self.control.is_heard(*peer, now.before(AGENT_SILENT))
             };
             let agents = self.control.peers().filter(is_agent).collect();
-            let lists = RefusalList::split(*subject, *incident, addresses);
-            self.refusal_lists.start(*subject, lists, agents, now);
+            let lists = RefusalList::split(*kind, *subject, *incident, addresses);
+            self.refusal_lists.start((*kind, *subject), lists, agents, now);
             self.send_refusal_lists(now);
             return;
         }

@@ -76,6 +76,8 @@ mod tests {
         cluster("", "pods", "delete"),
         cluster("", "pods/status", "patch"),
         cluster("", "namespaces", "get"),
+        cluster("", "namespaces", "list"),
+        cluster("", "namespaces", "watch"),
         cluster("", "persistentvolumeclaims", "get"),
         cluster("", "persistentvolumes", "get"),
         cluster("", "replicationcontrollers", "get"),

@@ -154,6 +154,14 @@ pub const TABLE: &[OptionSpec] = &[
          lets nftables see them), or off",
     ),
     option(
+        "redraw",
+        Role::Both,
+        Kind::OneOf(&["off", "on"]),
+        "on",
+        "Whether a new connection that a Service has sent to a dead pod gets another pod instead of being rejected: on or off. It \
+         needs refuse-connections, and kube-proxy with iptables or nftables",
+    ),
+    option(
         "pod-ranges",
         Role::Both,
         Kind::Ranges,

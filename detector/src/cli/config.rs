@@ -51,6 +51,8 @@ pub struct Common {
     pub port: u16,
     /// The addresses that may belong to pods.
     pub pod_ranges: PodRanges,
+    /// Whether new connections through a Service get another pod in place of a dead one.
+    pub redraws: bool,
     /// Source of the roster.
     pub roster: RosterConfig,
     /// Directory of the key, the copy of the roster and the incidents.
@@ -192,6 +194,7 @@ impl Common {
             profile: raw.get("profile", Profile::parse)?,
             port: raw.get("port", parse::port)?,
             pod_ranges: raw.get("pod-ranges", PodRanges::parse)?,
+            redraws: raw.get("redraw", |text| one_of(text, &SWITCH))?,
             roster,
             state_dir: raw.get("state-dir", parse::path)?,
             status_socket,
@@ -272,6 +275,7 @@ impl StewardConfig {
             evacuate: Evacuate::validate(raw)?.causes,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
+            redraws: common.redraws && refusals != RefusalChoice::Off,
             pod_ranges: common.pod_ranges.clone(),
             release_leases: raw.get("release-leases", parse::leases)?,
             release_after: detector_options::steward::release_after(raw)?,

@@ -67,6 +67,7 @@ mod pins;
 mod programs;
 mod reject;
 mod socket;
+mod tap;
 mod tc;
 mod xdp;
 
@@ -101,6 +102,7 @@ pub(crate) use self::programs::load;
 pub use self::reject::RejectPrograms;
 pub(crate) use self::reject::foreign_programs;
 pub use self::socket::DatagramResult;
+pub(crate) use self::tap::Tap;
 
 use self::cleanup::StaleHooks;
 use self::gate::GateHooks;

@@ -18,12 +18,13 @@ use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
 use detector_core::time::Instant;
 
 use super::programs::{ECHO, ECHO_GATED, GATE, load, tc_program};
+use super::tap::REENTER;
 use super::tc::{has_tcx, ingress_programs};
 use super::{EchoMode, Error};
 use crate::netlink::Netlink;
 use crate::netlink::link::Link;
 
-static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/detector-reject.o"));
+pub(super) static OBJECT: &[u8] = aya::include_bytes_aligned!(concat!(env!("OUT_DIR"), "/detector-reject.o"));
 
 /// The programs at egress, with and without an Ethernet header, and the one at ingress.
 const REJECT: &str = "reject";
@@ -184,6 +185,6 @@ pub(crate) fn foreign_programs(netlink: &mut Netlink, link: &Link) -> Result<Vec
         .filter(|program| program.id.is_some())
         .map(|program| program.name);
     Ok(names
-        .filter(|name| name != HEARD && !IN_FRONT.contains(&name.as_str()))
+        .filter(|name| name != HEARD && name != REENTER && !IN_FRONT.contains(&name.as_str()))
         .collect())
 }

@@ -137,7 +137,7 @@ pub(super) fn attach_tcx(
 }
 
 /// Replaces the program of our filter, or adds the filter.
-fn attach_filter(program: &mut SchedClassifier, interface: &str) -> Result<(), Error> {
+pub(super) fn attach_filter(program: &mut SchedClassifier, interface: &str) -> Result<(), Error> {
     match qdisc_add_clsact(interface) {
         Err(TcError::NetlinkError(error)) if error.raw_os_error() == Some(EEXIST) => {}
         other => other?,

@@ -101,7 +101,10 @@ impl RosterWatch {
                     WatchEvent::All(maps) => maps,
                     WatchEvent::Applied(map) => vec![map],
                     // The agent keeps the last known roster if its ConfigMap is deleted.
-                    WatchEvent::Gone(_) | WatchEvent::Restored | WatchEvent::Complete(_) => Vec::new(),
+                    WatchEvent::Gone(_)
+                    | WatchEvent::Restored
+                    | WatchEvent::Running(_)
+                    | WatchEvent::Complete(_) => Vec::new(),
                 };
                 let map = maps.into_iter().find(|map| map.metadata.name == name);
                 let text = map.and_then(|mut map| {

@@ -166,7 +166,7 @@ pub async fn run(
         was_cut_off: false,
     };
     let warm = tokio::spawn(Arc::clone(&servers).keep_warm());
-    let watches = watch_all(&servers, &update_sender);
+    let watches = watch_all(&servers, &update_sender, identity.settings.redraws);
     loop {
         let now = clock::now();
         let at = steward
@@ -356,6 +356,12 @@ impl RemediationLoop {
                 self.publisher.handle_member_gone(&uid, now);
                 self.rehearsals.rehearser.handle_node_gone(&uid, now);
                 self.remediator.handle_api(ApiEvent::NodeGone { uid }, now);
+            }
+            WatchUpdate::Namespace(view) => {
+                let is_open = !view.opted_out() && !self.scope.observes_namespace(view.labels());
+                let name = view.metadata.name;
+                self.remediator
+                    .handle_api(ApiEvent::Namespace { name, is_open }, now);
             }
             WatchUpdate::Synced => self.publisher.handle_synced(now),
             WatchUpdate::KnownAt(source, revision) => self.progress.handle_complete(source, revision),

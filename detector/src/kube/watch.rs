@@ -100,6 +100,8 @@ impl WatchTarget {
 pub enum WatchEvent<T> {
     /// The API server was restored from a backup. [`Self::All`] follows, with lower versions than before.
     Restored,
+    /// The watch has started, or has ended. Changes show only while it runs.
+    Running(bool),
     /// All changes up to this version were shown.
     Complete(u64),
     /// All objects of the collection. A known object that is missing here was deleted.
@@ -178,8 +180,8 @@ pub async fn follow_with<T, F>(
             }
         } else {
             match watch(&server, priority, &target, &mut version, &mut sink, &mut failures).await {
-                Some(end) => end,
-                None => return,
+                Some(end) if sink(WatchEvent::Running(false)).await => end,
+                _ => return,
             }
         };
         match end {
@@ -288,6 +290,9 @@ where
         Ok(WatchStart::Refused(reply)) => return Some(WatchEnd::refused(&reply)),
         Err(reason) => return Some(WatchEnd::failed(reason)),
     };
+    if !sink(WatchEvent::Running(true)).await {
+        return None;
+    }
     loop {
         let next = tokio::select! {
             biased;

@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 
 use detector_core::identity::MemberId;
 use detector_core::observer::SubjectStatus;
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::table::{CLOSED_PORTS, ECHO, KEY_ALARM, LONGEST_STALL, MEMBERS, PROBE_LOSS, ROUND_TRIP, STALLS};
+use super::table::{
+    CLOSED_PORTS, ECHO, KEY_ALARM, LONGEST_STALL, MEMBERS, PROBE_LOSS, REDRAW_OVERLOADS, REDRAWS, ROUND_TRIP,
+    STALLS,
+};
 use super::{encode, gauges, register_version};
 use crate::realtime::agent::AgentSnapshot;
+use crate::refusals::RedrawStatus;
 
 /// The metrics of an agent as text. `names` holds the name of each subject, and `echo_mode` is the part that answers
 /// probes.
@@ -20,6 +25,7 @@ pub fn text(
     names: &BTreeMap<MemberId, String>,
     echo_mode: &str,
     has_key_alarm: bool,
+    redraws: &RedrawStatus,
 ) -> String {
     let agent = &snapshot.agent;
     let name = |subject: &SubjectStatus| {
@@ -44,6 +50,16 @@ pub fn text(
     LONGEST_STALL.register(&mut registry, ConstGauge::new(agent.stall_ms / 1_000.0));
     CLOSED_PORTS.register(&mut registry, ConstGauge::new(agent.control_lost.len()));
     KEY_ALARM.register(&mut registry, ConstGauge::new(u32::from(has_key_alarm)));
+    let results = Family::<_, Counter>::default();
+    for (result, count) in [
+        ("redrawn", redraws.redrawn),
+        ("exhausted", redraws.exhausted),
+        ("failed", redraws.failed),
+    ] {
+        results.get_or_create(&REDRAWS.labels([result])).inc_by(count);
+    }
+    REDRAWS.register(&mut registry, results);
+    REDRAW_OVERLOADS.register(&mut registry, ConstCounter::new(redraws.overloads));
     encode(&registry)
 }
 
@@ -62,7 +78,7 @@ mod tests {
     use detector_core::roster::{Member, PublicKey, Roster};
     use detector_core::time::Instant;
 
-    use super::text;
+    use super::{RedrawStatus, text};
     use crate::cli::raw::Role;
     use crate::metrics::tests::{assert_documented, assert_sample};
     use crate::realtime::agent::AgentSnapshot;
@@ -119,7 +135,12 @@ mod tests {
         assert_eq!(n2.subject, MemberId(2));
         (n2.rtt_ms, n2.loss) = (Some(0.5), 0.125);
         let names = BTreeMap::from([(MemberId(2), "n2".to_owned()), (MemberId(3), "n3".to_owned())]);
-        let text = text(&snapshot, &names, "tcx", true);
+        let redraws = RedrawStatus {
+            redrawn: 7,
+            overloads: 2,
+            ..RedrawStatus::default()
+        };
+        let text = text(&snapshot, &names, "tcx", true, &redraws);
         for line in [
             "members 3",
             "echo_info{mode=\"tcx\"} 1.0",
@@ -129,6 +150,8 @@ mod tests {
             "longest_receive_stall_seconds 0.25",
             "unreachable_agents 1",
             "key_alarm 1",
+            "redraws_total{result=\"redrawn\"} 7",
+            "redraw_overloads_total 2",
         ] {
             let line = format!("\nnode_failure_detector_{line}\n");
             assert!(text.contains(&line), "{line}{text}");

@@ -112,6 +112,20 @@ pub(super) const STALLS: Metric = metric(
     &[],
     "Stalls of the receive path of this host. Each time, the agent ignores its lost probes",
 );
+pub(super) const REDRAWS: Metric = metric(
+    "node_failure_detector_redraws_total",
+    Kind::Counter,
+    Role::Agent,
+    &["result"],
+    "First packets that a Service has sent to a dead pod: redrawn (a packet can count several times), exhausted (it found no other pod), or failed",
+);
+pub(super) const REDRAW_OVERLOADS: Metric = metric(
+    "node_failure_detector_redraw_overloads_total",
+    Kind::Counter,
+    Role::Agent,
+    &[],
+    "Times that packets got no redraw, because too many came at once or within a second",
+);
 pub(super) const LONGEST_STALL: Metric = metric(
     "node_failure_detector_longest_receive_stall_seconds",
     Kind::Gauge,
@@ -243,7 +257,7 @@ pub(super) const STALLED: Metric = metric(
 );
 
 /// All metrics.
-pub const TABLE: [Metric; 26] = [
+pub const TABLE: [Metric; 28] = [
     BUILD,
     MEMBERS,
     ECHO,
@@ -253,6 +267,8 @@ pub const TABLE: [Metric; 26] = [
     LONGEST_STALL,
     CLOSED_PORTS,
     KEY_ALARM,
+    REDRAWS,
+    REDRAW_OVERLOADS,
     VERDICTS,
     DETECTION,
     MISTAKEN,

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::nftables::{address_of, head};
+use super::route::octets;
 use super::sockets::{IPV4, IPV6, TCP};
 use super::{NESTED, NLM_F_ACK, Netlink, attribute, nest, push_attribute};
 
@@ -25,7 +26,9 @@ const ZONE: u16 = 18;
 const FILTER: u16 = 25;
 const STATUS_MASK: u16 = 26;
 /// Bit of the status: a packet of the reply was seen (`IPS_SEEN_REPLY`).
-const IS_ANSWERED: u32 = 1 << 1;
+pub(crate) const IS_ANSWERED: u32 = 1 << 1;
+/// Bit of the status: a rule has translated the destination (`IPS_DST_NAT`).
+pub(crate) const HAS_DNAT: u32 = 1 << 5;
 /// `TCP_CONNTRACK_TIME_WAIT`.
 const TIME_WAIT: u8 = 7;
 
@@ -40,6 +43,30 @@ pub(crate) enum Selection {
     Unanswered,
     /// All.
     All,
+}
+
+/// Protocol and ends of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Tuple {
+    pub(crate) protocol: u8,
+    pub(crate) from: SocketAddr,
+    pub(crate) to: SocketAddr,
+}
+
+impl Tuple {
+    /// Appends what [`addresses`] and [`tcp_ports`] read.
+    fn write(&self, direction: &mut Vec<u8>) {
+        let source = if self.from.is_ipv4() { 1 } else { 3 };
+        nest(direction, 1, |addresses| {
+            push_attribute(addresses, source, &octets(self.from.ip()));
+            push_attribute(addresses, source + 1, &octets(self.to.ip()));
+        });
+        nest(direction, 2, |protocol| {
+            push_attribute(protocol, 1, &[self.protocol]);
+            push_attribute(protocol, 2, &self.from.port().to_be_bytes());
+            push_attribute(protocol, 3, &self.to.port().to_be_bytes());
+        });
+    }
 }
 
 /// A tracked connection.
@@ -76,6 +103,16 @@ impl Netlink {
             connections.extend(self.request_list((GET, NEW), &request, read)?);
         }
         Ok(connections)
+    }
+
+    /// The connection of this packet. There is none until a packet of it has passed all chains.
+    pub(crate) fn connection_of(&mut self, tuple: &Tuple) -> io::Result<Option<Connection>> {
+        let mut body = head(if tuple.from.is_ipv4() { IPV4 } else { IPV6 }, 0);
+        nest(&mut body, ORIGINAL, |direction| tuple.write(direction));
+        match self.request(GET, &body) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            answer => answer.map(connection),
+        }
     }
 
     /// Forgets a connection. The address of its next packet is translated anew.
@@ -186,7 +223,6 @@ mod tests {
 
     use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-    use super::super::route::octets;
     use super::*;
 
     const ESTABLISHED: u8 = 3;
@@ -196,17 +232,9 @@ mod tests {
         let [client, called, server]: [SocketAddr; 3] = ends.map(|end| end.parse().unwrap());
         let mut body = vec![0; 4];
         for (kind, from, to) in [(ORIGINAL, client, called), (REPLY, server, client)] {
+            let protocol = TCP;
             nest(&mut body, kind, |direction| {
-                let source = if from.is_ipv4() { 1 } else { 3 };
-                nest(direction, 1, |addresses| {
-                    push_attribute(addresses, source, &octets(from.ip()));
-                    push_attribute(addresses, source + 1, &octets(to.ip()));
-                });
-                nest(direction, 2, |protocol| {
-                    push_attribute(protocol, 1, &[TCP]);
-                    push_attribute(protocol, 2, &from.port().to_be_bytes());
-                    push_attribute(protocol, 3, &to.port().to_be_bytes());
-                });
+                Tuple { protocol, from, to }.write(direction);
             });
         }
         push_attribute(&mut body, STATUS, &status.to_be_bytes());

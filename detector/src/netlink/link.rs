@@ -8,7 +8,9 @@ use super::{Netlink, attribute, invalid_answer, push_attribute, text_of, u32_of,
 const RTM_NEWLINK: u16 = 16;
 const RTM_GETLINK: u16 = 18;
 const RTM_SETLINK: u16 = 19;
+const IFLA_ADDRESS: u16 = 1;
 const IFLA_IFNAME: u16 = 3;
+const IFLA_MTU: u16 = 4;
 const IFLA_LINK: u16 = 5;
 const IFLA_MASTER: u16 = 10;
 const IFLA_TXQLEN: u16 = 13;
@@ -74,6 +76,10 @@ pub(crate) struct Link {
     pub(crate) name: String,
     /// `ARPHRD_…`: 1 is Ethernet.
     pub(crate) hardware: u16,
+    /// Its Ethernet address.
+    pub(crate) address: Option<[u8; 6]>,
+    /// Length of its longest IP packet.
+    pub(crate) mtu: u32,
     /// Whether it is switched on (`IFF_UP`).
     pub(crate) is_up: bool,
     /// Whether it is up and has a carrier.
@@ -189,6 +195,14 @@ impl Netlink {
         self.change_link(index, body)
     }
 
+    /// Switches an interface on.
+    pub(crate) fn set_up(&mut self, index: u32) -> io::Result<()> {
+        let mut body = vec![0; LINK_HEADER];
+        // The flags, and the mask of those that change.
+        write_at(&mut body, 8, [IFF_UP.to_ne_bytes(); 2].as_flattened());
+        self.change_link(index, body)
+    }
+
     fn change_link(&mut self, index: u32, mut body: Vec<u8>) -> io::Result<()> {
         write_at(&mut body, 4, &index.to_ne_bytes());
         self.change(RTM_SETLINK, 0, &body)
@@ -220,6 +234,8 @@ fn link(message: &[u8]) -> Option<Link> {
         index,
         name: attribute(attributes, IFLA_IFNAME).and_then(text_of)?.to_owned(),
         hardware,
+        address: attribute(attributes, IFLA_ADDRESS).and_then(|address| address.try_into().ok()),
+        mtu: attribute(attributes, IFLA_MTU).and_then(u32_of).unwrap_or(0),
         is_up: flags & IFF_UP != 0,
         is_running: flags & RUNS == RUNS,
         master: attribute(attributes, IFLA_MASTER).and_then(u32_of),

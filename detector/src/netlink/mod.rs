@@ -1,5 +1,6 @@
 //! Asks the kernel about interfaces, filters and routes, and listens to their changes (IO, rtnetlink(7)). Also changes
-//! its packet filter ([`nftables`]), its tracked connections ([`conntrack`]) and its TCP sockets ([`sockets`]).
+//! its packet filter ([`nftables`]), its tracked connections ([`conntrack`]) and its TCP sockets ([`sockets`]), and
+//! takes packets from the filter ([`queue`]).
 //!
 //! This is no general netlink library. Each request fits into one datagram, and so does its answer, except
 //! for lists.
@@ -12,6 +13,7 @@ pub(crate) mod namespace;
 pub(crate) mod nftables;
 pub mod plugin;
 mod qdisc;
+pub(crate) mod queue;
 pub(crate) mod route;
 pub(crate) mod sockets;
 

@@ -26,6 +26,8 @@ const INET: u8 = 1;
 const REGISTER: u32 = 1;
 /// `NFTA_LIST_ELEM`: one element of a list.
 const ELEMENT: u16 = 1;
+/// Flag of a rule that queues: packets pass while nobody reads the queue.
+const QUEUE_BYPASS: u16 = 1;
 /// Number of addresses in one message. If the kernel refuses it, its answer repeats the whole message.
 const MAX_ELEMENTS: usize = 500;
 const _: () = assert!(MAX_ELEMENTS * 28 + 1_024 < ANSWER);
@@ -67,12 +69,45 @@ pub(crate) enum Hook {
 /// Property of a packet that [`Expression::Meta`] loads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Meta {
+    /// Its priority in the queues of this host.
+    Priority = 2,
     /// Index of the interface on which it arrived.
     Interface = 4,
     /// IPv4 or IPv6, as `AF_INET` or `AF_INET6`.
     Family = 15,
     /// TCP, UDP, …
     Protocol = 16,
+}
+
+/// Property of a packet's connection that [`Expression::Conntrack`] loads. All but the first two need a [`Direction`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Tracked {
+    /// The [`Direction`] of this packet.
+    Direction = 1,
+    /// The bits `IPS_…`, in the byte order of the host.
+    Status = 2,
+    SourcePort = 11,
+    DestinationPort = 12,
+    SourceV4 = 19,
+    DestinationV4 = 20,
+    SourceV6 = 21,
+    DestinationV6 = 22,
+}
+
+/// One direction of a connection, before its addresses are translated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Direction {
+    Original = 0,
+    Reply = 1,
+}
+
+/// The kernel module that lets a rule queue packets. Some kernels have only one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QueueModule {
+    /// `nft_queue`.
+    Nftables,
+    /// `xt_NFQUEUE`, through `nft_compat`.
+    Xtables,
 }
 
 /// The header from which [`Expression::Payload`] loads.
@@ -102,8 +137,12 @@ pub(crate) enum Expression<'a> {
     Meta(Meta),
     /// Loads these bytes of the packet: offset and length.
     Payload(Header, u32, u32),
-    /// Keeps only these bits of one loaded byte.
-    Mask(u8),
+    /// Loads a property of the packet's connection.
+    Conntrack(Tracked, Option<Direction>),
+    /// Loads this value.
+    Value(&'a [u8]),
+    /// Keeps only these bits of the loaded value.
+    Mask(&'a [u8]),
     /// Continues if the loaded value is equal to this one.
     Equal(&'a [u8]),
     /// Continues if the loaded value is another one.
@@ -114,6 +153,18 @@ pub(crate) enum Expression<'a> {
     RemoveFrom(&'a str),
     /// Answers the packet with a refusal, and drops it.
     Refuse(Refusal),
+    /// Sets a property of the packet to the loaded value.
+    SetMeta(Meta),
+    /// Writes the loaded value into the packet, and corrects the checksum of TCP or UDP.
+    SetPayload {
+        header: Header,
+        offset: u32,
+        length: u32,
+        /// Offset of the checksum of IPv4, if that covers these bytes too.
+        checksum: Option<u32>,
+    },
+    /// Gives the packet to the reader of this [queue](super::queue). Without a reader, it goes on to the next chain.
+    Queue(QueueModule, u16),
 }
 
 /// Changes of one table that the kernel applies together.
@@ -212,8 +263,12 @@ impl<'a> Transaction<'a> {
 impl Expression<'_> {
     fn write(self, element: &mut Vec<u8>) {
         let name = match self {
-            Self::Meta(_) => "meta",
-            Self::Payload(..) => "payload",
+            Self::Meta(_) | Self::SetMeta(_) => "meta",
+            Self::Payload(..) | Self::SetPayload { .. } => "payload",
+            Self::Conntrack(..) => "ct",
+            Self::Value(_) => "immediate",
+            Self::Queue(QueueModule::Nftables, _) => "queue",
+            Self::Queue(QueueModule::Xtables, _) => "target",
             Self::Mask(_) => "bitwise",
             Self::Equal(_) | Self::NotEqual(_) => "cmp",
             Self::In(_) => "lookup",
@@ -231,12 +286,64 @@ impl Expression<'_> {
                     push_number(data, kind, value);
                 }
             }
-            Self::Mask(bits) => {
-                for (kind, value) in [(1, REGISTER), (2, REGISTER), (3, 1)] {
+            Self::Conntrack(key, direction) => {
+                push_number(data, 1, REGISTER);
+                push_number(data, 2, key as u32);
+                if let Some(direction) = direction {
+                    push_attribute(data, 3, &[direction as u8]);
+                }
+            }
+            Self::Value(value) => {
+                push_number(data, 1, REGISTER);
+                push_data(data, 2, value);
+            }
+            Self::SetMeta(key) => {
+                push_number(data, 2, key as u32);
+                push_number(data, 3, REGISTER);
+            }
+            Self::SetPayload {
+                header,
+                offset,
+                length,
+                checksum,
+            } => {
+                // The last one is NFT_PAYLOAD_L4CSUM_PSEUDOHDR. It suits ports too, and respects UDP without a checksum.
+                for (kind, value) in [
+                    (2, header as u32),
+                    (3, offset),
+                    (4, length),
+                    (5, REGISTER),
+                    (8, 1),
+                ] {
                     push_number(data, kind, value);
                 }
-                push_data(data, 4, &[bits]);
-                push_data(data, 5, &[0]);
+                if let Some(offset) = checksum {
+                    // NFT_PAYLOAD_CSUM_INET
+                    push_number(data, 6, 1);
+                    push_number(data, 7, offset);
+                }
+            }
+            Self::Queue(QueueModule::Nftables, number) => {
+                push_attribute(data, 1, &number.to_be_bytes());
+                push_attribute(data, 3, &QUEUE_BYPASS.to_be_bytes());
+            }
+            Self::Queue(QueueModule::Xtables, number) => {
+                push_text(data, 1, "NFQUEUE");
+                push_number(data, 2, 3);
+                // `xt_NFQ_info_v3`: the first queue, the number of queues, the flags, and padding.
+                push_attribute(
+                    data,
+                    3,
+                    [number, 1, QUEUE_BYPASS, 0].map(u16::to_ne_bytes).as_flattened(),
+                );
+            }
+            Self::Mask(bits) => {
+                let length = u32::try_from(bits.len()).unwrap_or(u32::MAX);
+                for (kind, value) in [(1, REGISTER), (2, REGISTER), (3, length)] {
+                    push_number(data, kind, value);
+                }
+                push_data(data, 4, bits);
+                push_data(data, 5, &vec![0; bits.len()]);
             }
             Self::Equal(value) | Self::NotEqual(value) => {
                 push_number(data, 1, REGISTER);
@@ -345,7 +452,7 @@ pub(crate) fn head(family: u8, subsystem: u8) -> Vec<u8> {
     vec![family, 0, 0, subsystem]
 }
 
-fn push_number(body: &mut Vec<u8>, kind: u16, value: u32) {
+pub(super) fn push_number(body: &mut Vec<u8>, kind: u16, value: u32) {
     push_attribute(body, kind, &value.to_be_bytes());
 }
 

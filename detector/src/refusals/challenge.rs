@@ -42,7 +42,7 @@ impl Challenger {
             &mut self.v6
         } {
             Some(socket) => socket,
-            none => none.insert(open(Domain::for_address(client))?),
+            none => none.insert(open_raw(Domain::for_address(client))?),
         };
         match socket.send_to(&packet(peer, client), &SocketAddr::new(client.ip(), 0).into()) {
             Err(error) if is_client_gone(&error) => Ok(()),
@@ -51,7 +51,8 @@ impl Challenger {
     }
 }
 
-fn open(domain: Domain) -> io::Result<Socket> {
+/// Opens a socket that sends whole IP packets.
+pub(super) fn open_raw(domain: Domain) -> io::Result<Socket> {
     // With this protocol, the sender writes the IP header, and the socket receives nothing.
     let raw = Protocol::from(libc::IPPROTO_RAW);
     let socket = Socket::new(domain, Type::from(libc::SOCK_RAW), Some(raw))?;
@@ -97,7 +98,7 @@ fn packet(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
 }
 
 /// The Internet checksum of a few words (RFC 1071).
-fn checksum(bytes: &[u8]) -> [u8; 2] {
+pub(super) fn checksum(bytes: &[u8]) -> [u8; 2] {
     let (words, _) = bytes.as_chunks();
     let sum = words.iter().fold(0_u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));

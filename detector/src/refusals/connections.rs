@@ -90,6 +90,7 @@ impl DeadConnections {
         let refused = rejections.remaining(due.keys().copied())?.unwrap_or_default();
         let (ended, new): (BTreeSet<_>, BTreeSet<_>) = refused
             .into_iter()
+            .filter(|address| rejections.rejects(*address))
             .partition(|address| due.get(address) == Some(&RefusalScope::All));
         // These go first, as the list of tracked connections takes longer.
         if !ended.is_empty() {

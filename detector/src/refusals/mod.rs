@@ -1,15 +1,19 @@
-//! IO: refuses connections to dead pods on this host. [`table`] explains the answers that clients get.
+//! IO: refuses connections to dead pods on this host. [`table`] explains the answers that clients get. Clients of a Service
+//! first get another pod ([`redraw`]).
 //!
 //! Where a network plugin bypasses nftables, eBPF programs give the same answers ([`rejections`]), and the agent ends the open
 //! connections inside of the pods ([`pod_sockets`]).
 
 mod challenge;
 mod connections;
+mod family;
 mod namespaces;
 mod network;
 mod ping;
 mod pod_sockets;
+mod redraw;
 mod rejections;
+mod support;
 mod table;
 
 use std::io;
@@ -36,7 +40,9 @@ use crate::netlink::plugin::NetworkPlugin;
 use crate::netlink::{LINKS, discard_events, subscribe};
 use crate::{clock, thread};
 
-pub use table::{RefusalTable, check_support, cleanup};
+pub use redraw::RedrawStatus;
+pub use support::check_support;
+pub use table::{RefusalTable, cleanup};
 
 /// Number of messages that wait for the thread.
 const MAILBOX: usize = 1_024;
@@ -138,6 +144,7 @@ pub struct RefusalThread {
     messages: SyncSender<ToThread>,
     node_addresses: watch::Sender<Vec<IpAddr>>,
     status: watch::Receiver<RefusalStatus>,
+    redraws: watch::Receiver<RedrawStatus>,
 }
 
 impl RefusalThread {
@@ -145,14 +152,24 @@ impl RefusalThread {
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn start(choice: RefusalChoice, ranges: PodRanges) -> io::Result<Self> {
+    pub fn start(choice: RefusalChoice, may_redraw: bool, ranges: PodRanges) -> io::Result<Self> {
         let (messages, inbox) = sync_channel(MAILBOX);
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
+        let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
         let (node_addresses, nodes) = watch::channel(Vec::new());
         thread::start("refusals", false, move |_| match open(choice) {
             Ok(table) => {
+                let queue = if may_redraw {
+                    redraw::start(redraw_sender.clone())
+                } else {
+                    Err("switched off by --redraw".to_owned())
+                };
+                if let Err(reason) = &queue {
+                    tracing::info!(reason, "this host does not redraw");
+                    redraw_sender.send_modify(|status| status.obstacle = Some(reason.clone()));
+                }
                 let refusal_loop = RefusalLoop {
-                    rejections: Rejections::new(table),
+                    rejections: Rejections::new(table, queue.ok()),
                     refusals: Refusals::new(ranges.clone()),
                     node_addresses: nodes,
                     may_refuse: true,
@@ -162,6 +179,7 @@ impl RefusalThread {
                     network_due: clock::now(),
                     link_events: subscribe(LINKS).ok(),
                     status: sender,
+                    redraws: redraw_sender,
                 };
                 refusal_loop.run(&inbox);
             }
@@ -174,6 +192,7 @@ impl RefusalThread {
             messages,
             node_addresses,
             status,
+            redraws,
         })
     }
 
@@ -203,6 +222,20 @@ impl RefusalThread {
     pub fn status(&self) -> RefusalStatus {
         self.status.borrow().clone()
     }
+
+    /// The current state of the redraws.
+    #[must_use]
+    pub fn redraws(&self) -> RedrawStatus {
+        let (refusals, mut redraws) = (self.status(), self.redraws.borrow().clone());
+        if !refusals.works {
+            redraws.obstacle = Some(refusals.reason);
+        } else if let Some(plugin) = refusals.bypassed_by {
+            redraws
+                .obstacle
+                .get_or_insert(format!("{plugin} can bypass nftables"));
+        }
+        redraws
+    }
 }
 
 /// Opens the table, if this host can use it. An earlier agent may have left one that is not wanted any more.
@@ -231,6 +264,7 @@ struct RefusalLoop {
     /// Events of interfaces. Without them, new interfaces are found later.
     link_events: Option<OwnedFd>,
     status: watch::Sender<RefusalStatus>,
+    redraws: watch::Sender<RedrawStatus>,
 }
 
 impl RefusalLoop {
@@ -341,6 +375,8 @@ impl RefusalLoop {
     /// Makes the table of the kernel agree with the lists.
     fn apply(&mut self) -> io::Result<()> {
         let now = clock::now();
+        let can_redraw = self.rejections.can_redraw();
+        self.refusals.set_can_redraw(can_redraw);
         if self.refusals.is_fresh(now) {
             return Ok(());
         }
@@ -354,9 +390,18 @@ impl RefusalLoop {
             self.rejections.replace(&wanted, now)?;
         }
         self.may_refuse = !wanted.is_empty();
-        let ended = wanted.values().filter(|scope| **scope == RefusalScope::All);
-        self.update_status(wanted.len(), ended.count());
-        let new = self.refusals.note_applied(wanted.clone(), now);
+        let count = |least| wanted.values().filter(|scope| **scope >= least).count();
+        self.update_status(count(RefusalScope::New), count(RefusalScope::All));
+        let addresses = if can_redraw { wanted.len() } else { 0 };
+        if self
+            .redraws
+            .send_if_modified(|status| std::mem::replace(&mut status.addresses, addresses) != addresses)
+        {
+            tracing::info!(addresses, "addresses of dead pods for which this host redraws");
+        }
+        let mut new = self.refusals.note_applied(wanted.clone(), now);
+        // Redraws alone end no connection.
+        new.retain(|_, scope| *scope > RefusalScope::Redraw);
         if !new.is_empty() {
             // A plugin, a tunnel or a pod may have come since the last look.
             self.network_due = now;

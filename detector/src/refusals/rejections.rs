@@ -5,7 +5,7 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use detector_core::message::refusal_list::REFUSED_FOR;
+use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
 use detector_core::refusals::RefusedAddresses;
 use detector_core::time::Instant;
 
@@ -14,6 +14,7 @@ use super::network::PodNetwork;
 use super::{Coverage, RefusalStatus, RefusalTable};
 use crate::datapath::RejectPrograms;
 use crate::netlink::namespace::NamespaceId;
+use crate::netlink::nftables::QueueModule;
 use crate::netlink::plugin::NetworkPlugin;
 
 /// Interval between two tries to load the programs, or to enter a pod. Both are costly, and rarely mend by themselves.
@@ -22,10 +23,12 @@ const RETRY: Duration = Duration::from_mins(2);
 /// All that rejects packets on this host.
 pub(super) struct Rejections {
     table: RefusalTable,
+    /// How packets reach the thread that redraws. None: there is no such thread.
+    queue: Option<QueueModule>,
     network: PodNetwork,
     /// None: no plugin needs them. An error says why they cannot be loaded.
     programs: Option<Result<RejectPrograms, String>>,
-    /// The addresses of the last change, and when they expire.
+    /// The rejected addresses of the last change, and when they expire.
     refused: RefusedAddresses,
     until: Instant,
     /// Names of the interfaces that have the programs.
@@ -39,9 +42,10 @@ pub(super) struct Rejections {
 }
 
 impl Rejections {
-    pub(super) fn new(table: RefusalTable) -> Self {
+    pub(super) fn new(table: RefusalTable, queue: Option<QueueModule>) -> Self {
         Self {
             table,
+            queue,
             network: PodNetwork::default(),
             programs: None,
             refused: RefusedAddresses::new(),
@@ -117,10 +121,17 @@ impl Rejections {
     /// Rejects exactly these addresses from now on. After an error, nftables is as before.
     pub(super) fn replace(&mut self, refused: &RefusedAddresses, now: Instant) -> io::Result<()> {
         self.refused.clone_from(refused);
+        self.refused.retain(|_, scope| *scope > RefusalScope::Redraw);
         self.until = now + REFUSED_FOR;
         // The programs go first, because a transaction of nftables takes milliseconds.
         self.store_in_programs();
+        self.table.set_queue(self.queue.filter(|_| self.can_redraw()));
         self.table.replace(refused)
+    }
+
+    /// Whether this host redraws. A plugin's own programs may keep state beside a packet, which its copy would lack.
+    pub(super) const fn can_redraw(&self) -> bool {
+        self.queue.is_some() && self.network.bypassed_by.is_none()
     }
 
     /// Removes programs that cannot take the addresses, because they could reject a living pod.
@@ -143,6 +154,11 @@ impl Rejections {
         let heard = self.heard_by_programs();
         self.table
             .remaining(addresses.into_iter().filter(|address| !heard.contains(address)))
+    }
+
+    /// Whether the last change has rejected this address, and not only asked for redraws.
+    pub(super) fn rejects(&self, address: IpAddr) -> bool {
+        self.refused.contains_key(&address)
     }
 
     /// The addresses from which a program has seen a packet. nftables may still reject them.

@@ -8,6 +8,8 @@
 //! | to an address whose connections end: any TCP packet | TCP RST |
 //! | from a refused address | none; the address is not refused any more |
 //!
+//! A new connection through a Service gets these answers only if no [redraw] finds it another pod.
+//!
 //! "Network unreachable" ends a connection only if its socket has `IP_RECVERR`, which few TCP clients set. But it stops the
 //! client's TCP from doubling its pauses between two tries (RFC 6069). So the client soon notices the return of the host.
 //!
@@ -23,84 +25,30 @@ use detector_common::reject::SIGNATURE;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
 use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
 use detector_core::time::nanos;
-use rustix::thread::{UnshareFlags, unshare_unsafe};
 
+use super::family::{FAMILIES, Family, IS_SYN, TCP, UDP};
+use super::redraw;
 use crate::netlink::Netlink;
-use crate::netlink::nftables::{Expression, Header, Hook, Meta, Refusal, Transaction};
-use crate::thread;
+use crate::netlink::nftables::{Expression, Header, Hook, Meta, QueueModule, Refusal, Transaction};
 
 /// Name of the table. It has the family `inet`.
-const TABLE: &str = "node-failure-detector";
+pub(super) const TABLE: &str = "node-failure-detector";
 
 /// The chains come after kube-proxy, which has then replaced the address of the Service by that of the pod. They come
 /// before ordinary filters, which could drop the packet without an answer.
-const PRIORITY: i32 = -10;
+pub(super) const PRIORITY: i32 = -10;
 
 /// Index of the loopback interface.
 const LOOPBACK: u32 = 1;
-
-/// One family of addresses.
-struct Family {
-    /// `AF_INET` or `AF_INET6`.
-    number: &'static [u8],
-    /// Length of an address.
-    length: u32,
-    /// Offsets of both addresses in the header.
-    source: u32,
-    destination: u32,
-    /// Offset of the [`SIGNATURE`] in an answer of the eBPF programs.
-    signature: u32,
-    /// Set of all refused addresses.
-    refused: &'static str,
-    /// Set of those whose existing connections end.
-    ended: &'static str,
-}
-
-impl Family {
-    fn has(&self, address: IpAddr) -> bool {
-        address.is_ipv4() == (self.length == 4)
-    }
-}
-
-static FAMILIES: [Family; 2] = [
-    Family {
-        number: &[2],
-        length: 4,
-        source: 12,
-        destination: 16,
-        signature: 4,
-        refused: "refused4",
-        ended: "ended4",
-    },
-    Family {
-        number: &[10],
-        length: 16,
-        source: 8,
-        destination: 24,
-        signature: 2,
-        refused: "refused6",
-        ended: "ended6",
-    },
-];
-
-/// Number of rules in the table: for each family, one that hears and four in each chain that refuses.
-const RULES: usize = 2 * (1 + 2 * 4);
-
-/// Numbers of the protocols.
-const TCP: u8 = 6;
-const UDP: u8 = 17;
-
-/// Offset of the byte with the TCP flags, and the flags SYN and ACK in it.
-const TCP_FLAGS: u32 = 13;
-const SYN: u8 = 0x02;
-const ACK: u8 = 0x10;
 
 /// The table of this host.
 #[derive(Debug)]
 pub struct RefusalTable {
     netlink: Netlink,
-    /// Whether this process has written the rules. Those of an earlier agent may differ.
-    has_own_rules: bool,
+    /// Number of rules after this process has written them. None: they must be written, as those of an earlier agent may differ.
+    rules: Option<usize>,
+    /// None: this host does not redraw.
+    queue: Option<QueueModule>,
 }
 
 impl RefusalTable {
@@ -111,11 +59,19 @@ impl RefusalTable {
     pub fn open() -> io::Result<Self> {
         Ok(Self {
             netlink: Netlink::open_netfilter()?,
-            has_own_rules: false,
+            rules: None,
+            queue: None,
         })
     }
 
-    /// Those of these addresses that are still refused. None: there is no table.
+    /// Sets how packets are queued for a redraw, from the next change on.
+    pub(super) fn set_queue(&mut self, queue: Option<QueueModule>) {
+        if queue != self.queue {
+            (self.queue, self.rules) = (queue, None);
+        }
+    }
+
+    /// Those of these addresses that are still in the table. None: there is no table.
     ///
     /// Each is looked up alone. A list of the set could leave some out without a warning while the kernel resizes the
     /// set, and they would count as heard.
@@ -128,10 +84,11 @@ impl RefusalTable {
     ) -> io::Result<Option<BTreeSet<IpAddr>>> {
         let mut remaining = BTreeSet::new();
         for address in addresses {
-            for family in FAMILIES.iter().filter(|family| family.has(address)) {
-                if self.netlink.has_element(TABLE, family.refused, address)? {
-                    remaining.insert(address);
-                }
+            let family = Family::of(address);
+            if self.netlink.has_element(TABLE, family.refused, address)?
+                || self.netlink.has_element(TABLE, family.redrawn, address)?
+            {
+                remaining.insert(address);
             }
         }
         // This comes last, as a table that is removed during the lookups also lacks the addresses.
@@ -148,25 +105,33 @@ impl RefusalTable {
             return Ok(());
         }
         let mut transaction = Transaction::new(TABLE);
-        if !self.has_own_rules || self.netlink.count_rules(TABLE)? != RULES {
+        let needs_rules = self.rules != Some(self.netlink.count_rules(TABLE)?);
+        if needs_rules {
             write_rules(&mut transaction);
+            if let Some(queue) = self.queue {
+                redraw::write_rules(&mut transaction, queue);
+            }
         }
-        write_elements(&mut transaction, refused);
+        write_elements(&mut transaction, refused, self.queue.is_some());
         self.netlink.commit(&transaction)?;
-        self.has_own_rules = true;
+        if needs_rules {
+            self.rules = self.netlink.count_rules(TABLE).ok().filter(|rules| *rules > 0);
+        }
         Ok(())
     }
 }
 
-fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses) {
+fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses, redraws: bool) {
     for family in &FAMILIES {
         for (set, least) in [
+            (family.redrawn, RefusalScope::Redraw),
             (family.refused, RefusalScope::New),
             (family.ended, RefusalScope::All),
         ] {
+            let is_used = redraws || least > RefusalScope::Redraw;
             let addresses = refused
                 .iter()
-                .filter(|(address, scope)| family.has(**address) && **scope >= least);
+                .filter(|(address, scope)| is_used && family.has(**address) && **scope >= least);
             let addresses: Vec<_> = addresses.map(|(address, _)| *address).collect();
             transaction.replace_elements(set, &addresses);
         }
@@ -177,7 +142,7 @@ fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses)
 fn write_rules(transaction: &mut Transaction<'_>) {
     transaction.add_table();
     for family in &FAMILIES {
-        for set in [family.refused, family.ended] {
+        for set in [family.redrawn, family.refused, family.ended] {
             transaction.add_set(set, family.length, MAX_REFUSED, nanos(REFUSED_FOR) / 1_000_000);
         }
     }
@@ -193,6 +158,7 @@ fn write_rules(transaction: &mut Transaction<'_>) {
             Expression::Payload(Header::Network, family.signature, 2),
             Expression::NotEqual(&SIGNATURE),
             Expression::Payload(Header::Network, family.source, family.length),
+            Expression::RemoveFrom(family.redrawn),
             Expression::RemoveFrom(family.refused),
             Expression::RemoveFrom(family.ended),
         ];
@@ -210,23 +176,8 @@ fn write_rules(transaction: &mut Transaction<'_>) {
 
 /// The rules that refuse packets to the addresses of this family.
 fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 4] {
-    let refuse = |set, protocol, rest: &[Expression<'static>]| {
-        let to_set = [
-            Expression::Meta(Meta::Family),
-            Expression::Equal(family.number),
-            Expression::Payload(Header::Network, family.destination, family.length),
-            Expression::In(set),
-            Expression::Meta(Meta::Protocol),
-            Expression::Equal(protocol),
-        ];
-        [&to_set, rest].concat()
-    };
-    let is_first_packet = [
-        Expression::Payload(Header::Transport, TCP_FLAGS, 1),
-        Expression::Mask(SYN | ACK),
-        Expression::Equal(&[SYN]),
-        Expression::Refuse(Refusal::Reset),
-    ];
+    let refuse = |set, protocol, rest: &[Expression<'static>]| [&family.to(set, protocol), rest].concat();
+    let is_first_packet = [IS_SYN, &[Expression::Refuse(Refusal::Reset)]].concat();
     [
         refuse(family.ended, &[TCP], &[Expression::Refuse(Refusal::Reset)]),
         refuse(family.refused, &[TCP], &is_first_packet),
@@ -260,35 +211,4 @@ pub fn cleanup() -> io::Result<bool> {
         netlink.commit(&transaction)?;
     }
     Ok(exists)
-}
-
-/// Tries a whole table in a network namespace that ends with this test.
-///
-/// # Errors
-/// The reason why this host cannot refuse connections.
-pub fn check_support() -> Result<(), String> {
-    let test = thread::start("refusals-test", false, |_| {
-        // SAFETY: this only changes the network namespace of this thread. Memory and descriptors stay shared.
-        let has_namespace = unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.is_ok();
-        let addresses = [
-            IpAddr::from([192, 0, 2, 1]),
-            IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 1]),
-        ];
-        let refused = addresses
-            .into_iter()
-            .map(|address| (address, RefusalScope::All))
-            .collect();
-        let tested = RefusalTable::open().and_then(|mut table| {
-            if has_namespace {
-                table.replace(&refused)
-            } else {
-                // Nothing may change on the host. A request still shows whether this process has the rights.
-                table.remaining([]).map(drop)
-            }
-        });
-        tested.map_err(|error| format!("the kernel's packet filter (nf_tables) refuses the table: {error}"))
-    });
-    let test = test.map_err(|error| error.to_string())?;
-    test.join()
-        .unwrap_or_else(|_| Err("the test of the packet filter panicked".to_owned()))
 }

@@ -25,7 +25,7 @@ const STEWARD: &[&str] = &["steward"];
 const BOTH: &[&str] = &["agent", "steward"];
 
 /// Each option by its name in flag and file, with its variable, its roles, and a value that it refuses.
-const OPTIONS: [(&str, &str, &[&str], &str); 41] = [
+const OPTIONS: [(&str, &str, &[&str], &str); 42] = [
     ("node-name", "DETECTOR_NODE_NAME", BOTH, ""),
     ("profile", "DETECTOR_PROFILE", BOTH, "slow"),
     ("port", "DETECTOR_PORT", BOTH, "0"),
@@ -49,6 +49,7 @@ const OPTIONS: [(&str, &str, &[&str], &str); 41] = [
     ("rebalance", "DETECTOR_REBALANCE", STEWARD, "yes"),
     ("hold-storms", "DETECTOR_HOLD_STORMS", STEWARD, "yes"),
     ("evacuate", "DETECTOR_EVACUATE", BOTH, "everything"),
+    ("redraw", "DETECTOR_REDRAW", BOTH, "yes"),
     ("refuse-connections", "DETECTOR_REFUSE_CONNECTIONS", BOTH, "yes"),
     ("pod-ranges", "DETECTOR_POD_RANGES", BOTH, "::/0"),
     (

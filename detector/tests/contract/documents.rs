@@ -238,7 +238,10 @@ fn assert_agent_fields(status: &Value) {
             "list",
             "signals_missing tcp_checks conditions control_lost subjects stewards cluster_members steward_news",
         ),
-        ("object", "names packets observer control refusals cluster"),
+        (
+            "object",
+            "names packets observer control refusals redraws cluster",
+        ),
     ];
     assert_fields(status, "", &top);
     assert_fields(
@@ -259,6 +262,11 @@ fn assert_agent_fields(status: &Value) {
         ("integer", "refused ended"),
     ];
     assert_fields(status, "/refusals", &refusals);
+    assert_fields(
+        status,
+        "/redraws",
+        &[("integer", "addresses redrawn exhausted failed overloads")],
+    );
     let subject = [
         ("string", "subject boot ability"),
         ("string or null", "incident"),

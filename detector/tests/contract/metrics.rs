@@ -15,13 +15,15 @@ use serde_json::{Value, json};
 use crate::documents::{Files, Role, free_port, until};
 
 /// Each metric with its type and labels.
-const METRICS: [(&str, &str, &[&str]); 26] = [
+const METRICS: [(&str, &str, &[&str]); 28] = [
     ("build_info", "gauge", &["role", "version"]),
     ("members", "gauge", &[]),
     ("echo_info", "gauge", &["mode"]),
     ("round_trip_seconds", "gauge", &["node"]),
     ("probe_loss_ratio", "gauge", &["node"]),
     ("receive_stalls_total", "counter", &[]),
+    ("redraws_total", "counter", &["result"]),
+    ("redraw_overloads_total", "counter", &[]),
     ("longest_receive_stall_seconds", "gauge", &[]),
     ("unreachable_agents", "gauge", &[]),
     ("key_alarm", "gauge", &[]),

@@ -15,7 +15,7 @@ use detector_core::control::{Control, Delivery, ReceiveError, Received};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::keys::{HostKey, PairSecret, SealingKey};
 use detector_core::message::news::LostSubject;
-use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 use detector_core::message::steward_news::{NewsVerdict, StewardNews};
 use detector_core::message::{
     Ability, ConfirmRequest, DecodeError, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, LossCount,
@@ -506,6 +506,7 @@ fn refusal_list_keeps_its_bytes() {
         scope,
     };
     let list = RefusalList {
+        kind: ListKind::Reject,
         subject: MemberId(0x1111_1111_1111_1111),
         incident: IncidentId(0x2222_2222_2222_2222),
         part: 1,
@@ -518,6 +519,29 @@ fn refusal_list_keeps_its_bytes() {
     check_message(
         &Message::RefusalList(list),
         "0c 1111111111111111 2222222222222222 01 03 02 00 0a010203 03 fd000000000000000000000000000007",
+    );
+}
+
+/// Agents of 0.2.0 acknowledge and ignore this type.
+#[test]
+fn redraw_list_keeps_its_bytes() {
+    let dead = RefusedAddress {
+        address: [10, 1, 2, 3].into(),
+        scope: RefusalScope::Redraw,
+    };
+    let message =
+        |kind| Message::RefusalList(RefusalList::split(kind, MemberId(1), IncidentId(2), &[dead]).remove(0));
+    let (redraw, mixed) = (message(ListKind::Redraw), message(ListKind::Reject));
+    check_message(
+        &redraw,
+        "1b 0000000000000001 0000000000000002 00 01 01 04 0a010203",
+    );
+    assert_ne!(redraw.topic(), mixed.topic(), "one would replace the other");
+    let mut bytes = Vec::new();
+    mixed.encode(&mut bytes);
+    assert!(
+        Message::decode(&bytes).is_err(),
+        "a redraw must never become a rejection"
     );
 }
 

@@ -15,7 +15,7 @@ use detector_core::control::{Control, Delivery};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::keys::PairSecret;
 use detector_core::message::news::LostSubject;
-use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 use detector_core::message::{
     Ability, ConfirmRequest, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, MemberNews, Message,
     NewsDigest, Report, RosterPart, RosterRequest, SignedNews, TcpPingAnswer,
@@ -372,6 +372,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             nonce: 5,
         }),
         Message::RefusalList(RefusalList {
+            kind: ListKind::Reject,
             subject,
             incident: IncidentId(9),
             part: 0,

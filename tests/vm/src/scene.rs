@@ -34,7 +34,7 @@ const DISK_FOLDER: &str = "/disk";
 /// An emulated guest uses one CPU, so two guests share the work. Both halves take about the same time.
 #[rustfmt::skip]
 const ESSENTIAL: [&[&str]; 2] = [
-    &["agent::", "answers::", "bypass::", "checks::", "faults::", "gate::", "interfaces::", "ipsec::"],
+    &["agent::", "answers::", "bypass::", "checks::", "faults::", "gate::", "interfaces::", "ipsec::", "redraws::"],
     &["pins::", "refusals::", "signals::", "softirqs::", "tunnels::", "untouched::", "vlan::", "wire::", "xdp::"],
 ];
 
@@ -45,7 +45,7 @@ const ESSENTIAL_KEYS: [&str; 2] = ["key::new_key_causes_no_false_verdict", KEPT]
 const KEPT: &str = "key::key_survives_an_upgrade_a_cleanup_and_a_reboot";
 
 /// Kernel modules for networks and disks.
-const MODULES: [&str; 33] = [
+const MODULES: [&str; 38] = [
     "tun",
     "macvlan",
     "wireguard",
@@ -63,6 +63,11 @@ const MODULES: [&str; 33] = [
     "nft_reject_inet",
     "nft_chain_nat",
     "nft_nat",
+    "nft_ct",
+    "nft_numgen",
+    "nft_queue",
+    "nfnetlink_queue",
+    "br_netfilter",
     "nf_conntrack_netlink",
     "af_packet",
     "ipv6",

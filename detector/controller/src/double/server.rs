@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::ApiEvent;
+use crate::api::{ApiEvent, Watch};
 use crate::double::Faults;
 use detector_core::identity::BootId;
 use detector_core::names;
@@ -125,11 +125,24 @@ impl ApiServer {
             name: name.clone(),
             publishes_unready: true,
         });
+        let namespaces = self
+            .namespaces
+            .iter()
+            .map(|(name, namespace)| ApiEvent::Namespace {
+                name: name.clone(),
+                is_open: !namespace.opted_out && !namespace.is_observed,
+            });
+        let watches = Watch::ALL.map(|watch| ApiEvent::Watching {
+            watch,
+            is_running: true,
+        });
         nodes
             .chain(services)
             .chain(slices)
             .chain(pods)
             .chain(config_maps)
+            .chain(namespaces)
+            .chain(watches)
             .collect()
     }
 

@@ -203,7 +203,8 @@ impl Kubelets {
                 Kubelet::of(wait) == kubelet && !outage.silent_kubelets.contains_key(member)
             })
         };
-        if has(Kubelet::Renews) {
+        outage.has_living_kubelet = has(Kubelet::Renews);
+        if outage.has_living_kubelet {
             outage.gone.clear();
         } else if may_end_hold && !has(Kubelet::Doubtful) {
             outage.gone.clone_from(&outage.silent_kubelets);
@@ -257,7 +258,7 @@ fn shortest_pause(context: &Context) -> Duration {
 }
 
 /// Whether the silence of their kubelets ends the hold on the silent members.
-fn may_end_hold(context: &Context) -> bool {
+pub(crate) fn may_end_hold(context: &Context) -> bool {
     context.outage.extent == Extent::UpToHalf
         && context.are_all_stewards_current()
         && !context.config.settings.holds_storms

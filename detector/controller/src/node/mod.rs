@@ -5,6 +5,7 @@ mod endpoints;
 mod leases;
 mod ownership;
 pub(super) mod recovery;
+mod redraws;
 mod refusals;
 pub(super) mod remediations;
 pub(super) mod reported_members;
@@ -20,6 +21,7 @@ use crate::incident::Step;
 use crate::node::endpoints::Patches;
 use crate::node::ownership::{Activity, Ownership};
 use crate::node::recovery::Recovery;
+use crate::node::redraws::NodeRedraws;
 use crate::node::refusals::NodeRefusals;
 use crate::node::work::Work;
 use crate::pods::NodePods;
@@ -47,6 +49,7 @@ pub(crate) struct NodeRemediation {
     work: Option<Work>,
     pods: NodePods,
     pub(crate) refusals: NodeRefusals,
+    pub(crate) redraws: NodeRedraws,
     recovery: Recovery,
 }
 
@@ -59,6 +62,7 @@ impl NodeRemediation {
             work: None,
             pods: NodePods::default(),
             refusals: NodeRefusals::default(),
+            redraws: NodeRedraws::default(),
             recovery: Recovery::default(),
         }
     }
@@ -72,6 +76,7 @@ impl NodeRemediation {
         self.ownership = old.ownership.for_next_boot();
         self.node.heard_again_at = old.node.heard_again_at;
         self.refusals = old.refusals.for_next_boot();
+        self.redraws = old.redraws.for_next_boot();
         self.node.off_taint = old.node.off_taint.for_next_boot();
     }
 
@@ -252,6 +257,7 @@ impl NodeRemediation {
         }
         self.recovery.observe(&self.node, context);
         self.remediate(patches, context);
+        self.redraws.update(&self.node, context);
         self.note_off_taint(context);
     }
 

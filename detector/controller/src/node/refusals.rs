@@ -24,7 +24,7 @@ use crate::pods::NodePods;
 use crate::stores::slices::reused_in;
 use crate::task::Incident;
 use detector_core::judge::JudgeRequest;
-use detector_core::message::refusal_list::{RENEWAL, RefusalScope, RefusedAddress};
+use detector_core::message::refusal_list::{ListKind, RENEWAL, RefusalScope, RefusedAddress};
 use detector_core::time::Instant;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EndpointSlice, Pod};
@@ -184,6 +184,7 @@ impl NodeRefusals {
         }
         if sends || has_sent {
             context.ask(JudgeRequest::SendRefusalList {
+                kind: ListKind::Reject,
                 subject: incident.subject,
                 incident: incident.id,
                 // A pause ends the refusals.

@@ -127,6 +127,7 @@ impl Remediations {
     fn watch(&mut self, member: MemberId, context: &mut Context) {
         let incident = self.incident_of(member, context);
         let failure = self.by_member.get_mut(&member).map(|remediation| {
+            remediation.redraws.update(&remediation.node, context);
             remediation.note_off_taint(context);
             &mut remediation.node
         });
@@ -202,7 +203,9 @@ impl Remediations {
             let node = &remediation.node;
             let is_concerned =
                 node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
-            if remediation.refusals.handle_slice(&slice) || serves_webhook || is_concerned {
+            let is_reused =
+                remediation.refusals.handle_slice(&slice) | remediation.redraws.handle_slice(&slice);
+            if is_reused || serves_webhook || is_concerned {
                 self.dirty.insert(subject);
             }
             if is_webhook_back {

@@ -7,4 +7,5 @@ pub(super) mod sick;
 pub(super) mod slices;
 pub(super) mod stragglers;
 pub mod verdicts;
+pub(crate) mod watches;
 pub(super) mod webhooks;

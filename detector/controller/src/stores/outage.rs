@@ -29,6 +29,8 @@ pub(crate) struct Outage {
     pub(crate) silent_kubelets: BTreeMap<MemberId, Instant>,
     /// Those of them for which the judge ends its hold.
     pub(crate) gone: BTreeMap<MemberId, Instant>,
+    /// Whether one of the kubelets has renewed its Lease during the silence.
+    pub(crate) has_living_kubelet: bool,
     /// Until when the last list of the Leases is recent enough for a delete.
     pub(crate) listed_until: Instant,
     /// Until when the Leases are listed, because a delete depends on them.
@@ -47,6 +49,7 @@ impl Outage {
         };
         self.silent_kubelets.retain(is_unheard);
         self.gone.retain(is_unheard);
+        self.has_living_kubelet &= extent != Extent::UpToAThird;
         if has_changed && now < self.awaited_until.get() {
             self.changed_at = now;
         }

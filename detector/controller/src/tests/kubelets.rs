@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::judge::{BOOT, INCIDENT};
 use super::world::{RemediationHarness, START, id, ms};
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use detector_core::identity::MemberId;
@@ -302,4 +303,30 @@ fn place_during_a_storm_is_no_turn_for_the_forced_move() {
         Vec::from_iter(entries.iter().map(|entry| entry.awaits_turn)),
         [true, true]
     );
+}
+
+#[test]
+fn agents_redraw_during_the_wait_until_a_kubelet_renews() {
+    for (extent, holds_storms, expected) in [
+        (Extent::UpToHalf, false, [&[2][..], &[2, 0]]),
+        (Extent::UpToHalf, true, [&[], &[]]),
+        (Extent::Most, false, [&[], &[]]),
+    ] {
+        let mut harness = RemediationHarness::new(5, 0, Mode::Enforce);
+        harness.holds_storms = holds_storms;
+        harness.add_steward();
+        harness.address_endpoints();
+        harness.judge(&JudgeEvent::Suspected {
+            subject: id("n0"),
+            boot: BOOT,
+            incident: INCIDENT,
+            at: harness.now,
+        });
+        let mut outage = Outage::of(harness, extent);
+        outage.run_until(ms(5_000));
+        let before = outage.harness.redraws();
+        outage.renew("n1");
+        outage.run_until(ms(5_600));
+        assert_eq!([before, outage.harness.redraws()], expected);
+    }
 }

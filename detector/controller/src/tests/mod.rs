@@ -25,6 +25,7 @@ mod maintenance;
 mod node_plan;
 mod placement;
 mod reads;
+mod redraws;
 mod refusals;
 mod scope;
 mod signs_of_life;

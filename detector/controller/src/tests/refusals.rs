@@ -8,7 +8,7 @@ use crate::api::ApiEvent;
 use crate::incident::Step;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
-use detector_core::message::refusal_list::RefusalScope;
+use detector_core::message::refusal_list::{ListKind, RefusalScope};
 use detector_core::mode::Mode;
 use detector_core::pod_ranges::PodRanges;
 use detector_core::verdict::{Causes, Verdict};
@@ -39,7 +39,11 @@ fn dead_node(mode: Mode) -> RemediationHarness {
 pub(super) fn told(harness: &RemediationHarness, steward: usize) -> Option<Vec<(IpAddr, bool)>> {
     let mut asks = harness.stewards[steward].asks.iter().rev();
     asks.find_map(|request| match request {
-        JudgeRequest::SendRefusalList { addresses, .. } => Some(
+        JudgeRequest::SendRefusalList {
+            kind: ListKind::Reject,
+            addresses,
+            ..
+        } => Some(
             addresses
                 .iter()
                 .map(|refused| (refused.address, refused.scope == RefusalScope::All))
@@ -51,8 +55,16 @@ pub(super) fn told(harness: &RemediationHarness, steward: usize) -> Option<Vec<(
 
 fn count_lists(harness: &RemediationHarness) -> usize {
     let asks = harness.stewards[0].asks.iter();
-    asks.filter(|request| matches!(request, JudgeRequest::SendRefusalList { .. }))
-        .count()
+    asks.filter(|request| {
+        matches!(
+            request,
+            JudgeRequest::SendRefusalList {
+                kind: ListKind::Reject,
+                ..
+            }
+        )
+    })
+    .count()
 }
 
 fn list(ends: [bool; 3]) -> Option<Vec<(IpAddr, bool)>> {

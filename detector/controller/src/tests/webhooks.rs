@@ -11,7 +11,7 @@ use crate::Force;
 use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource};
 use detector_core::judge::JudgeRequest;
-use detector_core::message::refusal_list::RefusalScope;
+use detector_core::message::refusal_list::{ListKind, RefusalScope};
 use detector_core::mode::Mode;
 use detector_core::names;
 use detector_k8s::objects::webhook::Phase;
@@ -90,7 +90,11 @@ fn backend_goes_first_and_its_connections_end_at_once() {
         format!("tools/{BACKEND}")
     );
     let first_list = harness.stewards[0].asks.iter().find_map(|request| match request {
-        JudgeRequest::SendRefusalList { addresses, .. } => Some(addresses),
+        JudgeRequest::SendRefusalList {
+            kind: ListKind::Reject,
+            addresses,
+            ..
+        } => Some(addresses),
         _ => None,
     });
     let scopes = first_list

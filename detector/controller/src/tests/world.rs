@@ -370,6 +370,7 @@ impl RemediationHarness {
                 force: self.force.clone(),
                 shutdown_grace: Duration::from_mins(15),
                 end_connections_after: Some(Duration::from_secs(10)),
+                redraws: true,
                 ..Settings::default()
             },
             seed: n as u64,

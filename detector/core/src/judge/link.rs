@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::agent::alive::Announcement;
 use crate::gate::{GateNotice, NodeState};
 use crate::identity::{BootId, IncidentId, MemberId};
-use crate::message::refusal_list::RefusedAddress;
+use crate::message::refusal_list::{ListKind, RefusedAddress};
 use crate::message::{Ability, Drill, GoodbyeReason, LossCount};
 use crate::time::Instant;
 use crate::verdict::{Causes, Evidence, Hold, Verdict};
@@ -232,6 +232,8 @@ pub enum JudgeRequest {
     },
     /// Tell all agents the addresses of the pods on a dead host. The steward sends this message itself.
     SendRefusalList {
+        /// What the agents do with them.
+        kind: ListKind,
         /// The dead host.
         subject: MemberId,
         /// The incident of its death.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::refusal_list::{MAX_ADDRESSES, MAX_PARTS, RefusalScope, RefusedAddress};
+use super::refusal_list::{ListKind, MAX_ADDRESSES, MAX_PARTS, RefusalScope, RefusedAddress};
 use super::{
     Ability, AgentInfo, ConfirmRequest, Drill, Goodbye, GoodbyeReason, HeardSubject, Heartbeat, Hint, Link,
     LossCount, MAX_DRILL, MAX_HEARD_SUBJECTS, MAX_INFO_TEXT, MAX_LINKS, MAX_LOSSES, Message, RefusalList,
@@ -49,6 +49,7 @@ const GATE_STATUS: u8 = 23;
 const LOSSES: u8 = 24;
 const POD_PING: u8 = 25;
 const POD_PING_RESULT: u8 = 26;
+const REDRAW_LIST: u8 = 27;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -59,6 +60,7 @@ const OUTAGE: u8 = 5;
 /// Bits of the byte before the address of a pod.
 const IS_IPV6: u8 = 1;
 const ALL_CONNECTIONS: u8 = 2;
+const ONLY_REDRAW: u8 = 4;
 
 /// The encoded age of something that never happened. As a duration, it would be 584 years.
 const NEVER: u64 = u64::MAX;
@@ -110,7 +112,7 @@ impl Message {
             Self::TcpPingAnswer(answer) => (TCP_PING_ANSWER, answer.subject, 0),
             Self::Stuck(_) => (STUCK, MemberId(0), 0),
             Self::Goodbye(_) => (GOODBYE, MemberId(0), 0),
-            Self::RefusalList(list) => (REFUSAL_LIST, list.subject, u64::from(list.part)),
+            Self::RefusalList(list) => (type_of(list.kind), list.subject, u64::from(list.part)),
             Self::AgentInfo(_) => (AGENT_INFO, MemberId(0), 0),
             Self::Drill(_) => (DRILL, MemberId(0), 0),
             Self::News(_) => (NEWS, MemberId(0), 0),
@@ -268,7 +270,8 @@ impl Message {
                     _ => return Err(DecodeError::Value),
                 },
             }),
-            REFUSAL_LIST => Self::RefusalList(decode_refusal_list(&mut reader)?),
+            REFUSAL_LIST => Self::RefusalList(decode_refusal_list(ListKind::Reject, &mut reader)?),
+            REDRAW_LIST => Self::RefusalList(decode_refusal_list(ListKind::Redraw, &mut reader)?),
             AGENT_INFO => Self::AgentInfo(AgentInfo {
                 version: reader.text()?,
                 echo_mode: reader.text()?,
@@ -344,8 +347,15 @@ fn decode_heard_subject(reader: &mut Reader<'_>) -> Result<HeardSubject, DecodeE
     })
 }
 
+const fn type_of(kind: ListKind) -> u8 {
+    match kind {
+        ListKind::Reject => REFUSAL_LIST,
+        ListKind::Redraw => REDRAW_LIST,
+    }
+}
+
 fn encode_refusal_list(list: &RefusalList, out: &mut Vec<u8>) {
-    out.push(REFUSAL_LIST);
+    out.push(type_of(list.kind));
     put(out, list.subject.0);
     put(out, list.incident.0);
     out.extend([list.part, list.parts]);
@@ -353,6 +363,7 @@ fn encode_refusal_list(list: &RefusalList, out: &mut Vec<u8>) {
     out.push(u8::try_from(addresses.len()).unwrap_or(u8::MAX));
     for refused in addresses {
         let scope = match refused.scope {
+            RefusalScope::Redraw => ONLY_REDRAW,
             RefusalScope::New => 0,
             RefusalScope::All => ALL_CONNECTIONS,
         };
@@ -369,13 +380,14 @@ fn encode_refusal_list(list: &RefusalList, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_refusal_list(reader: &mut Reader<'_>) -> Result<RefusalList, DecodeError> {
+fn decode_refusal_list(kind: ListKind, reader: &mut Reader<'_>) -> Result<RefusalList, DecodeError> {
     let list = RefusalList {
+        kind,
         subject: reader.member()?,
         incident: IncidentId(reader.u64()?),
         part: reader.u8()?,
         parts: reader.u8()?,
-        addresses: reader.list(MAX_ADDRESSES, decode_refused_address)?,
+        addresses: reader.list(MAX_ADDRESSES, |reader| decode_refused_address(kind, reader))?,
     };
     if list.part < list.parts && list.parts <= MAX_PARTS {
         Ok(list)
@@ -384,20 +396,18 @@ fn decode_refusal_list(reader: &mut Reader<'_>) -> Result<RefusalList, DecodeErr
     }
 }
 
-fn decode_refused_address(reader: &mut Reader<'_>) -> Result<RefusedAddress, DecodeError> {
+fn decode_refused_address(kind: ListKind, reader: &mut Reader<'_>) -> Result<RefusedAddress, DecodeError> {
     let bits = reader.u8()?;
-    if bits & !(IS_IPV6 | ALL_CONNECTIONS) != 0 {
-        return Err(DecodeError::Value);
-    }
+    let scope = match (kind, bits & !IS_IPV6) {
+        (ListKind::Redraw, ONLY_REDRAW) => RefusalScope::Redraw,
+        (ListKind::Reject, 0) => RefusalScope::New,
+        (ListKind::Reject, ALL_CONNECTIONS) => RefusalScope::All,
+        _ => return Err(DecodeError::Value),
+    };
     let address = if bits & IS_IPV6 == 0 {
         IpAddr::from(reader.take::<4>()?)
     } else {
         IpAddr::from(reader.take::<16>()?)
-    };
-    let scope = if bits & ALL_CONNECTIONS == 0 {
-        RefusalScope::New
-    } else {
-        RefusalScope::All
     };
     Ok(RefusedAddress { address, scope })
 }

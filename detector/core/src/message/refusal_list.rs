@@ -1,5 +1,5 @@
 //! The addresses of the pods on a dead host. Stewards send them to all agents, so that clients of these pods get a refusal
-//! instead of no answer ([`crate::refusals`]).
+//! or another pod instead of no answer ([`crate::refusals`]).
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -19,9 +19,28 @@ pub const REFUSED_FOR: Duration = Duration::from_secs(30);
 /// Interval at which a steward repeats the list. Two lists in a row may get lost.
 pub const RENEWAL: Duration = Duration::from_secs(10);
 
-/// One part of the list of addresses on one host. An empty list ends all refusals.
+/// Maximum number of hosts for which so many agents get lists of one kind: 20 with 5,000 agents. Clients of further hosts get
+/// no help.
+#[must_use]
+pub fn max_hosts(agents: usize) -> usize {
+    (100_000 / agents.max(1)).max(1)
+}
+
+/// What a list asks for. Each kind is a message type of its own, and neither replaces or ends the other. Agents of 0.2.0 know
+/// only the first kind, which also goes first where there is no room for both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ListKind {
+    /// The scopes `New` and `All`. It needs an entry in the ledger.
+    Reject,
+    /// Only the scope `Redraw`. It cannot be renewed, so it ends after [`REFUSED_FOR`].
+    Redraw,
+}
+
+/// One part of the list of addresses on one host. An empty list ends all of its kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalList {
+    /// What it asks for.
+    pub kind: ListKind,
     /// The dead host.
     pub subject: MemberId,
     /// The incident of its death.
@@ -43,11 +62,12 @@ pub struct RefusedAddress {
     pub scope: RefusalScope,
 }
 
-/// The connections that are refused. If several apply, the last one wins.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// The connections that are refused. Each scope includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefusalScope {
+    /// None. New ones through a Service get another of its pods.
+    Redraw,
     /// New ones. Existing ones stay, as the host may return.
-    #[default]
     New,
     /// All. Existing ones end.
     All,
@@ -56,10 +76,16 @@ pub enum RefusalScope {
 impl RefusalList {
     /// Splits a list into messages. Leaves out addresses that have no room.
     #[must_use]
-    pub fn split(subject: MemberId, incident: IncidentId, addresses: &[RefusedAddress]) -> Vec<Self> {
+    pub fn split(
+        kind: ListKind,
+        subject: MemberId,
+        incident: IncidentId,
+        addresses: &[RefusedAddress],
+    ) -> Vec<Self> {
         let chunks = addresses.chunks(MAX_ADDRESSES).take(usize::from(MAX_PARTS));
         let parts = u8::try_from(chunks.len()).unwrap_or(MAX_PARTS).max(1);
         let message = |part, addresses: &[RefusedAddress]| Self {
+            kind,
             subject,
             incident,
             part,

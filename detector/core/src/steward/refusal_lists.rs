@@ -5,23 +5,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::identity::MemberId;
-use crate::message::refusal_list::REFUSED_FOR;
+use crate::message::refusal_list::{ListKind, REFUSED_FOR, max_hosts};
 use crate::message::{Message, RefusalList};
 use crate::time::Instant;
 
 /// Number of messages that are sent at once. It takes less than 1 ms to seal them.
 const BATCH: usize = 128;
 
-/// Time between two batches. 5,000 agents have the list after 80 ms.
+/// Time between two batches. 5,000 agents have one part of a list after 80 ms.
 const PAUSE: Duration = Duration::from_millis(2);
-
-/// Maximum number of lists that agents need again and again, in the whole cluster. With 5,000 agents, these are the lists
-/// of 20 dead hosts. Clients of further hosts get no refusal.
-const MAX_LISTS: usize = 100_000;
 
 /// The newest list of one dead host, and the agents that do not have it yet.
 #[derive(Debug)]
 struct OpenList {
+    kind: ListKind,
     subject: MemberId,
     parts: Vec<RefusalList>,
     agents: Vec<MemberId>,
@@ -33,40 +30,44 @@ pub(super) struct RefusalListSender {
     /// In the order in which they are sent.
     open: Vec<OpenList>,
     /// The hosts whose lists the agents still have, and when the last one was started.
-    refused: BTreeMap<MemberId, Instant>,
+    refused: BTreeMap<ListKind, BTreeMap<MemberId, Instant>>,
     due_at: Instant,
 }
 
 impl RefusalListSender {
-    /// Starts to send a list. It replaces the last one about the same host.
+    /// Starts to send a list. It replaces the last one of its kind about the same host.
     pub(super) fn start(
         &mut self,
-        subject: MemberId,
+        (kind, subject): (ListKind, MemberId),
         parts: Vec<RefusalList>,
         agents: Vec<MemberId>,
         now: Instant,
     ) {
-        self.refused.retain(|_, at| now.since(*at) < REFUSED_FOR);
+        let refused = self.refused.entry(kind).or_default();
+        refused.retain(|_, at| now.since(*at) < REFUSED_FOR);
         let is_end = parts.iter().all(RefusalList::is_end);
-        let max_hosts = (MAX_LISTS / agents.len().max(1)).max(1);
         if is_end {
-            self.refused.remove(&subject);
-        } else if self.refused.len() >= max_hosts && !self.refused.contains_key(&subject) {
+            refused.remove(&subject);
+        } else if refused.len() >= max_hosts(agents.len()) && !refused.contains_key(&subject) {
             return;
         } else {
-            self.refused.insert(subject, now);
+            refused.insert(subject, now);
         }
         if self.open.is_empty() {
             self.due_at = self.due_at.max(now);
         }
-        self.open.retain(|list| list.subject != subject);
+        self.open
+            .retain(|list| (list.kind, list.subject) != (kind, subject));
         let list = OpenList {
+            kind,
             subject,
             parts,
             agents,
         };
-        // Nothing may delay the end of refusals.
-        let place = if is_end { 0 } else { self.open.len() };
+        // Nothing may delay the end of refusals, and no redraw may delay a refusal.
+        let place = self
+            .open
+            .partition_point(|open| open.kind < kind || (open.kind == kind && !is_end));
         self.open.insert(place, list);
     }
 
@@ -116,7 +117,7 @@ mod tests {
             address: [10, 0, 0, last].into(),
             scope: RefusalScope::New,
         };
-        RefusalList::split(MemberId(subject), IncidentId(1), &[refused])
+        RefusalList::split(ListKind::Reject, MemberId(subject), IncidentId(1), &[refused])
     }
 
     /// Sends everything, and returns the messages in their order.
@@ -133,10 +134,10 @@ mod tests {
     #[test]
     fn agents_get_the_list_in_batches_and_only_the_newest_one() {
         let mut sender = RefusalListSender::default();
-        sender.start(MemberId(9), list(9, 1), agents(300), START);
+        sender.start((ListKind::Reject, MemberId(9)), list(9, 1), agents(300), START);
         assert_eq!(sender.take_due(START).len(), BATCH);
         assert_eq!(sender.take_due(START), [], "the next batch is not due");
-        sender.start(MemberId(9), list(9, 2), agents(300), START);
+        sender.start((ListKind::Reject, MemberId(9)), list(9, 2), agents(300), START);
         let mut sent = send_all(&mut sender);
         sent.sort_by_key(|(agent, _)| *agent);
         let newest = Message::RefusalList(list(9, 2).remove(0));
@@ -147,9 +148,9 @@ mod tests {
     #[test]
     fn end_of_refusals_is_sent_first() {
         let mut sender = RefusalListSender::default();
-        sender.start(MemberId(8), list(8, 1), agents(200), START);
-        let end = RefusalList::split(MemberId(9), IncidentId(1), &[]);
-        sender.start(MemberId(9), end.clone(), agents(200), START);
+        sender.start((ListKind::Reject, MemberId(8)), list(8, 1), agents(200), START);
+        let end = RefusalList::split(ListKind::Reject, MemberId(9), IncidentId(1), &[]);
+        sender.start((ListKind::Reject, MemberId(9)), end.clone(), agents(200), START);
         let sent = send_all(&mut sender);
         assert_eq!(sent.len(), 400);
         let end = end.first().cloned().map(Message::RefusalList);
@@ -165,7 +166,12 @@ mod tests {
         let mut sender = RefusalListSender::default();
         let count = 5_000;
         let start = |sender: &mut RefusalListSender, subject, at| {
-            sender.start(MemberId(subject), list(subject, 1), agents(count), at);
+            sender.start(
+                (ListKind::Reject, MemberId(subject)),
+                list(subject, 1),
+                agents(count),
+                at,
+            );
             send_all(sender).len()
         };
         let sent = (1..=21).map(|subject| start(&mut sender, subject, START));
@@ -176,5 +182,29 @@ mod tests {
             5_000,
             "there is room again"
         );
+    }
+
+    #[test]
+    fn redraws_neither_replace_nor_delay_a_refusal() {
+        let mut sender = RefusalListSender::default();
+        let redraw = |sender: &mut RefusalListSender, subject| {
+            let mut parts = list(subject, 1);
+            parts.iter_mut().for_each(|part| part.kind = ListKind::Redraw);
+            sender.start((ListKind::Redraw, MemberId(subject)), parts, agents(5_000), START);
+        };
+        (1..=20).for_each(|subject| redraw(&mut sender, subject));
+        for subject in [20, 21] {
+            sender.start(
+                (ListKind::Reject, MemberId(subject)),
+                list(subject, 1),
+                agents(5_000),
+                START,
+            );
+        }
+        redraw(&mut sender, 20);
+        let sent = send_all(&mut sender);
+        let is_refusal = |(_, message): &&(_, Message)| matches!(message, Message::RefusalList(list) if list.kind == ListKind::Reject);
+        assert_eq!(sent.iter().take_while(is_refusal).count(), 2 * 5_000);
+        assert_eq!(sent.len(), 22 * 5_000);
     }
 }

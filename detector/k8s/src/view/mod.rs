@@ -186,6 +186,7 @@ pub struct NamespaceView {
     /// Metadata.
     pub metadata: Meta,
 }
+object!(NamespaceView);
 
 impl NamespaceView {
     /// Whether an annotation protects the pods of this namespace from the remediation.

@@ -221,7 +221,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         signals_missing,
         signals_lost: 0,
         tcp_checks,
-        refusals: RefusalThread::start(config.refusals, common.pod_ranges.clone())?,
+        refusals: RefusalThread::start(config.refusals, common.redraws, common.pod_ranges.clone())?,
         is_leaving: false,
     };
     service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));

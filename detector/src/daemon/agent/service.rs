@@ -9,7 +9,7 @@ use detector::metrics;
 use detector::realtime::agent::{AgentSnapshot, FromAgent, ToAgent};
 use detector::realtime::hooks::{EchoStatus, FromHooks, ToHooks};
 use detector::realtime::mailbox::Outbox;
-use detector::refusals::{RefusalStatus, RefusalThread};
+use detector::refusals::{RedrawStatus, RefusalStatus, RefusalThread};
 use detector::signals::tcp_checks::TcpCheckHandle;
 use detector::signals::{KernelSignal, MissingSignal};
 use detector::status;
@@ -44,6 +44,8 @@ struct Status<'a> {
     tcp_checks: Vec<TcpCheckCounts>,
     /// Whether this host refuses connections to dead pods.
     refusals: RefusalStatus,
+    /// Whether it gives their clients other pods.
+    redraws: RedrawStatus,
     /// Condition of each part of the host.
     conditions: &'a [HostCondition],
     /// Names of the members and stewards whose ids are in this document.
@@ -311,7 +313,13 @@ impl AgentService {
     async fn answer_clients(&mut self, snapshot: &AgentSnapshot) {
         if !self.metrics_clients.is_empty() {
             let has_alarm = self.key_store.is_alarmed();
-            let text = metrics::agent::text(snapshot, &self.names, self.echo.echo_mode, has_alarm);
+            let text = metrics::agent::text(
+                snapshot,
+                &self.names,
+                self.echo.echo_mode,
+                has_alarm,
+                &self.refusals.redraws(),
+            );
             for client in self.metrics_clients.drain(..) {
                 // The client may have gone.
                 let _ = client.send(text.clone());
@@ -338,6 +346,7 @@ impl AgentService {
             signals_lost: self.signals_lost,
             tcp_checks: self.tcp_checks.read(),
             refusals: self.refusals.status(),
+            redraws: self.refusals.redraws(),
             conditions: &self.health_updates.borrow().conditions,
             names: &self.names,
             echo: &self.echo,

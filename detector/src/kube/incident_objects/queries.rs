@@ -68,7 +68,7 @@ pub(super) async fn watch_pods<T: Send>(
             )),
             WatchEvent::Applied(pod) => Some(PodChange::Applied(Box::new(pod.pod()))),
             WatchEvent::Gone(pod) => Some(PodChange::Gone(Box::new(pod.pod()))),
-            WatchEvent::Restored | WatchEvent::Complete(_) => None,
+            WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
         };
         let message = change.map(&message);
         async move {

@@ -12,19 +12,20 @@ use crate::kube::client::Servers;
 use crate::kube::incident_objects::IncidentAnswer;
 use crate::kube::steward::progress::RosterPart;
 use crate::kube::watch::{WatchEvent, WatchTarget, follow_with};
-use detector_controller::api::ApiEvent;
+use detector_controller::api::{ApiEvent, Watch};
 use detector_core::limit::Priority;
 use detector_core::names;
 use detector_k8s::objects::webhook::{Phase, ServiceName};
 use detector_k8s::view::{
-    ConfigMapView, MANAGED_BY, NodeView, Object, PodView, SLICE_CONTROLLER, ServiceView, SliceView,
-    WebhooksView,
+    ConfigMapView, MANAGED_BY, NamespaceView, NodeView, Object, PodView, SLICE_CONTROLLER, ServiceView,
+    SliceView, WebhooksView,
 };
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
 pub(in crate::kube) enum WatchUpdate {
     Node(Box<NodeView>),
     NodeGone(String),
+    Namespace(Box<NamespaceView>),
     /// The list of Nodes is complete.
     Synced,
     /// All changes of this part of the roster up to this version were shown.
@@ -40,12 +41,19 @@ pub(in crate::kube) enum WatchUpdate {
 /// The API server was restored from a backup. Each watch notices it by itself.
 const RESTORED: WatchUpdate = WatchUpdate::Api(ApiEvent::Restored);
 
+const fn watching(watch: Watch, is_running: bool) -> WatchUpdate {
+    WatchUpdate::Api(ApiEvent::Watching { watch, is_running })
+}
+
 /// A kind of object of which the steward knows all. A known object that is missing in a new list was deleted.
 trait Mirrored: Object + DeserializeOwned + Send + 'static {
     /// What must be remembered to report the end of an object.
     type Key: Ord + Clone + Send;
     /// What tells the watches of one type apart.
     type Kind: Copy + Send + 'static;
+
+    /// Its name, if the remediation must know whether the watch runs.
+    const WATCH: Option<Watch> = None;
 
     fn key(&self) -> Self::Key;
     fn applied(self, kind: Self::Kind) -> WatchUpdate;
@@ -88,7 +96,11 @@ fn mirror<T: Mirrored>(
 }
 
 /// Starts one task for each watch. They are urgent, because they show the pause switch and the hosts that say they live.
-pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>) -> Vec<JoinHandle<()>> {
+pub(super) fn watch_all(
+    servers: &Arc<Servers>,
+    seen: &mpsc::Sender<WatchUpdate>,
+    redraws: bool,
+) -> Vec<JoinHandle<()>> {
     let managed = format!("{MANAGED_BY}={SLICE_CONTROLLER}");
     let mut tasks = vec![
         mirror::<NodeView>((), ("/api/v1/nodes", ""), servers, seen),
@@ -101,6 +113,7 @@ pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>
         ),
         mirror::<PodView>((), ("/api/v1/pods", names::HANDED_OVER), servers, seen),
     ];
+    tasks.extend(redraws.then(|| mirror::<NamespaceView>((), ("/api/v1/namespaces", ""), servers, seen)));
     for phase in [Phase::Mutating, Phase::Validating] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
         tasks.push(mirror::<WebhooksView>(phase, (&path, ""), servers, seen));
@@ -118,7 +131,10 @@ pub(super) fn watch_all(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>
                     WatchEvent::Complete(version) if name == names::STEWARDS => {
                         Some(WatchUpdate::KnownAt(RosterPart::Stewards, version))
                     }
-                    WatchEvent::Complete(_) => None,
+                    WatchEvent::Running(is_running) if name == names::SETTINGS => {
+                        Some(watching(Watch::Settings, is_running))
+                    }
+                    WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
                     WatchEvent::All(maps) => Some(WatchUpdate::Map(name, maps.into_iter().next())),
                     WatchEvent::Applied(map) => Some(WatchUpdate::Map(name, Some(map))),
                     WatchEvent::Gone(_) => Some(WatchUpdate::Map(name, None)),
@@ -147,6 +163,7 @@ fn updates<T: Mirrored>(
 ) -> Vec<WatchUpdate> {
     match change {
         WatchEvent::Restored => vec![RESTORED],
+        WatchEvent::Running(is_running) => Vec::from_iter(T::WATCH.map(|watch| watching(watch, is_running))),
         WatchEvent::Complete(version) => T::known_at(version).into_iter().collect(),
         WatchEvent::All(all) => {
             let before = std::mem::replace(known, all.iter().map(T::key).collect());
@@ -169,6 +186,8 @@ impl Mirrored for NodeView {
     type Key = String;
     type Kind = ();
 
+    const WATCH: Option<Watch> = Some(Watch::Nodes);
+
     fn key(&self) -> String {
         self.metadata.uid.clone()
     }
@@ -187,6 +206,25 @@ impl Mirrored for NodeView {
 
     fn known_at(version: u64) -> Option<WatchUpdate> {
         Some(WatchUpdate::KnownAt(RosterPart::Nodes, version))
+    }
+}
+
+impl Mirrored for NamespaceView {
+    type Key = String;
+    type Kind = ();
+
+    const WATCH: Option<Watch> = Some(Watch::Namespaces);
+
+    fn key(&self) -> String {
+        self.metadata.name.clone()
+    }
+
+    fn applied(self, (): ()) -> WatchUpdate {
+        WatchUpdate::Namespace(Box::new(self))
+    }
+
+    fn gone(name: String, (): ()) -> WatchUpdate {
+        WatchUpdate::Api(ApiEvent::Namespace { name, is_open: false })
     }
 }
 
@@ -219,6 +257,8 @@ impl Mirrored for ServiceView {
 impl Mirrored for SliceView {
     type Key = (String, String);
     type Kind = ();
+
+    const WATCH: Option<Watch> = Some(Watch::Slices);
 
     fn key(&self) -> Self::Key {
         (self.metadata.namespace.clone(), self.metadata.name.clone())
@@ -290,6 +330,7 @@ mod tests {
         let word = |seen| match seen {
             WatchUpdate::Node(node) => format!("node {}", node.metadata.uid),
             WatchUpdate::NodeGone(uid) => format!("gone {uid}"),
+            WatchUpdate::Namespace(namespace) => namespace.metadata.name,
             WatchUpdate::Synced => String::from("synced"),
             WatchUpdate::KnownAt(part, version) => format!("{part:?} known at {version}"),
             WatchUpdate::Api(event) => format!("{event:?}"),

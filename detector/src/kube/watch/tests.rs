@@ -57,7 +57,7 @@ async fn follow_target(
             }
             WatchEvent::Applied(map) => format!("applied {}", map.metadata.name),
             WatchEvent::Gone(map) => format!("gone {}", map.metadata.name),
-            WatchEvent::Complete(_) => String::new(),
+            WatchEvent::Running(_) | WatchEvent::Complete(_) => String::new(),
         };
         let words = Arc::clone(&words);
         async move {
@@ -201,14 +201,16 @@ async fn watch_continues_when_connections_are_replaced() {
         let double = FakeApiServer::start(vec![page("", &["a"]), stuck, Scenario::Lines(lines)]).await;
         let (shown, mut shows) = tokio::sync::mpsc::unbounded_channel();
         let sink = |change: WatchEvent<ConfigMapView>| {
-            if !matches!(change, WatchEvent::Complete(_)) {
+            if !matches!(change, WatchEvent::Running(_) | WatchEvent::Complete(_)) {
                 shown.send(()).unwrap();
             }
             let goes_on = match change {
                 WatchEvent::Applied(map) => map.metadata.name != "c",
-                WatchEvent::Restored | WatchEvent::Complete(_) | WatchEvent::All(_) | WatchEvent::Gone(_) => {
-                    true
-                }
+                WatchEvent::Restored
+                | WatchEvent::Running(_)
+                | WatchEvent::Complete(_)
+                | WatchEvent::All(_)
+                | WatchEvent::Gone(_) => true,
             };
             async move { goes_on }
         };
@@ -231,4 +233,23 @@ async fn watch_continues_when_connections_are_replaced() {
         };
         assert!(double.requests().get(2).unwrap().contains(version));
     }
+}
+
+#[tokio::test]
+async fn watch_runs_only_between_its_start_and_its_end() {
+    let refused = Scenario::Answer(403, String::new());
+    let lines = Scenario::Lines(vec![event("ADDED", "a", 11)]);
+    let double = FakeApiServer::start(vec![page("", &[]), refused, lines]).await;
+    let mut states = Vec::new();
+    let sink = |change: WatchEvent<ConfigMapView>| {
+        if let WatchEvent::Running(is_running) = change {
+            states.push(is_running);
+        }
+        std::future::ready(states.len() < 3)
+    };
+    let following = follow(Arc::clone(&double.servers), target(), sink);
+    tokio::time::timeout(Duration::from_secs(20), following)
+        .await
+        .unwrap();
+    assert_eq!(states, [false, true, false]);
 }

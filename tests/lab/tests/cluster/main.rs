@@ -25,6 +25,7 @@ mod no_api_server;
 mod oldest;
 mod plan;
 mod platforms;
+mod redraws;
 mod rehearsal;
 mod scenarios;
 mod score;

@@ -310,7 +310,7 @@ fn programs_run_behind_gate_and_echo_and_only_beside_a_plugin() -> Result<()> {
         ensure!(order()? == with, "{:?}", order()?);
         drop(agent);
         until("they go with the agent", LIMIT, || Ok(order()? == without))?;
-        let agent = host.enter(|| RefusalThread::start(RefusalChoice::Off, PodRanges::default()))??;
+        let agent = host.enter(|| RefusalThread::start(RefusalChoice::Off, true, PodRanges::default()))??;
         until("it is off", LIMIT, || {
             Ok(agent.status().reason.contains("switched off"))
         })?;

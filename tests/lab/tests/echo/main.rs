@@ -25,6 +25,7 @@ mod neighbours;
 mod net;
 mod netlink;
 mod pins;
+mod redraws;
 mod refusals;
 mod routed;
 mod signals;

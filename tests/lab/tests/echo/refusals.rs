@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use detector::refusals::{RefusalChoice, RefusalTable, RefusalThread, cleanup};
 use detector_core::identity::{IncidentId, MemberId};
-use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
 use detector_lab::netns::{Namespace, add_address};
@@ -25,20 +25,20 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(10);
 pub(crate) const PORT: u16 = 80;
 
 /// Addresses of the server and its router, and of the client and its router.
-const FAMILIES: [[&str; 4]; 2] = [
+pub(crate) const FAMILIES: [[&str; 4]; 2] = [
     ["10.9.2.2", "10.9.2.1", "10.9.1.2", "10.9.1.1"],
     ["fd09:2::2", "fd09:2::1", "fd09:1::2", "fd09:1::1"],
 ];
 
 /// A client and a server. The host between them is the one that refuses connections.
-struct Hosts {
-    client: Namespace,
-    router: Namespace,
-    server: Namespace,
+pub(crate) struct Hosts {
+    pub(crate) client: Namespace,
+    pub(crate) router: Namespace,
+    pub(crate) server: Namespace,
 }
 
 impl Hosts {
-    fn create() -> Result<Self> {
+    pub(crate) fn create() -> Result<Self> {
         let [client, router, server] = ["client", "router", "server"].map(Namespace::create);
         let hosts = Self {
             client: client?,
@@ -73,6 +73,20 @@ impl Hosts {
         hosts.router.sysctl("net.ipv4.ip_forward", "1")?;
         hosts.router.sysctl("net.ipv6.conf.all.forwarding", "1")?;
         Ok(hosts)
+    }
+
+    /// Puts the client behind a bridge.
+    pub(crate) fn bridge_client(&self) -> Result<()> {
+        let [[.., host4], [.., host6]] = FAMILIES;
+        for words in [
+            "link add br0 up type bridge",
+            "addr flush dev c0",
+            "link set c0 master br0",
+        ] {
+            ip(&self.router, words)?;
+        }
+        add_address(&self.router, "br0", &format!("{host4}/24"))?;
+        add_address(&self.router, "br0", &format!("{host6}/64"))
     }
 
     /// Lets the server fall silent, or return. The router still knows its hardware address, as after a real death.
@@ -202,7 +216,7 @@ fn address_is_free_again_when_its_new_owner_only_listens() -> Result<()> {
     let _listener = hosts.server.enter(|| TcpListener::bind(("::", PORT)))??;
     let agent = hosts
         .router
-        .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
+        .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
     let list = FAMILIES.map(|[server, ..]| (server, RefusalScope::New));
     for (refused, limit) in [(2, LIMIT), (0, 4 * LIMIT)] {
         until(&format!("{refused} addresses are refused"), limit, || {
@@ -331,7 +345,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
         hosts.set_server(false)?;
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
+            .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
         send_list(&agent, &[(dead, RefusalScope::New)])?;
         until(
             "the address is refused",
@@ -362,15 +376,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
     for is_bridged in [false, true] {
         let hosts = Hosts::create()?;
         if is_bridged {
-            for words in [
-                "link add br0 up type bridge",
-                "addr flush dev c0",
-                "link set c0 master br0",
-            ] {
-                ip(&hosts.router, words)?;
-            }
-            add_address(&hosts.router, "br0", &format!("{host4}/24"))?;
-            add_address(&hosts.router, "br0", &format!("{host6}/64"))?;
+            hosts.bridge_client()?;
         }
         let set_pod = |pod4, pod6| {
             let rules = format!(
@@ -400,7 +406,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
 
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
+            .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
         let list = |scope| [(dead4, scope), (dead6, scope)];
         send_list(&agent, &list(RefusalScope::New))?;
         until("new connections are refused", LIMIT, || {
@@ -456,7 +462,13 @@ pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)
         Ok(RefusedAddress { address, scope })
     });
     let addresses = addresses.collect::<Result<Vec<_>>>()?;
-    for list in RefusalList::split(MemberId(2), IncidentId(1), &addresses) {
+    let only_redraws = addresses.iter().any(|dead| dead.scope == RefusalScope::Redraw);
+    let kind = if only_redraws {
+        ListKind::Redraw
+    } else {
+        ListKind::Reject
+    };
+    for list in RefusalList::split(kind, MemberId(2), IncidentId(1), &addresses) {
         agent.handle_list(MemberId(1), detector::clock::now(), list);
     }
     Ok(())
@@ -517,7 +529,7 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
 
     let agent = hosts
         .router
-        .enter(|| RefusalThread::start(RefusalChoice::On, PodRanges::default()))??;
+        .enter(|| RefusalThread::start(RefusalChoice::On, true, PodRanges::default()))??;
     let list = |scope| [(dead4, scope), (dead6, scope), (paused, RefusalScope::New)];
     send_list(&agent, &list(RefusalScope::New))?;
     until("new connections are refused", LIMIT, || {
@@ -590,7 +602,7 @@ fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()
 
     let agent = hosts
         .router
-        .enter(|| RefusalThread::start(RefusalChoice::On, PodRanges::default()))??;
+        .enter(|| RefusalThread::start(RefusalChoice::On, true, PodRanges::default()))??;
     send_list(&agent, &[(dead4, RefusalScope::All), (dead6, RefusalScope::All)])?;
     for (connection, _) in &ending {
         let error = await_error(connection)?;

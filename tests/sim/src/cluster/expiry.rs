@@ -152,7 +152,7 @@ impl Cluster {
 #[cfg(test)]
 mod tests {
     use detector_core::identity::IncidentId;
-    use detector_core::message::refusal_list::{RefusalList, RefusalScope, RefusedAddress};
+    use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 
     use super::super::Setup;
     use super::*;
@@ -180,7 +180,12 @@ mod tests {
             let addresses = pods
                 .flat_map(|pod| pod.addresses.iter())
                 .map(|&address| RefusedAddress { address, scope });
-            for list in RefusalList::split(MemberId(1), IncidentId(1), &Vec::from_iter(addresses)) {
+            for list in RefusalList::split(
+                ListKind::Reject,
+                MemberId(1),
+                IncidentId(1),
+                &Vec::from_iter(addresses),
+            ) {
                 cluster.refuse_connections(0, MemberId(2), cluster.world.clock(0), list);
             }
         });

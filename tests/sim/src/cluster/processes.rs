@@ -74,6 +74,7 @@ impl Cluster {
             settings: Settings {
                 mode: Mode::Enforce,
                 end_connections_after: Some(Duration::from_secs(10)),
+                redraws: true,
                 holds_storms: self.setup.holds_storms,
                 evacuate: Sickness::BUILT_IN
                     .into_iter()

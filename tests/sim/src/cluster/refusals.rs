@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use detector_core::identity::MemberId;
 use detector_core::message::RefusalList;
-use detector_core::message::refusal_list::REFUSED_FOR;
+use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
 use detector_core::refusals::{Refusals, RefusedAddresses};
 use detector_core::time::{Instant, nanos};
 use detector_k8s::objects::Endpoint;
@@ -45,10 +45,11 @@ impl Cluster {
     #[must_use]
     pub fn may_connect(&self, host: u32, endpoint: &Endpoint) -> bool {
         let refused = self.refused_by(host);
-        !endpoint
+        let mut scopes = endpoint
             .addresses
             .iter()
-            .any(|address| refused.contains_key(address))
+            .filter_map(|address| refused.get(address));
+        scopes.all(|scope| *scope == RefusalScope::Redraw)
     }
 
     /// A packet from this address arrives at all hosts.
@@ -67,6 +68,7 @@ impl Cluster {
     ) {
         let (now, local) = (self.world.now(), self.world.clock(host));
         let state = &mut self.refusals[host as usize];
+        state.agent.set_can_redraw(true);
         if state.agent.handle_list(steward, sent_at, list, local) {
             let remaining = state.refused(now).into_keys().collect();
             state.agent.handle_remaining(&remaining, local);

@@ -132,3 +132,39 @@ fn refusals_survive_faults_and_end_with_the_return() {
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);
     });
 }
+
+#[test]
+fn agents_only_redraw_while_the_api_server_is_down() {
+    seeds::each(2, |seed| {
+        let mut cluster = cluster(seed, 0.0);
+        let pods = addresses(&cluster, "n7");
+        cluster.at(SETTLED, Fault::Api(false));
+        cluster.at(SETTLED, Fault::Crash(VICTIM));
+        for time in [150 * MS, 8 * SECOND] {
+            cluster.run(SETTLED + time);
+            assert_refused(&cluster, &pods, RefusalScope::Redraw);
+        }
+        cluster.at(SETTLED + 8 * SECOND, Fault::Api(true));
+        cluster.run(SETTLED + 20 * SECOND);
+        assert_refused(&cluster, &pods, RefusalScope::All);
+    });
+}
+
+#[test]
+fn agents_redraw_for_a_group_while_stewards_wait_for_its_leases() {
+    seeds::each(2, |seed| {
+        let mut cluster = cluster(seed, 0.0);
+        let pods: BTreeSet<_> = (5..NODES)
+            .flat_map(|host| addresses(&cluster, &format!("n{host}")))
+            .collect();
+        (5..NODES).for_each(|host| cluster.at(SETTLED, Fault::Crash(host)));
+        for time in [1_500 * MS, 9 * SECOND] {
+            cluster.run(SETTLED + time);
+            assert!(
+                cluster.refused_by(0).keys().eq(&pods),
+                "{:?}",
+                cluster.refused_by(0)
+            );
+        }
+    });
+}

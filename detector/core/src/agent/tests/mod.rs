@@ -17,6 +17,7 @@ use detector_common::packet::health;
 use super::{AgentCommand, AgentRoster};
 use crate::canary::{ReceivePathState, TURN};
 use crate::identity::{BootId, IncidentId, MemberId};
+use crate::message::refusal_list::ListKind;
 use crate::message::{ConfirmRequest, Goodbye, GoodbyeReason, Hint, Message, RefusalList};
 use crate::profile::{ALIVE_REPEAT, CONTROL_ANSWER, HEARTBEAT_INTERVAL, OUTAGE_TTL};
 use crate::rings::Rings;
@@ -474,6 +475,7 @@ fn host_refuses_no_connections_to_its_own_pods() {
     let mut harness = AgentHarness::new(3, &[2]);
     for dead in [1, 3] {
         let list = RefusalList {
+            kind: ListKind::Reject,
             subject: member(dead),
             incident: IncidentId(1),
             part: 0,

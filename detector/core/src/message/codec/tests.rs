@@ -12,7 +12,9 @@ use crate::gate::{Ballot, GateNotice, GateState, GateStatus, LapseStatus, Obstac
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::keys::SIGNATURE;
 use crate::message::news::{LostSubject, MAX_LOST_SUBJECTS, MAX_SUMS, count_fitting};
-use crate::message::refusal_list::{MAX_ADDRESSES, MAX_PARTS, RefusalList, RefusalScope, RefusedAddress};
+use crate::message::refusal_list::{
+    ListKind, MAX_ADDRESSES, MAX_PARTS, RefusalList, RefusalScope, RefusedAddress,
+};
 use crate::message::roster_copy::{MAX_PART, RosterPart, RosterRequest};
 use crate::message::steward_news::{MAX_TEXT, SignedNews};
 use crate::message::{
@@ -133,6 +135,7 @@ fn refusal_list() -> impl Strategy<Value = Message> {
     (member(), any::<u64>(), part, vec(address, 0..=MAX_ADDRESSES)).prop_map(
         |(subject, incident, (part, parts), addresses)| {
             Message::RefusalList(RefusalList {
+                kind: ListKind::Reject,
                 subject,
                 incident: IncidentId(incident),
                 part,

@@ -174,7 +174,7 @@ impl Hosts {
 
 /// Starts the agent's thread, and waits until it has looked at the network.
 pub(crate) fn start(host: &Namespace) -> Result<RefusalThread> {
-    let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto, PodRanges::default()))??;
+    let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
     until("the agent can reject connections", LIMIT, || {
         Ok(agent.status().works)
     })?;

@@ -1,0 +1,357 @@
+//! Redraws on a real kernel. The Service takes its pods in turn, so each test knows how many draws it needs.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use detector::refusals::{RedrawStatus, RefusalChoice, RefusalThread};
+use detector_core::message::refusal_list::RefusalScope;
+use detector_core::pod_ranges::PodRanges;
+use detector_lab::netns::{Namespace, add_address};
+use detector_lab::wait::until;
+use rustix::process::Uid;
+use rustix::thread::set_thread_uid;
+
+use crate::interfaces::ip;
+use crate::refusals::{FAMILIES, Hosts, LIMIT, PORT, connect, send_list};
+
+/// An address of each family.
+type Addresses = [&'static str; 2];
+
+const SERVICE: Addresses = ["10.9.2.100", "fd09:2::100"];
+const LIVING: Addresses = [FAMILIES[0][0], FAMILIES[1][0]];
+const DEAD: Addresses = ["10.9.2.3", "fd09:2::3"];
+
+/// Ports of the Service. Both lead to [`PORT`].
+const WEB: u16 = 8_080;
+const DNS: u16 = 53;
+
+/// A node with a client in a pod, and the pods of another node.
+struct Scene {
+    hosts: Hosts,
+    agent: RefusalThread,
+    _tcp: TcpListener,
+    udp: UdpSocket,
+}
+
+impl Scene {
+    fn new(pods: &[Addresses]) -> Result<Self> {
+        Self::on(Hosts::create()?, pods, true)
+    }
+
+    fn on(hosts: Hosts, pods: &[Addresses], may_redraw: bool) -> Result<Self> {
+        hosts.router.sysctl("net.ipv4.conf.all.rp_filter", "1")?;
+        let mac = hosts.server.hardware_address("eth0")?;
+        let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
+        // The dead pod is silent until the server gets its address.
+        for pod in [DEAD, LIVING].concat() {
+            ip(
+                &hosts.router,
+                &format!("neigh replace {pod} lladdr {mac} dev s0 nud permanent"),
+            )?;
+        }
+        let start = || RefusalThread::start(RefusalChoice::Auto, may_redraw, PodRanges::default());
+        let scene = Self {
+            agent: hosts.router.enter(start)??,
+            _tcp: hosts.server.enter(|| TcpListener::bind(("::", PORT)))??,
+            udp: hosts.server.enter(|| UdpSocket::bind(("::", PORT)))??,
+            hosts,
+        };
+        scene.udp.set_read_timeout(Some(LIMIT))?;
+        scene.set_pods(pods)?;
+        Ok(scene)
+    }
+
+    fn nft(&self, rules: &str) -> Result<String> {
+        self.hosts.router.exec(&["nft", rules])
+    }
+
+    fn set_pods(&self, pods: &[Addresses]) -> Result<()> {
+        let mut rules = String::from("add table inet proxy; flush table inet proxy;");
+        for hook in ["prerouting", "output"] {
+            rules += &format!("add chain inet proxy {hook} {{ type nat hook {hook} priority -100; }};");
+            for (left, [v4, v6]) in (1..=pods.len()).rev().zip(pods) {
+                for (ip, service, pod) in [("ip", SERVICE[0], *v4), ("ip6", SERVICE[1], &format!("[{v6}]"))] {
+                    rules += &format!(
+                        "add rule inet proxy {hook} {ip} daddr {service} meta l4proto {{ tcp, udp }} \
+                         numgen inc mod {left} 0 dnat {ip} to {pod}:{PORT};"
+                    );
+                }
+            }
+        }
+        self.nft(&rules).map(drop)
+    }
+
+    /// Tells the agent that this pod is dead.
+    fn tell(&self, pod: Addresses, scope: RefusalScope) -> Result<()> {
+        send_list(&self.agent, &pod.map(|address| (address, scope)))?;
+        self.await_status(|status| status.addresses == 2)
+    }
+
+    fn await_status(&self, holds: impl Fn(&RedrawStatus) -> bool) -> Result<()> {
+        until("the agent's status follows", LIMIT, || {
+            Ok(holds(&self.agent.redraws()))
+        })
+        .with_context(|| format!("{:?}", self.agent.redraws()))
+    }
+
+    /// The pod and the host itself, each with both of these addresses.
+    fn calls(&self, to: Addresses, port: u16) -> Result<Vec<(&Namespace, SocketAddr)>> {
+        let to = [
+            SocketAddr::new(to[0].parse()?, port),
+            SocketAddr::new(to[1].parse()?, port),
+        ];
+        let clients = [&self.hosts.client, &self.hosts.router];
+        Ok(clients.map(|client| to.map(|to| (client, to))).concat())
+    }
+
+    /// Sends one datagram. It must arrive unchanged, and so must its answer.
+    fn ask(&self, client: &UdpSocket) -> Result<()> {
+        let mut bytes = [0; 16];
+        client.send(b"query")?;
+        let (length, from) = self.udp.recv_from(&mut bytes).context("no query")?;
+        ensure!(bytes.get(..length) == Some(b"query".as_slice()));
+        self.udp.send_to(b"!", from)?;
+        ensure!(client.recv(&mut bytes).context("no answer")? == 1);
+        Ok(())
+    }
+}
+
+fn call(from: &Namespace, to: SocketAddr) -> Result<io::Result<TcpStream>> {
+    from.enter(|| TcpStream::connect_timeout(&to, LIMIT))
+}
+
+fn ensure_refused(from: &Namespace, to: SocketAddr) -> Result<()> {
+    let error = call(from, to)?.err().map(|error| error.kind());
+    ensure!(
+        error == Some(ErrorKind::ConnectionRefused),
+        "{} to {to}: {error:?}",
+        from.name()
+    );
+    Ok(())
+}
+
+fn udp(from: &Namespace, to: SocketAddr) -> Result<UdpSocket> {
+    let socket = from.enter(|| UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }))??;
+    socket.set_read_timeout(Some(LIMIT))?;
+    socket.connect(to)?;
+    Ok(socket)
+}
+
+#[test]
+fn clients_of_a_service_get_a_living_pod() -> Result<()> {
+    for is_bridged in [false, true] {
+        let scene = Scene::new(&[DEAD, DEAD, LIVING])?;
+        if is_bridged {
+            scene.hosts.bridge_client()?;
+        }
+        scene.tell(DEAD, RefusalScope::All)?;
+        for (from, to) in scene.calls(SERVICE, WEB)? {
+            let which = || {
+                format!(
+                    "{} to {to}, bridged: {is_bridged}: {:?}",
+                    from.name(),
+                    scene.agent.redraws()
+                )
+            };
+            // UDP repeats nothing, so this shows that the first packet itself arrives.
+            scene.ask(&udp(from, to)?).with_context(which)?;
+            call(from, to)?.with_context(which)?;
+        }
+        scene.await_status(|status| (status.redrawn, status.exhausted, status.failed) == (16, 0, 0))?;
+        for (from, to) in scene.calls(DEAD, PORT)? {
+            ensure_refused(from, to)?;
+        }
+        ensure!(scene.agent.redraws().obstacle.is_none());
+    }
+    Ok(())
+}
+
+/// The policy allows only the dead pod. It knows the client by its veth and its hardware address, or by its user. In the
+/// last case, the verdict is mistaken, and the packet uses up its draws.
+#[test]
+fn redrawn_packet_escapes_no_policy() -> Result<()> {
+    for (is_bridged, told) in [(false, DEAD), (true, DEAD), (false, LIVING)] {
+        let scene = Scene::new(&[told, LIVING])?;
+        if is_bridged {
+            scene.hosts.bridge_client()?;
+        }
+        ip(&scene.hosts.client, "link set eth0 address 02:00:00:00:00:07")?;
+        scene.nft(&format!(
+            "table netdev cni {{ chain pod {{ type filter hook ingress device c0 priority 0; \
+                 ether saddr 02:00:00:00:00:07 meta mark set 7; }}; }}; \
+             table inet cni {{ set denied {{ type inet_service; flags dynamic; }}; \
+                 chain deny {{ ip daddr {} accept; ip6 daddr {} accept; add @denied {{ udp sport }} drop; }}; \
+                 chain pods {{ type filter hook forward priority 0; meta mark 7 jump deny; }}; \
+                 chain users {{ type filter hook output priority 0; meta skuid 7 jump deny; }}; }}",
+            DEAD[0], DEAD[1]
+        ))?;
+        scene.tell(told, RefusalScope::Redraw)?;
+        for (port, (from, to)) in (20_000..).zip(scene.calls(SERVICE, WEB)?) {
+            from.enter(|| {
+                set_thread_uid(Uid::from_raw(7))?;
+                UdpSocket::bind((if to.is_ipv4() { "0.0.0.0" } else { "::" }, port))?.send_to(b"?", to)
+            })??;
+            let what = format!("the policy denies {} to {to}, bridged: {is_bridged}", from.name());
+            until(&what, LIMIT, || {
+                Ok(scene
+                    .nft("list set inet cni denied")?
+                    .contains(&port.to_string()))
+            })?;
+        }
+        scene.udp.set_nonblocking(true)?;
+        ensure!(scene.udp.recv(&mut [0]).is_err(), "a packet has arrived");
+    }
+    Ok(())
+}
+
+#[test]
+fn last_endpoint_is_refused_as_without_redraws() -> Result<()> {
+    let scene = Scene::new(&[DEAD])?;
+    scene.tell(DEAD, RefusalScope::New)?;
+    for (from, to) in scene.calls(SERVICE, WEB)? {
+        ensure_refused(from, to)?;
+    }
+    // The host's own packets lose no hop by forwarding.
+    scene.await_status(|status| (status.redrawn, status.exhausted) == (2 * (28 + 56), 4))
+}
+
+#[test]
+fn redraws_alone_refuse_nothing_and_end_with_a_packet_of_the_pod() -> Result<()> {
+    for is_tcp in [false, true] {
+        let scene = Scene::new(&[LIVING])?;
+        scene.tell(LIVING, RefusalScope::Redraw)?;
+        for (from, to) in scene.calls(SERVICE, WEB)? {
+            if is_tcp {
+                call(from, to)??;
+            } else {
+                scene.ask(&udp(from, to)?)?;
+            }
+        }
+        // The answers to the pod have freed the addresses for the host.
+        scene.await_status(|status| (status.redrawn, status.exhausted) == (2 * 28, 2))?;
+        ensure!(scene.agent.status().refused == 0);
+    }
+    Ok(())
+}
+
+#[test]
+fn connection_from_before_the_verdict_is_redrawn_with_its_next_syn() -> Result<()> {
+    let scene = Scene::new(&[DEAD])?;
+    scene.nft(
+        "table inet seen { set ports { type inet_service; flags dynamic; }; \
+               chain out { type filter hook postrouting priority 0; add @ports { tcp dport }; }; }",
+    )?;
+    let to = SocketAddr::new(SERVICE[0].parse()?, WEB);
+    until("the agent runs", LIMIT, || Ok(scene.agent.status().works))?;
+    std::thread::scope(|scope| {
+        let client = scope.spawn(|| call(&scene.hosts.client, to));
+        until("the SYN has left", LIMIT, || {
+            Ok(scene.nft("list set inet seen ports")?.contains("elements"))
+        })?;
+        scene.set_pods(&[LIVING])?;
+        scene.tell(DEAD, RefusalScope::Redraw)?;
+        client.join().ok().context("the client panicked")???;
+        Ok(())
+    })
+}
+
+#[test]
+fn answered_udp_keeps_its_pod_unless_it_is_dns() -> Result<()> {
+    let scene = Scene::new(&[DEAD])?;
+    let (client, server) = (&scene.hosts.client, &scene.hosts.server);
+    let (service, dead): (IpAddr, IpAddr) = (SERVICE[0].parse()?, DEAD[0].parse()?);
+    let (resolver, stream) = (
+        udp(client, (service, DNS).into())?,
+        udp(client, (service, WEB).into())?,
+    );
+    add_address(server, "eth0", &format!("{dead}/32"))?;
+    let answer_from = |pod: &str| {
+        ip(
+            server,
+            &format!("route replace default via {} src {pod}", FAMILIES[0][1]),
+        )
+    };
+    answer_from(DEAD[0])?;
+    scene.ask(&resolver)?;
+    scene.ask(&stream)?;
+    answer_from(LIVING[0])?;
+    ip(server, &format!("addr del {dead}/32 dev eth0"))?;
+
+    scene.set_pods(&[LIVING])?;
+    scene.tell(DEAD, RefusalScope::Redraw)?;
+    stream.send(b"stream")?;
+    scene.ask(&resolver)?;
+    scene.await_status(|status| status.redrawn == 1)
+}
+
+#[test]
+fn flood_passes_the_agent_and_redraws_resume() -> Result<()> {
+    let scene = Scene::new(&[DEAD])?;
+    scene.tell(DEAD, RefusalScope::Redraw)?;
+    let (client, service) = (&scene.hosts.client, SERVICE[0].parse()?);
+    let flood = udp(client, SocketAddr::new(service, WEB))?;
+    let began = Instant::now();
+    until("the agent is overloaded", LIMIT, || {
+        (0..2_000).try_for_each(|_| flood.send(b"!").map(drop))?;
+        Ok(scene.agent.redraws().overloads > 0)
+    })?;
+    while began.elapsed().as_secs() < 3 {
+        flood.send(b"!")?;
+    }
+    let status = scene.agent.redraws();
+    // The flood meets a part of a second at each end. Packets that wait when a budget is spent are still taken.
+    let most = (began.elapsed().as_secs() + 2) * 5_500;
+    ensure!(status.redrawn + status.exhausted <= most, "{status:?}");
+    let to = SocketAddr::new(service, DNS);
+    until("a connection is redrawn", LIMIT, || {
+        scene.set_pods(&[DEAD, DEAD, LIVING])?;
+        let before = scene.agent.redraws().redrawn;
+        Ok(connect(client, to)?.is_ok() && scene.agent.redraws().redrawn > before)
+    })
+}
+
+#[test]
+fn rules_of_an_agent_that_has_ended_only_refuse() -> Result<()> {
+    let mut scene = Scene::new(&[DEAD, LIVING])?;
+    scene.tell(DEAD, RefusalScope::New)?;
+    for (from, to) in scene.calls(SERVICE, WEB)? {
+        call(from, to)??;
+    }
+    let router = &scene.hosts.router;
+    ip(router, "link show nfd-redraw")?;
+    scene.agent =
+        router.enter(|| RefusalThread::start(RefusalChoice::Auto, false, PodRanges::default()))??;
+    until("the tap device has gone", LIMIT, || {
+        Ok(ip(router, "link show nfd-redraw").is_err())
+    })?;
+    for (from, to) in scene.calls(SERVICE, WEB)? {
+        ensure_refused(from, to)?;
+        call(from, to)??;
+    }
+    Ok(())
+}
+
+#[test]
+fn option_or_a_plugin_with_ebpf_turns_redraws_off() -> Result<()> {
+    for (may_redraw, interface, obstacle) in [
+        (false, "cni0", "switched off by --redraw"),
+        (true, "cilium_host", "Cilium can bypass nftables"),
+    ] {
+        let hosts = Hosts::create()?;
+        ip(&hosts.router, &format!("link add {interface} type bridge"))?;
+        let scene = Scene::on(hosts, &[DEAD, LIVING], may_redraw)?;
+        send_list(&scene.agent, &LIVING.map(|pod| (pod, RefusalScope::Redraw)))?;
+        send_list(&scene.agent, &DEAD.map(|pod| (pod, RefusalScope::New)))?;
+        until("the pod is refused", LIMIT, || {
+            Ok(scene.agent.status().refused == 2)
+        })?;
+        for (from, to) in scene.calls(SERVICE, WEB)? {
+            ensure_refused(from, to)?;
+            call(from, to)??;
+        }
+        scene.await_status(|status| status.obstacle.as_deref() == Some(obstacle))?;
+    }
+    Ok(())
+}
