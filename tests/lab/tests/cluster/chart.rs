@@ -620,7 +620,7 @@ fn api_server_accepts_the_chart() -> Result<()> {
     assert_eq!(phase, "Active");
 
     helm(&["uninstall", NAME], &[])?;
-    let kinds = "crd,poddisruptionbudget,role,rolebinding,clusterrole,clusterrolebinding,flowschema,validatingadmissionpolicy,validatingadmissionpolicybinding";
+    let kinds = "crd,poddisruptionbudget,role,rolebinding,clusterrole,clusterrolebinding,flowschema,prioritylevelconfiguration,validatingadmissionpolicy,validatingadmissionpolicybinding";
     until("helm uninstall has left nothing", LIMIT, || {
         let left = lab.kubectl(&["get", kinds, "-A", "-o", "name"])?;
         Ok(!left.contains(NAME))

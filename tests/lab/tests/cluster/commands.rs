@@ -75,7 +75,7 @@ fn pinned_programs(host: &HostState) -> Result<Vec<u32>> {
 /// All that Kubernetes still has of the detector. Events end by themselves.
 pub(crate) fn objects(lab: &Lab) -> Result<String> {
     let kinds = "namespaces,secrets,nodes,clusterroles,clusterrolebindings,validatingadmissionpolicies,\
-                 validatingadmissionpolicybindings,flowschemas,customresourcedefinitions,pods";
+                 validatingadmissionpolicybindings,flowschemas,prioritylevelconfigurations,customresourcedefinitions,pods";
     let text = lab.kubectl(&["get", kinds, "-A", "-o", "yaml"])?;
     // Images stay in the cache of the container runtime.
     let ours = text

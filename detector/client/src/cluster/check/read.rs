@@ -26,7 +26,7 @@ use detector_k8s::rights;
 use detector_k8s::view::{ConfigMapView, LeaseView, Meta, NodeView, SliceView, WebhooksView};
 
 /// Group and name of each resource that the installation creates.
-const RESOURCES: [(&str, &str); 15] = [
+const RESOURCES: [(&str, &str); 16] = [
     ("", "namespaces"),
     ("", "configmaps"),
     ("", "resourcequotas"),
@@ -45,6 +45,7 @@ const RESOURCES: [(&str, &str); 15] = [
         "validatingadmissionpolicybindings",
     ),
     ("flowcontrol.apiserver.k8s.io", "flowschemas"),
+    ("flowcontrol.apiserver.k8s.io", "prioritylevelconfigurations"),
 ];
 
 const POLICIES: &str = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";

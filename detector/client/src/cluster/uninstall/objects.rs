@@ -25,7 +25,7 @@ const CLUSTER_ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
 
 /// The lists in which we have objects outside our namespace. Bindings come first, as nothing works without them. The
 /// roles for Leases are in the namespaces of the Leases.
-const RESOURCES: [&str; 9] = [
+const RESOURCES: [&str; 10] = [
     "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings",
     "/apis/rbac.authorization.k8s.io/v1/rolebindings?fieldSelector=metadata.name%3Dnode-failure-detector-steward-leases",
     "/apis/rbac.authorization.k8s.io/v1/roles?fieldSelector=metadata.name%3Dnode-failure-detector-steward-leases",
@@ -33,6 +33,7 @@ const RESOURCES: [&str; 9] = [
     "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings",
     "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies",
     "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas",
+    "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations",
     "/apis/security.openshift.io/v1/securitycontextconstraints",
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
 ];
