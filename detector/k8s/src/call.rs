@@ -215,9 +215,10 @@ impl Call {
     pub fn lane(&self) -> Lane {
         match self {
             Self::Read(Read::Ledger) | Self::Ledger { .. } => Lane::Ledger,
+            Self::Read(Read::ReplicaSet { .. } | Read::Deployment { .. }) => Lane::Owners,
+            Self::Read(Read::KubeletLeases) | Self::ReleaseLease { .. } => Lane::Leases,
             Self::Read(_) => Lane::Reads,
             Self::Taints { .. } | Self::ChangeNode { .. } => Lane::Taints,
-            Self::ReleaseLease { .. } => Lane::Leases,
             Self::Slice { namespace, .. } => Lane::Slices(namespace.clone()),
             Self::ChangePod { pod, .. }
             | Self::Delete { pod, .. }
@@ -416,11 +417,13 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
 pub enum Lane {
     /// The read or write of the ledger.
     Ledger,
+    /// Reads of ReplicaSets and Deployments. A zone has thousands, and no namespace may wait for them.
+    Owners,
     /// All other reads.
     Reads,
     /// Taints, and the records of a forced move.
     Taints,
-    /// Releases of Leases.
+    /// Releases of Leases, and the list of those of the kubelets. If that list is late, it counts as an outage of the API server.
     Leases,
     /// EndpointSlices of this namespace.
     Slices(String),
@@ -443,7 +446,7 @@ impl Lane {
             Self::Leases | Self::Conditions => 8,
             // More are not faster on two cores.
             Self::Slices(_) | Self::Pods(_) | Self::Marks(_) => 16,
-            Self::Reads | Self::Taints => 32,
+            Self::Owners | Self::Reads | Self::Taints => 32,
         }
     }
 

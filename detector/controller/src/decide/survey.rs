@@ -46,9 +46,9 @@ impl Survey {
     /// Starts a survey of how these pods move without a proof.
     pub(crate) fn for_moves(pods: Vec<Pod>) -> Self {
         let mut survey = Self::default();
-        // Owners come first, as each takes two reads in a row.
-        survey.need(pods.iter().filter_map(read_of_owner));
+        // Namespaces come first, because endpoints and refusals wait only for them.
         survey.need(pods.iter().map(|pod| Read::namespace(&pod.id.namespace)));
+        survey.need(pods.iter().filter_map(read_of_owner));
         let with_claims = pods
             .iter()
             .filter(|pod| policy::needs_claims(pod, NamespacePolicy::Open));

@@ -1,6 +1,6 @@
 //! The list of a failed node's pods, and the survey of what else decides about them. Each list starts a new survey.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::cache::Fresh;
@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::decide::owner;
 use crate::decide::policy::NamespacePolicy;
 use crate::decide::survey::Survey;
+use crate::failure::FailedNode;
 use crate::task::{Incident, Moment};
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
@@ -21,6 +22,10 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// A survey reuses answers that arrived this long before its list. A user may opt out, or change a Deployment, at any time.
 pub(crate) const ANSWER_VALID: Duration = Duration::from_secs(5);
 
+/// Number of objects that a survey reads before a verdict needs them. With the Node and its pods, a hiccup costs three stewards
+/// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
+const MAX_PREFETCHED: usize = 14;
+
 /// The kind of write that stalls while these reads fail.
 const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
 
@@ -31,6 +36,8 @@ pub(crate) struct PodFacts {
     listing: Option<Moment>,
     listed_as: Option<(Moment, Instant)>,
     pub(crate) survey: Survey,
+    /// Its reads before the verdict.
+    prefetched: BTreeSet<Read>,
 }
 
 impl PodFacts {
@@ -72,11 +79,12 @@ impl PodFacts {
             Some((list.sent, list.arrived_at)),
             Survey::for_moves(pods.to_vec()),
         );
+        self.prefetched.clear();
         Some(true)
     }
 
     /// Continues the survey.
-    pub(super) fn read(&mut self, incident: &Incident, context: &mut Context) {
+    pub(super) fn read(&mut self, node: &FailedNode, context: &mut Context) {
         if let Some((_, of)) = self.listed_as.filter(|_| !self.survey.is_over()) {
             let fresh = Fresh::Within {
                 age: ANSWER_VALID,
@@ -89,13 +97,18 @@ impl PodFacts {
                 .iter()
                 .filter_map(owner::likely_reads)
                 .collect();
+            let is_needed = node.needs_remediation();
+            let mut request = |read: &Read| {
+                let may_read = is_needed
+                    || self.prefetched.contains(read)
+                    || (self.prefetched.len() < MAX_PREFETCHED && self.prefetched.insert(read.clone()));
+                may_read.then(|| context.read(read, fresh, BLOCKS, &node.incident))?
+            };
             self.survey.advance(|read| {
                 if let Some(deployment) = deployments.get(read) {
-                    context.read(deployment, fresh, BLOCKS, incident);
+                    request(deployment);
                 }
-                context
-                    .read(read, fresh, BLOCKS, incident)
-                    .map(|reading| reading.outcome.clone())
+                request(read).map(|reading| reading.outcome.clone())
             });
         }
     }

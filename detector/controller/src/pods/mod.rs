@@ -611,7 +611,7 @@ impl NodePods {
         }
         if is_listed == Some(true) || !self.facts.survey.is_over() {
             let had_failed = self.facts.survey.has_failed();
-            self.facts.read(&node.incident, context);
+            self.facts.read(node, context);
             if self.facts.survey.has_failed() && !had_failed {
                 self.retry_later(context.now);
             }

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::world::{RemediationHarness, ms};
+use super::judge::{BOOT, INCIDENT};
+use super::world::{RemediationHarness, id, ms};
 use crate::double::key;
+use detector_core::judge::JudgeEvent;
 use detector_core::mode::Mode;
+use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::Volume;
 use detector_k8s::read::Read;
@@ -53,4 +56,39 @@ fn ten_dead_nodes_cause_one_read_of_each_namespace_owner_and_claim() {
     // Each has a namespace, a ReplicaSet, a Deployment, a claim and its volume. `shop` has no claim.
     assert_eq!(reads.len(), NAMESPACES.len() * 5 + 3, "{reads:?}");
     assert!(reads.values().all(|&count| count == 1), "{reads:?}");
+}
+
+#[test]
+fn suspicion_of_a_full_node_costs_few_reads_and_namespaces_come_first() {
+    let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
+    (0..50).for_each(|team| harness.add_workload(&format!("team{team}"), "n0", 2));
+    harness.run(ms(100));
+    harness.tries.clear();
+    harness.judge(&JudgeEvent::Suspected {
+        subject: id("n0"),
+        boot: BOOT,
+        incident: INCIDENT,
+        at: harness.now,
+    });
+    harness.run(ms(1_000));
+    assert_eq!(harness.tries.len(), 48);
+
+    harness.verdict("n0", Verdict::Dead, None);
+    harness.run(ms(100));
+    assert_eq!(harness.count("hand over"), 100);
+    let of_first = harness.tries.iter().filter(|(_, steward, _)| *steward == 0);
+    let calls: Vec<_> = of_first.map(|(.., call)| call).collect();
+    let namespace = calls
+        .iter()
+        .rposition(|call| matches!(call, Call::Read(Read::Namespace { .. })));
+    let owner = calls
+        .iter()
+        .position(|call| matches!(call, Call::Read(Read::ReplicaSet { .. })));
+    let (namespace, owner) = (namespace.unwrap(), owner.unwrap());
+    assert!(namespace < owner);
+    assert_ne!(
+        calls[namespace].lane(),
+        calls[owner].lane(),
+        "the next node would wait"
+    );
 }
