@@ -94,6 +94,32 @@ struct Processor {
     blind: bool,
 }
 
+/// The longest delay of the last minutes.
+#[derive(Clone, Copy, Debug)]
+struct Longest {
+    current: Duration,
+    before: Duration,
+    since: Instant,
+}
+
+impl Longest {
+    const fn new(now: Instant) -> Self {
+        Self {
+            current: Duration::ZERO,
+            before: Duration::ZERO,
+            since: now,
+        }
+    }
+
+    fn note(&mut self, delay: Duration, now: Instant) {
+        if now.since(self.since) >= DELAY_MEMORY {
+            self.since = now;
+            self.before = std::mem::take(&mut self.current);
+        }
+        self.current = self.current.max(delay);
+    }
+}
+
 /// The canaries of all processors. It decides which processor gets the next one, and it measures their
 /// delays.
 #[derive(Debug)]
@@ -107,9 +133,9 @@ pub struct Canaries {
     /// Since when the sender waits to run on the next processor.
     moving_since: Option<Instant>,
     late_at: Instant,
-    worst: Duration,
-    worst_before: Duration,
-    worst_since: Instant,
+    worst: Longest,
+    /// The same without the waits of the sender.
+    worst_of_canaries: Longest,
 }
 
 impl Canaries {
@@ -122,9 +148,8 @@ impl Canaries {
             stall_limit,
             moving_since: None,
             late_at: Instant(0),
-            worst: Duration::ZERO,
-            worst_before: Duration::ZERO,
-            worst_since: now,
+            worst: Longest::new(now),
+            worst_of_canaries: Longest::new(now),
         };
         canaries.set_processors(processors);
         canaries
@@ -194,6 +219,11 @@ impl Canaries {
         self.note_delay(late.min(queued), now);
     }
 
+    /// Takes the waits of the sender out of the longest delay. They delay no packet on a kernel that does not defer softirqs.
+    pub const fn forget_waits(&mut self) {
+        self.worst = self.worst_of_canaries;
+    }
+
     /// Records that a canary was sent on this processor.
     pub fn note_sent(&mut self, id: usize, at: Instant) {
         if let Some(processor) = self.processors.get_mut(&id) {
@@ -223,6 +253,7 @@ impl Canaries {
         if delay < MAX_PROMPT_DELAY {
             processor.proven = sent;
         }
+        self.worst_of_canaries.note(delay, now);
         self.note_delay(delay, now);
     }
 
@@ -230,11 +261,7 @@ impl Canaries {
         if delay >= self.stall_limit {
             self.late_at = now;
         }
-        if now.since(self.worst_since) >= DELAY_MEMORY {
-            self.worst_since = now;
-            self.worst_before = std::mem::take(&mut self.worst);
-        }
-        self.worst = self.worst.max(delay);
+        self.worst.note(delay, now);
     }
 
     /// Returns the current state of the receive path.
@@ -248,7 +275,7 @@ impl Canaries {
             proven: proven.unwrap_or(Instant::NEVER),
             late_at: self.late_at,
             oldest: oldest.unwrap_or(Instant::NEVER),
-            worst: self.worst.max(self.worst_before),
+            worst: self.worst.current.max(self.worst.before),
             blind: self.processors.len() - processors().count(),
         }
     }
@@ -558,5 +585,20 @@ mod tests {
                 .iter()
                 .any(|state| state.is_stalled(STALL_LIMIT, at(0)))
         );
+    }
+
+    #[test]
+    fn kernel_that_has_passed_its_test_keeps_only_the_delays_of_canaries() {
+        let time = |ms| Instant(1_000_000_000) + Duration::from_millis(ms);
+        let mut canaries = Canaries::new([0], Duration::from_millis(20), time(0));
+        canaries.note_moving(time(0));
+        canaries.note_moved(time(300));
+        canaries.note_sent(0, time(300));
+        canaries.note_arrival(0, time(300), time(340));
+        let before = canaries.state();
+        assert_eq!(before.worst, Duration::from_millis(300));
+        canaries.forget_waits();
+        let worst = Duration::from_millis(40);
+        assert_eq!(canaries.state(), ReceivePathState { worst, ..before });
     }
 }

@@ -58,6 +58,10 @@ fn run(socket: &UdpSocket, stall_limit: Duration, scheduling: &Scheduling, share
         let is_testing_all = shared.is_testing_all();
         // An ordinary thread also waits for busy loops, which says nothing about softirqs.
         let times_waits = *scheduling == Scheduling::Fifo && shared.may_defer();
+        if !times_waits {
+            // They were counted while the test of the kernel was undecided.
+            canaries.forget_waits();
+        }
         for processor in canaries.next_processors(is_testing_all, begun) {
             if times_waits {
                 // A blocked processor holds this thread in the move. Readers must see that while it lasts.
