@@ -195,9 +195,7 @@ fn redrawn_packet_escapes_no_policy() -> Result<()> {
             })??;
             let what = format!("the policy denies {} to {to}, bridged: {is_bridged}", from.name());
             until(&what, LIMIT, || {
-                Ok(scene
-                    .nft("list set inet cni denied")?
-                    .contains(&port.to_string()))
+                Ok(scene.nft("list set inet cni denied")?.contains(&port.to_string()))
             })?;
         }
         scene.udp.set_nonblocking(true)?;
