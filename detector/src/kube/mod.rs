@@ -28,6 +28,7 @@ mod incident_objects;
 mod rehearsal;
 mod retired;
 mod roster_maps;
+mod roster_pace;
 mod status_map;
 mod steward_list;
 

@@ -3,6 +3,9 @@
 //!
 //! It compares the required content with the current one. The first steward in the order writes at once, and
 //! the next ones only after a delay. So another steward completes the writes of one that has died.
+//!
+//! In a large cluster, a changed roster can wait for its [pace](super::roster_pace). The judge then keeps the published members,
+//! so that it expects reports from the same observers that the agents choose.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +14,7 @@ use serde_json::{Value, json};
 
 use crate::kube::retired::LostMembers;
 use crate::kube::roster_maps::RosterMaps;
+use crate::kube::roster_pace::{DeletedMembers, Lag, RosterPace};
 use crate::kube::steward_list::StewardList;
 use detector_core::identity::MemberId;
 use detector_core::mode::Mode;
@@ -100,9 +104,13 @@ pub struct Publisher {
     /// By name. A Node may be created again before the delete of the old one is seen.
     members: BTreeMap<String, Member>,
     lost: LostMembers,
+    deleted: DeletedMembers,
     synced: bool,
     /// The ConfigMaps with the members.
     roster_maps: RosterMaps,
+    pace: RosterPace,
+    /// The last check of the roster has found that its write must wait until then.
+    held_until: Instant,
     /// State of each other ConfigMap that the watch has shown. `None` means that the ConfigMap does not exist.
     maps: BTreeMap<&'static str, Option<ConfigMapState>>,
     stewards: StewardList,
@@ -114,6 +122,9 @@ pub struct Publisher {
     in_flight: Option<&'static str>,
     retry_at: Instant,
     changed: bool,
+    /// The last result of [`Self::take_mesh_roster`], and whether anything has changed since.
+    mesh: Option<Roster>,
+    is_mesh_outdated: bool,
 }
 
 impl Publisher {
@@ -126,8 +137,11 @@ impl Publisher {
             has_fixed_address,
             members: BTreeMap::new(),
             lost: LostMembers::default(),
+            deleted: DeletedMembers::default(),
             synced: false,
             roster_maps: RosterMaps::default(),
+            pace: RosterPace::default(),
+            held_until: Instant(0),
             maps: BTreeMap::new(),
             stewards: StewardList::new(own),
             changed_at: Instant(0),
@@ -135,6 +149,8 @@ impl Publisher {
             in_flight: None,
             retry_at: Instant(0),
             changed: false,
+            mesh: None,
+            is_mesh_outdated: false,
         }
     }
 
@@ -167,9 +183,9 @@ impl Publisher {
     /// Handles the delete of a Node.
     pub fn handle_member_gone(&mut self, uid: &str, now: Instant) {
         self.lost.set(MemberId::of_node(uid), false);
-        let before = self.members.len();
-        self.members.retain(|_, member| member.uid != uid);
-        if self.members.len() < before {
+        let gone = self.members.extract_if(.., |_, member| member.uid == uid).next();
+        if let Some((_, member)) = gone {
+            self.deleted.insert(&member);
             self.note_change(now);
         }
     }
@@ -187,7 +203,9 @@ impl Publisher {
     pub fn handle_map(&mut self, name: &'static str, state: Option<ConfigMapState>, now: Instant) {
         if name == names::STEWARDS {
             let text = state.as_ref().and_then(|state| state.text.as_deref());
-            self.changed |= self.stewards.handle_text(text, now);
+            if self.stewards.handle_text(text, now) {
+                (self.changed, self.is_mesh_outdated) = (true, true);
+            }
         }
         let shard = names::ROSTER_SHARDS.iter().position(|shard| *shard == name);
         let is_first = shard.is_some_and(|shard| !self.roster_maps.is_known(shard));
@@ -202,13 +220,32 @@ impl Publisher {
         if has_changed {
             (self.changed_at, self.has_new_nodes) = (self.changed_at.max(now), false);
         }
-        if has_changed && shard.is_some() && self.lost.follow(|| self.roster_maps.members()) {
-            self.note_change(now);
+        if let Some(shard) = shard.filter(|_| has_changed) {
+            self.handle_shard(shard, is_first, now);
+        }
+    }
+
+    /// Handles a change of a ConfigMap with members. Its first state is no write.
+    fn handle_shard(&mut self, shard: usize, is_first: bool, now: Instant) {
+        self.pace.set_text(shard, self.roster_maps.shown_text(shard));
+        if !is_first {
+            self.pace.note_write(shard, now);
+        }
+        (self.held_until, self.is_mesh_outdated) = (Instant(0), true);
+        if let Some(published) = self.roster_maps.published().filter(|_| self.is_roster_whole()) {
+            self.deleted.follow(published);
         }
         // A steward that has just started finds the last addresses there.
-        if is_first && self.members.values().any(has_no_address) {
+        let needs_addresses = is_first && self.members.values().any(has_no_address);
+        if self.lost.follow(|| self.roster_maps.members()) || needs_addresses {
             self.note_change(now);
         }
+    }
+
+    /// Whether the ConfigMaps with the members belong together, and are valid.
+    #[must_use]
+    pub const fn is_roster_whole(&self) -> bool {
+        self.roster_maps.is_whole()
     }
 
     /// Handles a heartbeat of another steward.
@@ -237,13 +274,40 @@ impl Publisher {
         if !std::mem::replace(&mut self.has_new_nodes, true) {
             self.changed_at = now;
         }
-        self.changed = true;
+        (self.changed, self.is_mesh_outdated, self.held_until) = (true, true, Instant(0));
         self.roster_maps.handle_change();
     }
 
-    /// The current roster, if all Nodes are known and the roster has changed since the last call.
+    /// The roster as the Nodes give it, if all are known and it has changed since the last call. The remediation uses it.
     pub fn take_roster(&mut self) -> Option<Roster> {
         (self.synced && std::mem::take(&mut self.changed)).then(|| self.roster())
+    }
+
+    /// The same for the judge. It has the published members, unless their lag is harmful.
+    pub fn take_mesh_roster(&mut self) -> Option<&Roster> {
+        if !self.synced || !std::mem::take(&mut self.is_mesh_outdated) {
+            return None;
+        }
+        let roster = match self
+            .roster_maps
+            .published()
+            .filter(|_| self.lag() != Lag::Harmful)
+        {
+            Some(members) => Roster {
+                members: members.clone(),
+                stewards: self.stewards.entries().to_vec(),
+            },
+            None => self.roster(),
+        };
+        (self.mesh.as_ref() != Some(&roster)).then(|| &*self.mesh.insert(roster))
+    }
+
+    fn lag(&self) -> Lag {
+        self.roster_maps.published().map_or(Lag::Harmful, |published| {
+            Lag::of(published, &self.members, &self.deleted, |id| {
+                self.lost.is_retired(id)
+            })
+        })
     }
 
     fn roster(&self) -> Roster {
@@ -332,11 +396,31 @@ impl Publisher {
     /// When this steward checks the ConfigMaps with the members, if that is necessary.
     fn roster_write_at(&self) -> Option<Instant> {
         let needs_check = self.synced && self.roster_maps.needs_check();
-        needs_check.then(|| self.turn() + BATCH)
+        needs_check.then(|| self.turn().max(self.held_until) + BATCH)
+    }
+
+    /// When the pace, and the stewards before this one, allow it to write members.
+    fn roster_allowed_at(&self) -> Instant {
+        let lag = self.lag();
+        if lag == Lag::Harmful || self.roster_maps.is_writing() {
+            return Instant(0);
+        }
+        // Agents that start now have no roster, so a broken one is not paced.
+        let for_first = if self.is_roster_whole() {
+            self.pace.allowed_at(lag)
+        } else {
+            self.pace.written_at
+        };
+        for_first + self.pace.slow_write().max(TURN) * self.stewards.rank()
     }
 
     fn roster_write(&mut self, now: Instant) -> Option<ConfigMapWrite> {
         self.roster_write_at().filter(|at| now >= *at)?;
+        self.held_until = self.roster_allowed_at();
+        if now < self.held_until {
+            self.has_new_nodes = false;
+            return None;
+        }
         if self.roster_maps.needs_roster() {
             let roster = self.roster();
             self.roster_maps.set_roster(&roster, self.members.len());

@@ -36,6 +36,10 @@ impl LostMembers {
         kept.map(|place| *place = Place::Retiring).is_some()
     }
 
+    pub(super) fn is_retired(&self, member: MemberId) -> bool {
+        self.0.get(&member).is_some_and(|place| *place != Place::Kept)
+    }
+
     /// Follows the published roster. It is parsed only if a member is lost.
     pub(super) fn follow(&mut self, published: impl FnOnce() -> BTreeMap<MemberId, Member>) -> bool {
         if self.0.is_empty() {

@@ -50,6 +50,10 @@ pub(super) struct RosterMaps {
     /// The state of each ConfigMap, in the order of the shards. The outer `None`: the watch has not shown it yet. The
     /// inner one: it does not exist.
     shown: [Option<Option<ConfigMapState>>; MAX_SHARDS],
+    /// The members of the last whole roster in them. Agents use these.
+    published: Option<BTreeMap<MemberId, Member>>,
+    /// Whether they have a whole roster now.
+    is_whole: bool,
     /// The texts to publish, in the order of the shards. Empty: there are none yet, or they do not fit.
     texts: Vec<String>,
     /// The Nodes have changed since the texts were made.
@@ -76,7 +80,29 @@ impl RosterMaps {
         };
         *shown = Some(state);
         self.is_settled = false;
+        // Another steward is at work. These texts may be older than its own, and must not replace them later.
+        self.is_half_written &= self.shown_text(shard) == self.texts.get(shard).map(String::as_str);
+        let whole = self.shards().whole_members();
+        self.is_whole = whole.is_some();
+        if let Some(members) = whole {
+            self.published = Some(Roster::new(members, Vec::new()).members);
+        }
         true
+    }
+
+    /// The members that agents use. `None`: the watches have not shown a whole roster yet.
+    pub(super) const fn published(&self) -> Option<&BTreeMap<MemberId, Member>> {
+        self.published.as_ref()
+    }
+
+    /// Whether an agent that starts now gets [`Self::published`].
+    pub(super) const fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// Whether this steward has begun to write a roster, and has not finished.
+    pub(super) const fn is_writing(&self) -> bool {
+        self.is_half_written && !self.is_whole
     }
 
     /// Handles a change of the Nodes.
@@ -132,19 +158,23 @@ impl RosterMaps {
         })
     }
 
-    fn shown_text(&self, shard: usize) -> Option<&str> {
+    pub(super) fn shown_text(&self, shard: usize) -> Option<&str> {
         self.shown.get(shard)?.as_ref()?.as_ref()?.text.as_deref()
     }
 
-    /// The members in the ConfigMaps. A half-written roster has them, too.
-    pub(super) fn members(&self) -> BTreeMap<MemberId, Member> {
+    fn shards(&self) -> Shards {
         let mut shards = Shards::default();
         for text in (0..MAX_SHARDS).filter_map(|shard| self.shown_text(shard)) {
             // The next write replaces an invalid text.
             let _invalid = shards.handle_members(text);
         }
+        shards
+    }
+
+    /// The members in the ConfigMaps. A half-written roster has them, too.
+    pub(super) fn members(&self) -> BTreeMap<MemberId, Member> {
         let of = |member: &Member| (MemberId::of_node(&member.uid), member.clone());
-        shards.members().map(of).collect()
+        self.shards().members().map(of).collect()
     }
 
     /// Tells the operator long before the roster reaches a limit.

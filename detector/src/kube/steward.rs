@@ -269,6 +269,8 @@ impl RemediationLoop {
             StewardInput::Steward(steward) => self.publisher.handle_heard(steward, now),
             StewardInput::Status(status) => {
                 let silent = status.subjects.iter().filter(|subject| subject.silent);
+                // The judge keeps a deleted Node until the next roster is written.
+                let silent = silent.filter(|subject| self.members.members.contains_key(&subject.subject));
                 // The alert would fire before Kubernetes has lost the machines of a scale-down.
                 let silent = silent.filter(|subject| !self.remediator.is_end_planned(subject.subject));
                 output.outage(silent.count(), &mesh_status::lost_zones(&status, &self.members));
@@ -390,11 +392,16 @@ impl RemediationLoop {
                 let value = map.and_then(|map| map.data.get(verdicts::PAUSED)).cloned();
                 self.remediator.handle_api(ApiEvent::Paused(value), now);
             }
-            names::STEWARDS => {
+            _ => {
+                let key = if name == names::STEWARDS {
+                    STEWARDS
+                } else {
+                    MEMBERS
+                };
+                self.publisher.handle_map(name, state(key), now);
                 self.progress.note(map.map_or(0, |map| map.metadata.revision()));
-                self.publisher.handle_map(name, state(STEWARDS), now);
+                self.progress.is_half_written = !self.publisher.is_roster_whole();
             }
-            _ => self.publisher.handle_map(name, state(MEMBERS), now),
         }
     }
 
@@ -403,9 +410,11 @@ impl RemediationLoop {
         let now = self.read_clocks();
         if let Some(roster) = self.publisher.take_roster() {
             self.remediator.set_roster(&roster, now);
-            output.roster(&roster, self.progress.handle_change());
             self.identities.set_roster(&roster);
             self.members = Arc::new(roster);
+        }
+        if let Some(roster) = self.publisher.take_mesh_roster() {
+            output.roster(roster, self.progress.handle_change());
         }
         // This comes after the changes that were known by then.
         if let Some(revision) = self.progress.take_complete() {

@@ -116,13 +116,7 @@ impl Kubelets {
     /// Returns whether a list has ended.
     fn list(&mut self, context: &mut Context) -> bool {
         let due = self.reads.due.get_or_insert(context.moment());
-        if !self.reads.has_failed
-            && context
-                .outage
-                .members
-                .keys()
-                .any(|member| !self.waits.contains_key(member))
-        {
+        if !self.reads.has_failed && silent_nodes(context).any(|member| !self.waits.contains_key(member)) {
             // The wait of a new member begins with the next list.
             due.at = due
                 .at
@@ -264,11 +258,17 @@ pub(crate) fn may_end_hold(context: &Context) -> bool {
         && !context.config.settings.holds_storms
 }
 
+/// The silent members that can have a Lease. The judge keeps a deleted Node until the next roster is written.
+fn silent_nodes(context: &Context) -> impl Iterator<Item = &MemberId> {
+    let members = context.outage.members.keys();
+    members.filter(|member| !context.is_gone(**member))
+}
+
 /// Whether a list can change anything. Once Kubernetes has lost a node, its condition shows the next renewal.
 fn is_needed(context: &Context) -> bool {
     let outage = &context.outage;
     let is_lost = |member: &MemberId| context.nodes.get(*member).is_none_or(|node| node.is_lost);
-    let mut members = outage.members.keys();
+    let mut members = silent_nodes(context);
     if may_end_hold(context) {
         members.any(|member| !outage.gone.contains_key(member) || !is_lost(member))
     } else {

@@ -333,6 +333,12 @@ impl Shards {
     #[must_use]
     pub fn roster(&self) -> Option<Roster> {
         let stewards = self.stewards.clone()?;
+        Some(Roster::new(self.whole_members()?, stewards))
+    }
+
+    /// The members of [`Self::roster`], which need no list of stewards.
+    #[must_use]
+    pub fn whole_members(&self) -> Option<Vec<Member>> {
         let first = self.members.get(&0)?;
         let mut all = first.members.clone();
         for (number, hash) in (1..).zip(&first.others) {
@@ -342,7 +348,7 @@ impl Shards {
             }
             all.extend(shard.members.iter().cloned());
         }
-        Some(Roster::new(all, stewards))
+        Some(all)
     }
 }
 

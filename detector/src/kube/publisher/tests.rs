@@ -5,6 +5,8 @@
     reason = "a test fails by panicking"
 )]
 
+mod pace;
+
 use super::*;
 use crate::kube::steward_list::{FORGOTTEN, NEVER_HEARD, stewards_of};
 use detector_core::roster::PublicKey;

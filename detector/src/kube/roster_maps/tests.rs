@@ -168,3 +168,21 @@ fn operator_is_warned_long_before_a_limit() {
         assert_eq!(Room::of(nodes, bytes), room, "{nodes} Nodes, {bytes:?} bytes");
     }
 }
+
+#[test]
+fn steward_that_was_overtaken_does_not_bring_its_older_roster_back() {
+    let mut harness = Harness::new();
+    harness.set(&roster(4_500));
+    assert_eq!(harness.write(), Some(1));
+    let newer = roster(4_510);
+    harness.set(&newer);
+    for (shard, text) in shard::encode_members(&newer, 3).into_iter().enumerate().rev() {
+        let state = ConfigMapState {
+            resource_version: "100".into(),
+            text: Some(text),
+        };
+        harness.maps.handle_map(shard, Some(state));
+    }
+    harness.set(&newer);
+    assert_eq!(harness.write(), None);
+}

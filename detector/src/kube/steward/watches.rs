@@ -121,6 +121,10 @@ pub(super) fn watch_all(
     let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         let sender = seen.clone();
+        let shard = names::ROSTER_SHARDS.iter().position(|shard| *shard == name);
+        let part = shard
+            .map(RosterPart::Shard)
+            .or((name == names::STEWARDS).then_some(RosterPart::Stewards));
         tasks.push(tokio::spawn(follow_with(
             Priority::Urgent,
             Arc::clone(servers),
@@ -128,13 +132,11 @@ pub(super) fn watch_all(
             move |change| {
                 let update = match change {
                     WatchEvent::Restored => Some(RESTORED),
-                    WatchEvent::Complete(version) if name == names::STEWARDS => {
-                        Some(WatchUpdate::KnownAt(RosterPart::Stewards, version))
-                    }
+                    WatchEvent::Complete(version) => part.map(|part| WatchUpdate::KnownAt(part, version)),
                     WatchEvent::Running(is_running) if name == names::SETTINGS => {
                         Some(watching(Watch::Settings, is_running))
                     }
-                    WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
+                    WatchEvent::Running(_) => None,
                     WatchEvent::All(maps) => Some(WatchUpdate::Map(name, maps.into_iter().next())),
                     WatchEvent::Applied(map) => Some(WatchUpdate::Map(name, Some(map))),
                     WatchEvent::Gone(_) => Some(WatchUpdate::Map(name, None)),
