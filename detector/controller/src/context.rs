@@ -28,6 +28,7 @@ use crate::stores::watches::Watches;
 use crate::stores::webhooks::Webhooks;
 use crate::task::{Incident, Moment, RuleId, Task};
 use detector_core::agent::alive::Announcement;
+use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -88,6 +89,7 @@ pub(super) struct Context {
     pub(super) webhooks: Webhooks,
     pub(super) ledger: LedgerStore,
     pub(super) queue: Queue,
+    pub(super) caps: CapCounts,
     draws: u64,
 }
 
@@ -124,6 +126,7 @@ impl Context {
             cache: Cache::default(),
             webhooks: Webhooks::default(),
             ledger: LedgerStore::default(),
+            caps: CapCounts::default(),
             draws: 0,
         }
     }

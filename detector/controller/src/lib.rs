@@ -44,6 +44,7 @@
 //! | [`decide`] | What becomes of each pod, by its namespace, owner and volumes |
 //! | [`ledger`] | Which steward works on which node, and the budget |
 //! | [`stores`] | What the watches and the judge have shown |
+//! | [`writer`] | When each call is tried: lanes, retries, pages, and the last check of its verdict |
 //!
 //! A steward may be killed after any write. The result is never worse than Kubernetes without the detector:
 //!
@@ -80,12 +81,12 @@ pub mod decide;
 pub mod incident;
 pub mod ledger;
 pub mod node_incident;
-pub mod permission;
 pub mod plan;
 pub mod rehearsal;
 pub mod schedule;
 pub mod stores;
 mod suspects;
+pub mod writer;
 
 #[cfg(any(test, feature = "double"))]
 pub mod double;

@@ -27,6 +27,7 @@ use crate::stores::sick::Sign;
 use crate::stores::verdicts::{self, Verdicts};
 use crate::task::{Incident, RuleId, Task};
 use detector_core::agent::alive::Announcement;
+use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
@@ -143,6 +144,12 @@ impl Remediator {
     #[must_use]
     pub fn stranded_pods(&self) -> usize {
         self.stranded_pods.total()
+    }
+
+    /// How often the caps of the remediation have left something out.
+    #[must_use]
+    pub fn caps(&self) -> CapCounts {
+        self.context.caps.clone().and(&self.context.ledger.caps)
     }
 
     /// Whether this member is shutting down, or tainted for removal.

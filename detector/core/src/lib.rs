@@ -48,5 +48,6 @@ pub mod gate;
 pub mod limit;
 
 // What users see from outside.
+pub mod caps;
 pub mod long_window;
 pub mod mesh_status;

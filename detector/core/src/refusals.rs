@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::caps::{Cap, CapCounts};
 use crate::identity::MemberId;
 use crate::message::refusal_list::{ListKind, REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress};
 use crate::pod_ranges::PodRanges;
@@ -77,6 +78,9 @@ pub struct Refusals {
     /// The last address that was pinged, and when the next one is.
     pinged: Option<IpAddr>,
     ping_at: Instant,
+    /// Whether the last result of [`Self::wanted`] had no room for an address.
+    is_full: bool,
+    caps: CapCounts,
 }
 
 impl Refusals {
@@ -106,6 +110,7 @@ impl Refusals {
         let key = (list.kind, list.subject);
         let of_kind = self.hosts.keys().filter(|(kind, _)| *kind == list.kind);
         if !self.hosts.contains_key(&key) && of_kind.count() >= MAX_HOSTS {
+            self.caps.note(list.kind.cap());
             return false;
         }
         let host = self.hosts.entry(key).or_default();
@@ -160,11 +165,14 @@ impl Refusals {
         }
         self.hosts.retain(|_, host| !host.lists.is_empty());
         let mut wanted = RefusedAddresses::new();
+        self.is_full = false;
         for refused in self.hosts.values().flat_map(DeadHost::addresses) {
             let has_room = wanted.len() < MAX_REFUSED || wanted.contains_key(&refused.address);
             let is_of_pod =
                 self.pod_ranges.covers(refused.address) && !self.node_addresses.contains(&refused.address);
-            if has_room && is_of_pod && (self.can_redraw || refused.scope > RefusalScope::Redraw) {
+            let is_wanted = is_of_pod && (self.can_redraw || refused.scope > RefusalScope::Redraw);
+            self.is_full |= is_wanted && !has_room;
+            if is_wanted && has_room {
                 let scope = wanted.entry(refused.address).or_insert(refused.scope);
                 *scope = (*scope).max(refused.scope);
             }
@@ -181,12 +189,21 @@ impl Refusals {
     pub fn note_applied(&mut self, refused: RefusedAddresses, now: Instant) -> RefusedAddresses {
         let before = std::mem::replace(&mut self.applied, refused);
         self.applied_at = now;
+        if self.is_full {
+            self.caps.note(Cap::AgentAddresses);
+        }
         if before.is_empty() {
             self.ping_at = now + PING_AFTER;
         }
         let is_new = |(address, scope): &(&IpAddr, &RefusalScope)| before.get(*address) != Some(*scope);
         let new = self.applied.iter().filter(is_new);
         new.map(|(address, scope)| (*address, *scope)).collect()
+    }
+
+    /// How often a list or an address has found no room.
+    #[must_use]
+    pub const fn caps(&self) -> &CapCounts {
+        &self.caps
     }
 
     /// The address to ping now, if one is due.
@@ -428,6 +445,10 @@ mod tests {
         let wanted = refusals.wanted(at(0));
         assert_eq!(wanted.len(), MAX_REFUSED);
         assert!(wanted.values().all(|scope| *scope == RefusalScope::All));
+        let _new = refusals.note_applied(wanted, at(0));
+        assert_eq!(refusals.caps().get(Cap::AgentAddresses), 1);
+        assert!(refused(&mut refusals, at(60)).is_empty());
+        assert_eq!(refusals.caps().get(Cap::AgentAddresses), 1, "there is room again");
     }
 
     fn redraws(addresses: &[u8]) -> RefusalList {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
+use crate::caps::{Cap, CapCounts};
 use crate::clock_offset::PeerTime;
 use crate::control::{Control, Delivery, PeerStatus, Received, Transmit};
 use crate::gate::GateStatus;
@@ -120,6 +121,9 @@ pub struct StewardStatus {
     /// The gate of each Node that has opted in. [`crate::mesh_status`] shows it too.
     #[serde(skip)]
     pub gates: BTreeMap<MemberId, GateStatus>,
+    /// How often a list of addresses was cut or left out. The metrics show it.
+    #[serde(skip)]
+    pub caps: CapCounts,
 }
 
 /// An output of the steward, for the daemon to execute.
@@ -261,6 +265,9 @@ impl Steward {
             };
             let agents = self.control.peers().filter(is_agent).collect();
             let lists = RefusalList::split(*kind, *subject, *incident, addresses);
+            if lists.iter().map(|list| list.addresses.len()).sum::<usize>() < addresses.len() {
+                self.refusal_lists.caps.note(Cap::NodeAddresses);
+            }
             self.refusal_lists.start((*kind, *subject), lists, agents, now);
             self.send_refusal_lists(now);
             return;
@@ -430,6 +437,7 @@ impl Steward {
             control: self.control.counts().by_name(),
             agent_infos: self.agent_infos.clone(),
             gates: self.gates.status(now),
+            caps: self.refusal_lists.caps.clone(),
         }
     }
 

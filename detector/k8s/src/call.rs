@@ -217,6 +217,7 @@ impl Call {
             Self::Read(Read::Ledger) | Self::Ledger { .. } => Lane::Ledger,
             Self::Read(Read::ReplicaSet { .. } | Read::Deployment { .. }) => Lane::Owners,
             Self::Read(Read::KubeletLeases) | Self::ReleaseLease { .. } => Lane::Leases,
+            Self::Read(Read::PodsIn { .. } | Read::RunningPods { .. }) => Lane::PodLists,
             Self::Read(_) => Lane::Reads,
             Self::Taints { .. } | Self::ChangeNode { .. } => Lane::Taints,
             Self::Slice { namespace, .. } => Lane::Slices(namespace.clone()),
@@ -419,6 +420,8 @@ pub enum Lane {
     Ledger,
     /// Reads of ReplicaSets and Deployments. A zone has thousands, and no namespace may wait for them.
     Owners,
+    /// Lists of pods that are not on one node. Each holds a page of some megabytes in memory.
+    PodLists,
     /// All other reads.
     Reads,
     /// Taints, and the records of a forced move.
@@ -443,7 +446,7 @@ impl Lane {
     pub const fn width(&self) -> usize {
         match self {
             Self::Ledger | Self::Events => 2,
-            Self::Leases | Self::Conditions => 8,
+            Self::PodLists | Self::Leases | Self::Conditions => 8,
             // More are not faster on two cores.
             Self::Slices(_) | Self::Pods(_) | Self::Marks(_) => 16,
             Self::Owners | Self::Reads | Self::Taints => 32,

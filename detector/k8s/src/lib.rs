@@ -8,6 +8,7 @@ pub mod call;
 pub mod change;
 pub mod http;
 pub mod objects;
+pub mod pages;
 pub mod read;
 pub mod reply;
 pub mod rights;

@@ -37,6 +37,8 @@ pub enum Read {
     PodsIn {
         /// Name of the namespace.
         namespace: String,
+        /// Unless this is empty, only the pods that have one of these values in [`TEMPLATE_HASH`].
+        hashes: BTreeSet<String>,
     },
     /// The pods with the phase `Running` that have one of these values in [`TEMPLATE_HASH`].
     RunningPods {
@@ -182,6 +184,15 @@ impl Read {
         }
     }
 
+    /// All pods of this namespace.
+    #[must_use]
+    pub fn pods_in(namespace: &str) -> Self {
+        Self::PodsIn {
+            namespace: namespace.to_owned(),
+            hashes: BTreeSet::new(),
+        }
+    }
+
     /// The namespace with this name.
     #[must_use]
     pub fn namespace(name: &str) -> Self {
@@ -214,10 +225,15 @@ impl Read {
             Self::Ledger => config_map(names::LEDGER),
             Self::Node { name } => node_path(name),
             Self::PodsOn { node } => format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}", segment(node)),
-            Self::PodsIn { namespace } => format!("/api/v1/namespaces/{}/pods", segment(namespace)),
+            Self::PodsIn { namespace, hashes } if hashes.is_empty() => {
+                format!("/api/v1/namespaces/{}/pods", segment(namespace))
+            }
+            Self::PodsIn { namespace, hashes } => {
+                format!("{}?{}", Self::pods_in(namespace).path(), hash_selector(hashes))
+            }
             Self::RunningPods { hashes } => format!(
-                "/api/v1/pods?fieldSelector=status.phase%3DRunning&labelSelector={TEMPLATE_HASH}+in+%28{}%29",
-                Vec::from_iter(hashes.iter().map(|hash| segment(hash))).join("%2C")
+                "/api/v1/pods?fieldSelector=status.phase%3DRunning&{}",
+                hash_selector(hashes)
             ),
             Self::KubeletLeases => format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases"),
             Self::Heartbeat { node } => format!(
@@ -259,7 +275,7 @@ impl Read {
             Self::KubeletLease { node } | Self::Heartbeat { node } => format!("{NODE_LEASES}/{node}"),
             Self::Node { name }
             | Self::PodsOn { node: name }
-            | Self::PodsIn { namespace: name }
+            | Self::PodsIn { namespace: name, .. }
             | Self::Namespace { name }
             | Self::Volume { name }
             | Self::Driver { name } => name.clone(),
@@ -323,6 +339,11 @@ impl Read {
             Self::Job { .. } => Answer::Job(parse::<JobView>(body)?.job()),
         })
     }
+}
+
+fn hash_selector(hashes: &BTreeSet<String>) -> String {
+    let values = Vec::from_iter(hashes.iter().map(|hash| segment(hash)));
+    format!("labelSelector={TEMPLATE_HASH}+in+%28{}%29", values.join("%2C"))
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {

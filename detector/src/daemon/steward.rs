@@ -25,6 +25,7 @@ use detector_controller::Remediator;
 use detector_controller::api::{ApiEvent, Command};
 use detector_controller::incident::IncidentRecord;
 use detector_controller::ledger::history::Suspect;
+use detector_core::caps::CapCounts;
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
 use detector_core::keys::HostKey;
@@ -388,6 +389,10 @@ impl StewardOutput for StewardService {
 
     fn budget_used(&mut self, nodes: usize) {
         self.metrics.set_budget_used(nodes);
+    }
+
+    fn caps(&mut self, counts: &CapCounts) {
+        self.metrics.set_caps(counts);
     }
 
     fn suspects(&mut self, suspects: Vec<Suspect>) {

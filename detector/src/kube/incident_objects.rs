@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 
 use crate::clock;
@@ -45,6 +45,8 @@ pub(super) struct IncidentObjects {
     answers: mpsc::Sender<WatchUpdate>,
     /// The watches of each incident. They end when their set is dropped.
     watches: BTreeMap<ReportId, JoinSet<()>>,
+    /// Each list makes the API server search all pods, and only a report waits for it. So they take turns.
+    list_lock: Arc<Mutex<()>>,
 }
 
 impl IncidentObjects {
@@ -54,6 +56,7 @@ impl IncidentObjects {
             servers,
             answers,
             watches: BTreeMap::new(),
+            list_lock: Arc::default(),
         }
     }
 
@@ -122,10 +125,14 @@ impl IncidentObjects {
     fn watch(&mut self, id: ReportId, selectors: Vec<LabelSelector>) {
         self.watches.remove(&id);
         for selector in selectors {
-            let answers = self.answers.clone();
-            let watch = queries::watch_pods(Arc::clone(&self.servers), selector, answers, move |change| {
-                WatchUpdate::Incident(IncidentAnswer::Pods(id, change))
-            });
+            let (answers, list_lock) = (self.answers.clone(), Arc::clone(&self.list_lock));
+            let watch = queries::watch_pods(
+                Arc::clone(&self.servers),
+                selector,
+                list_lock,
+                answers,
+                move |change| WatchUpdate::Incident(IncidentAnswer::Pods(id, change)),
+            );
             self.watches.entry(id).or_default().spawn(watch);
         }
     }

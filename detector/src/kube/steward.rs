@@ -26,6 +26,7 @@ use detector_controller::incident::IncidentRecord;
 use detector_controller::ledger::history::Suspect;
 use detector_controller::stores::verdicts;
 use detector_controller::{Config, Remediator, Settings};
+use detector_core::caps::CapCounts;
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mesh_status::{self, MeshFacts, MeshStatus};
@@ -74,6 +75,8 @@ pub trait StewardOutput: Send {
     fn stranded_pods(&mut self, pods: usize);
     /// Sets the number of silent nodes, and the zones that have no other.
     fn outage(&mut self, nodes: usize, lost_zones: &[String]);
+    /// Sets how often each cap has left something out.
+    fn caps(&mut self, counts: &CapCounts);
     /// The workloads that are suspect now.
     fn suspects(&mut self, suspects: Vec<Suspect>);
     /// All replacements of a workload were Ready after this time.
@@ -274,6 +277,7 @@ impl RemediationLoop {
                 // The alert would fire before Kubernetes has lost the machines of a scale-down.
                 let silent = silent.filter(|subject| !self.remediator.is_end_planned(subject.subject));
                 output.outage(silent.count(), &mesh_status::lost_zones(&status, &self.members));
+                output.caps(&self.remediator.caps().and(&self.writer.caps()).and(&status.caps));
                 self.publish_status(status, now);
             }
         }

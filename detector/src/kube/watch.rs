@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kube::core::WatchEvent as ApiEvent;
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 
 use crate::clock;
 use crate::kube::client::{Reply, Server, Servers, WatchStart};
@@ -18,10 +18,11 @@ use detector_core::limit::Priority;
 use detector_core::names;
 use detector_k8s::http;
 use detector_k8s::objects::is_older;
+use detector_k8s::pages::{self, NextPage};
 use detector_k8s::view::{Object, Page};
 
 /// Maximum number of objects in a page. One answer then has a few megabytes at most.
-const PAGE: u32 = 500;
+const PAGE: usize = 500;
 
 /// Time in seconds after which the server ends a watch. The next watch may use another server.
 const WATCH_SECONDS: u32 = 240;
@@ -58,6 +59,8 @@ pub struct WatchTarget {
     pub selectors: String,
     /// With it, the watch can continue after an outage without a new list.
     pub known: Option<KnownVersion>,
+    /// The watches that share this lock list one at a time.
+    pub list_lock: Arc<Mutex<()>>,
 }
 
 /// Knowledge about the objects that does not come from the API server.
@@ -77,6 +80,7 @@ impl WatchTarget {
             path: format!("/api/v1/namespaces/{}/configmaps", names::NAMESPACE),
             selectors: format!("fieldSelector=metadata.name%3D{name}"),
             known: None,
+            list_lock: Arc::default(),
         }
     }
 
@@ -224,15 +228,13 @@ async fn list<T: Object + DeserializeOwned>(
     priority: Priority,
     target: &WatchTarget,
 ) -> Result<(Vec<T>, String), WatchEnd> {
+    let _alone = target.list_lock.lock().await;
     let mut all = Vec::new();
-    let mut next = String::new();
+    let mut next = None;
     loop {
-        let mut path = format!("{}?limit={PAGE}", target.path);
-        for more in [&target.selectors, &next]
-            .into_iter()
-            .filter(|more| !more.is_empty())
-        {
-            path = format!("{path}&{more}");
+        let mut path = pages::path(&target.path, PAGE, next.as_ref());
+        if !target.selectors.is_empty() {
+            path = format!("{path}&{}", target.selectors);
         }
         let http = http::get(path);
         let turn = server.turn_within(priority, &http, LIST_TIMEOUT).await;
@@ -246,10 +248,10 @@ async fn list<T: Object + DeserializeOwned>(
         let page: Page<T> = serde_json::from_slice(&reply.body)
             .map_err(|error| WatchEnd::failed(format!("invalid list: {error}")))?;
         all.extend(page.items);
-        if page.metadata.r#continue.is_empty() {
+        next = NextPage::after(&page.metadata);
+        if next.is_none() {
             return Ok((all, page.metadata.resource_version));
         }
-        next = format!("continue={}", page.metadata.r#continue);
     }
 }
 

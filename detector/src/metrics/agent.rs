@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use detector_core::caps::{Cap, CapCounts};
 use detector_core::identity::MemberId;
 use detector_core::observer::SubjectStatus;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -10,8 +11,8 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
 use super::table::{
-    CLOSED_PORTS, ECHO, KEY_ALARM, LONGEST_STALL, MEMBERS, PROBE_LOSS, REDRAW_OVERLOADS, REDRAWS, ROUND_TRIP,
-    STALLS,
+    CAPS, CLOSED_PORTS, ECHO, KEY_ALARM, LONGEST_STALL, MEMBERS, PROBE_LOSS, REDRAW_OVERLOADS, REDRAWS,
+    ROUND_TRIP, STALLS,
 };
 use super::{encode, gauges, register_version};
 use crate::realtime::agent::AgentSnapshot;
@@ -26,6 +27,7 @@ pub fn text(
     echo_mode: &str,
     has_key_alarm: bool,
     redraws: &RedrawStatus,
+    caps: &CapCounts,
 ) -> String {
     let agent = &snapshot.agent;
     let name = |subject: &SubjectStatus| {
@@ -60,6 +62,13 @@ pub fn text(
     }
     REDRAWS.register(&mut registry, results);
     REDRAW_OVERLOADS.register(&mut registry, ConstCounter::new(redraws.overloads));
+    let capped = Family::<_, Counter>::default();
+    for cap in Cap::OF_AGENTS {
+        capped
+            .get_or_create(&CAPS.labels([cap.name()]))
+            .inc_by(caps.get(cap));
+    }
+    CAPS.register(&mut registry, capped);
     encode(&registry)
 }
 
@@ -78,7 +87,7 @@ mod tests {
     use detector_core::roster::{Member, PublicKey, Roster};
     use detector_core::time::Instant;
 
-    use super::{RedrawStatus, text};
+    use super::{Cap, CapCounts, RedrawStatus, text};
     use crate::cli::raw::Role;
     use crate::metrics::tests::{assert_documented, assert_sample};
     use crate::realtime::agent::AgentSnapshot;
@@ -140,7 +149,9 @@ mod tests {
             overloads: 2,
             ..RedrawStatus::default()
         };
-        let text = text(&snapshot, &names, "tcx", true, &redraws);
+        let mut caps = CapCounts::default();
+        caps.note(Cap::AgentAddresses);
+        let text = text(&snapshot, &names, "tcx", true, &redraws, &caps);
         for line in [
             "members 3",
             "echo_info{mode=\"tcx\"} 1.0",
@@ -152,6 +163,7 @@ mod tests {
             "key_alarm 1",
             "redraws_total{result=\"redrawn\"} 7",
             "redraw_overloads_total 2",
+            "capped_total{cap=\"agent_addresses\"} 1",
         ] {
             let line = format!("\nnode_failure_detector_{line}\n");
             assert!(text.contains(&line), "{line}{text}");

@@ -6,6 +6,8 @@ use std::time::Duration;
 use detector_controller::incident::{CANCELLED, IncidentRecord, Step};
 use detector_controller::ledger::budget;
 use detector_controller::ledger::history::Suspect;
+use detector_controller::writer::MAX_OPEN;
+use detector_core::caps::{Cap, CapCounts};
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::roster::Roster;
 use detector_core::verdict::{Evidence, Hold, Verdict};
@@ -20,8 +22,8 @@ use serde::Serialize;
 
 use super::silences::SilenceMetric;
 use super::table::{
-    ALARMS, BUDGET_LIMIT, BUDGET_USED, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN, OUTAGE,
-    RECOVERY, SILENCES, STALLED, STRANDED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
+    ALARMS, BUDGET_LIMIT, BUDGET_USED, CAPS, DETECTION, FENCE_WANTED, FENCED, HOLDS, MEMBERS, MISTAKEN,
+    OUTAGE, RECOVERY, SILENCES, STALLED, STRANDED, SUSPECTS, VERDICTS, WRITE_TIME, WRITES,
 };
 use super::{Labels, register_version};
 
@@ -33,9 +35,6 @@ const WRITE_BUCKETS: [f64; 10] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0,
 
 /// Upper bounds of the buckets for times to recovery, in seconds. Kubernetes alone needs about 6 min.
 const RECOVERY_BUCKETS: [f64; 12] = [0.5, 1.0, 1.5, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 360.0];
-
-/// Maximum number of writes without an answer. The writer has the same limit.
-const MAX_OPEN_WRITES: usize = 20_000;
 
 /// All holds. Each series exists from the start, so that Prometheus sees its first increase.
 const ALL_HOLDS: [Hold; 11] = [
@@ -91,6 +90,7 @@ pub struct StewardMetrics {
     recovery: Histogram,
     stalled: Family<Labels, Gauge>,
     alarms: Counter,
+    capped: Family<Labels, Counter>,
     /// The writes that make no progress, each with the name of its Node. It holds members only.
     stalls: BTreeSet<(WriteKind, String)>,
     /// The workloads that have a series in `suspect`.
@@ -124,6 +124,7 @@ impl StewardMetrics {
             recovery: Histogram::new(RECOVERY_BUCKETS),
             stalled: Family::default(),
             alarms: Counter::default(),
+            capped: Family::default(),
             stalls: BTreeSet::new(),
             suspects: Vec::new(),
             last_verdicts: BTreeMap::new(),
@@ -148,6 +149,7 @@ impl StewardMetrics {
             }
         }
         metrics.count_stalls();
+        metrics.set_caps(&CapCounts::default());
         register_version(registry, "steward");
         MEMBERS.register(registry, metrics.members.clone());
         VERDICTS.register(registry, metrics.verdicts.clone());
@@ -167,6 +169,7 @@ impl StewardMetrics {
         RECOVERY.register(registry, metrics.recovery.clone());
         STALLED.register(registry, metrics.stalled.clone());
         ALARMS.register(registry, metrics.alarms.clone());
+        CAPS.register(registry, metrics.capped.clone());
         metrics
     }
 
@@ -189,6 +192,22 @@ impl StewardMetrics {
         self.last_verdicts.retain(|node, _| names.contains(node.as_str()));
         self.stalls.retain(|(_, node)| names.contains(node.as_str()));
         self.count_stalls();
+    }
+
+    /// Sets how often each cap has left something out, and logs those that have done so again.
+    pub fn set_caps(&self, counts: &CapCounts) {
+        for cap in Cap::OF_STEWARDS {
+            let series = self.capped.get_or_create(&CAPS.labels([cap.name()]));
+            let times = counts.get(cap).saturating_sub(series.get());
+            if times > 0 {
+                tracing::warn!(
+                    cap = cap.name(),
+                    times,
+                    "a cap has left out some work; see deploy/reference/installation.md#caps"
+                );
+                series.inc_by(times);
+            }
+        }
     }
 
     fn count_stalls(&self) {
@@ -262,7 +281,7 @@ impl StewardMetrics {
                 ..
             } => self.count_write(*write, DRY_RUN),
             Step::Decided { write, object, .. } => {
-                if self.open_writes.len() >= MAX_OPEN_WRITES {
+                if self.open_writes.len() >= MAX_OPEN {
                     // These writes still count, but their times are unknown.
                     self.open_writes.clear();
                 }

@@ -70,6 +70,13 @@ pub(super) const ALARMS: Metric = metric(
     &[],
     "Problems that an operator must solve. The log describes each one",
 );
+pub(super) const CAPS: Metric = metric(
+    "node_failure_detector_capped_total",
+    Kind::Counter,
+    Role::Both,
+    &["cap"],
+    "Times that a cap has left out a node, an address or a request, because too many came at once",
+);
 pub(super) const KEY_ALARM: Metric = metric(
     "node_failure_detector_key_alarm",
     Kind::Gauge,
@@ -257,9 +264,10 @@ pub(super) const STALLED: Metric = metric(
 );
 
 /// All metrics.
-pub const TABLE: [Metric; 28] = [
+pub const TABLE: [Metric; 29] = [
     BUILD,
     MEMBERS,
+    CAPS,
     ECHO,
     ROUND_TRIP,
     PROBE_LOSS,

@@ -22,6 +22,7 @@ use std::os::fd::OwnedFd;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
+use detector_core::caps::CapCounts;
 use detector_core::identity::MemberId;
 use detector_core::message::RefusalList;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
@@ -145,6 +146,7 @@ pub struct RefusalThread {
     node_addresses: watch::Sender<Vec<IpAddr>>,
     status: watch::Receiver<RefusalStatus>,
     redraws: watch::Receiver<RedrawStatus>,
+    caps: watch::Receiver<CapCounts>,
 }
 
 impl RefusalThread {
@@ -156,6 +158,7 @@ impl RefusalThread {
         let (messages, inbox) = sync_channel(MAILBOX);
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
         let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
+        let (caps_sender, caps) = watch::channel(CapCounts::default());
         let (node_addresses, nodes) = watch::channel(Vec::new());
         thread::start("refusals", false, move |_| match open(choice) {
             Ok(table) => {
@@ -180,6 +183,7 @@ impl RefusalThread {
                     link_events: subscribe(LINKS).ok(),
                     status: sender,
                     redraws: redraw_sender,
+                    caps: caps_sender,
                 };
                 refusal_loop.run(&inbox);
             }
@@ -193,6 +197,7 @@ impl RefusalThread {
             node_addresses,
             status,
             redraws,
+            caps,
         })
     }
 
@@ -221,6 +226,12 @@ impl RefusalThread {
     #[must_use]
     pub fn status(&self) -> RefusalStatus {
         self.status.borrow().clone()
+    }
+
+    /// How often a list or an address has found no room.
+    #[must_use]
+    pub fn caps(&self) -> CapCounts {
+        self.caps.borrow().clone()
     }
 
     /// The current state of the redraws.
@@ -265,6 +276,7 @@ struct RefusalLoop {
     link_events: Option<OwnedFd>,
     status: watch::Sender<RefusalStatus>,
     redraws: watch::Sender<RedrawStatus>,
+    caps: watch::Sender<CapCounts>,
 }
 
 impl RefusalLoop {
@@ -297,6 +309,7 @@ impl RefusalLoop {
                     }
                 };
             }
+            self.caps.send_replace(self.refusals.caps().clone());
             self.connections
                 .handle_timeout(&mut self.rejections, clock::now());
             self.follow_network();

@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 use crate::documents::{Files, Role, free_port, until};
 
 /// Each metric with its type and labels.
-const METRICS: [(&str, &str, &[&str]); 28] = [
+const METRICS: [(&str, &str, &[&str]); 29] = [
     ("build_info", "gauge", &["role", "version"]),
     ("members", "gauge", &[]),
+    ("capped_total", "counter", &["cap"]),
     ("echo_info", "gauge", &["mode"]),
     ("round_trip_seconds", "gauge", &["node"]),
     ("probe_loss_ratio", "gauge", &["node"]),

@@ -29,7 +29,8 @@ mod writer;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use detector_controller::api::RequestId;
+use detector_controller::api::ApiEvent;
+use detector_controller::stores::verdicts::Verdicts;
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeEvent;
 use detector_core::rings::Rings;
@@ -85,12 +86,12 @@ enum ScheduledAction {
     TcpPingAnswer(TcpPingAnswer),
     PodPingEnd(PodPingEnd),
     Call(Box<Attempt>, Box<CallStep>),
-    Cancelled {
+    Answer {
         steward: usize,
         restarts: u32,
-        id: RequestId,
+        answer: Box<ApiEvent>,
     },
-    LimitTimeout(usize),
+    WriterTimeout(usize),
     RemediationTimeout {
         steward: usize,
         restarts: u32,
@@ -160,7 +161,7 @@ impl Cluster {
                 id: members::steward_id(*host, 0),
                 remediator: None,
                 pending_events: VecDeque::new(),
-                calls: OpenCalls::default(),
+                calls: OpenCalls::new(Verdicts::default()),
                 writes: 0,
                 pending_fault: None,
                 wake: u64::MAX,
@@ -375,12 +376,12 @@ impl Cluster {
             ScheduledAction::TcpPingAnswer(answer) => self.deliver_tcp_ping_answer(answer),
             ScheduledAction::PodPingEnd(end) => self.end_pod_ping(end),
             ScheduledAction::Call(attempt, step) => self.continue_call(attempt, *step, now),
-            ScheduledAction::Cancelled {
+            ScheduledAction::Answer {
                 steward,
                 restarts,
-                id,
-            } => self.deliver_cancellation(steward, restarts, id),
-            ScheduledAction::LimitTimeout(steward) => self.handle_limit_timeout(steward, now),
+                answer,
+            } => self.deliver_answer(steward, restarts, answer),
+            ScheduledAction::WriterTimeout(steward) => self.handle_writer_timeout(steward, now),
             ScheduledAction::RemediationTimeout { steward, restarts } => {
                 if self.stewards[steward].wake == now {
                     self.call_remediator(

@@ -2,19 +2,19 @@
 //! the feature `double`.
 //!
 //! ```text
-//!  Request ─▶ Try (time limit, next try) ─▶ Faults (slow, hang, fail) ─▶ ApiServer ─▶ Outcome, watch events
+//!  Request ─▶ Faults (slow, hang, fail) ─▶ TryEnd (time limit) ─▶ ApiServer ─▶ Outcome, watch events
 //! ```
 //!
 //! The double works on calls, not on HTTP, and it has neither a clock nor controllers. Its user schedules what a
-//! [`Try`] says, and does the work of the controllers.
+//! [`TryEnd`] says, and does the work of the controllers.
 
 mod faults;
 mod server;
-mod writer;
+mod try_end;
 
 #[cfg(test)]
 mod tests;
 
 pub use faults::{Access, ApiFault, Effect, Faults, Resource, Verb};
 pub use server::{ApiServer, Namespace, key};
-pub use writer::{Try, TryEnd};
+pub use try_end::TryEnd;

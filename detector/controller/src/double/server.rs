@@ -211,9 +211,10 @@ impl ApiServer {
             Call::Read(Read::Ledger) => Ok(Answer::Ledger(self.ledger.clone())),
             Call::Read(Read::Node { name }) => get(&self.nodes, name).map(answer_with),
             Call::Read(Read::PodsOn { node }) => Ok(self.list_pods(|pod| pod.node == *node)),
-            Call::Read(Read::PodsIn { namespace }) => {
-                Ok(self.list_pods(|pod| pod.id.namespace == *namespace))
-            }
+            Call::Read(Read::PodsIn { namespace, hashes }) => Ok(self.list_pods(|pod| {
+                let is_selected = pod.template_hash().is_some_and(|hash| hashes.contains(hash));
+                pod.id.namespace == *namespace && (hashes.is_empty() || is_selected)
+            })),
             Call::Read(Read::Namespace { name }) => {
                 get(&self.namespaces, name).map(|namespace| Answer::Namespace {
                     opted_out: namespace.opted_out,

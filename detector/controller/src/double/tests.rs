@@ -11,6 +11,7 @@ use detector_k8s::objects::{Node, Owner, Pod, PodRef, ReplicaSet};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
+use detector_k8s::reply::TryResult;
 
 fn id(namespace: &str, name: &str) -> PodRef {
     PodRef {
@@ -96,9 +97,8 @@ fn objects_are_found_in_their_own_namespace_only() {
         assert_eq!(outcome != Outcome::Missing, exists, "{outcome:?}");
     }
     let of_blog = ["blog/a", "blog/b"].map(|uid| server.pods[uid].clone());
-    let namespace = "blog".into();
     assert_eq!(
-        server.execute(&Call::Read(Read::PodsIn { namespace })),
+        server.execute(&Call::Read(Read::pods_in("blog"))),
         Outcome::Done(Answer::Pods(of_blog.to_vec()))
     );
 }
@@ -149,16 +149,17 @@ fn fault_selects_by_resource_verb_namespace_and_name() {
 #[test]
 fn write_after_the_time_limit_is_executed_only_if_it_is_late() {
     let (short, long) = (Duration::from_millis(100), Duration::from_secs(60));
-    for (effect, end, late) in [
-        (Effect::Slow(short), TryEnd::Execute, None),
-        (Effect::Late(short), TryEnd::Execute, None),
-        (Effect::Slow(long), TryEnd::Again, None),
-        (Effect::Late(long), TryEnd::Again, Some(long)),
-        (Effect::Hang, TryEnd::Again, None),
-        (Effect::Fail, TryEnd::Again, None),
+    let again = |reason: &str| Some(TryResult::Again(reason.to_owned()));
+    for (effect, result, late) in [
+        (Effect::Slow(short), None, None),
+        (Effect::Late(short), None, None),
+        (Effect::Slow(long), again("no answer"), None),
+        (Effect::Late(long), again("no answer"), Some(long)),
+        (Effect::Hang, again("no answer"), None),
+        (Effect::Fail, again("500 failed calling webhook"), None),
     ] {
-        let found = Try::new(&delete(id("shop", "a")), 0, Duration::ZERO, Some(&effect), 0);
+        let found = TryEnd::of(&delete(id("shop", "a")), 0, Duration::ZERO, Some(&effect));
         assert!(found.takes < long);
-        assert_eq!((found.end, found.late), (end, late), "{effect:?}");
+        assert_eq!((found.result, found.late), (result, late), "{effect:?}");
     }
 }

@@ -350,10 +350,7 @@ impl Decisions<'_> {
         let now = context.now;
         for (key @ (namespace, owner), until) in earlier.iter().filter(|(_, until)| now < **until) {
             self.findings.released.entry(key.clone()).or_insert(*until);
-            let read = Read::PodsIn {
-                namespace: namespace.clone(),
-            };
-            let all = list(&read, self.start, self.incident, context)?;
+            let all = list(&Read::pods_in(namespace), self.start, self.incident, context)?;
             let is_successor = |pod: &&Pod| pod.owner.as_ref().is_some_and(|own| own.name == *owner);
             all.pods()
                 .unwrap_or_default()
@@ -365,8 +362,7 @@ impl Decisions<'_> {
     }
 
     fn pods_in(&self, pod: &PodRef, context: &mut Context) -> Result<Arc<Reading>, Unfinished> {
-        let namespace = pod.namespace.clone();
-        list(&Read::PodsIn { namespace }, self.start, self.incident, context)
+        list(&Read::pods_in(&pod.namespace), self.start, self.incident, context)
     }
 
     const fn is_new(&self, pod: &Pod) -> bool {

@@ -7,6 +7,7 @@ use crate::incident::Step;
 use crate::ledger::budget::{self, ClusterSize};
 use crate::ledger::history_store::HistoryStore;
 use crate::schedule::{RETRY, conflict_wait};
+use detector_core::caps::{Cap, CapCounts};
 use detector_core::identity::MemberId;
 use detector_core::names;
 use detector_core::time::Instant;
@@ -65,6 +66,8 @@ pub(crate) struct LedgerStore {
     pub(crate) history: HistoryStore,
     /// Whether the ledger must be read before the next write. Somebody else has changed it, or may have.
     is_stale: bool,
+    /// Whether a call has failed since the last state arrived. A conflict is no failure.
+    has_failed: bool,
     /// The known version when the read that is in flight was sent. None: no read is in flight.
     reading: Option<String>,
     /// Number of conflicts since the last write that succeeded.
@@ -73,6 +76,8 @@ pub(crate) struct LedgerStore {
     /// The last refusal and the call that it answered. An alarm has reported it. The call is still repeated.
     refused: Option<(LedgerCall, String)>,
     retry_at: Instant,
+    /// How often the ledger had no room for an entry.
+    pub(crate) caps: CapCounts,
 }
 
 /// Whether the budget allows this entry, in addition to those in the ledger.
@@ -96,6 +101,11 @@ impl LedgerStore {
     /// Whether a write can be based on this copy.
     pub(crate) const fn is_readable(&self) -> bool {
         matches!(self.read, Some(Ok(_))) && !self.is_stale
+    }
+
+    /// Whether the ledger is invalid, or cannot be read. A copy that another steward's write has outdated is no fault.
+    pub(crate) const fn has_fault(&self) -> bool {
+        !matches!(self.read, Some(Ok(_))) || self.has_failed
     }
 
     /// Whether a change of this member's entry is queued or in flight.
@@ -228,7 +238,14 @@ impl LedgerStore {
         let mut applied = BTreeMap::new();
         for (subject, change) in queued {
             let is_applied = match &change {
-                LedgerChange::Put(entry) => is_allowed(&ledger, size, entry) && ledger.put(entry.clone()),
+                LedgerChange::Put(entry) if !is_allowed(&ledger, size, entry) => false,
+                LedgerChange::Put(entry) => {
+                    let has_room = ledger.put(entry.clone());
+                    if !has_room {
+                        self.caps.note(Cap::LedgerEntries);
+                    }
+                    has_room
+                }
                 LedgerChange::Remove => {
                     ledger.remove(subject);
                     true
@@ -284,7 +301,7 @@ impl LedgerStore {
         }
         self.version.clone_from(&state.resource_version);
         self.read = Some(read);
-        self.is_stale = false;
+        (self.is_stale, self.has_failed) = (false, false);
         self.missing_answers = 0;
         // The queued changes were based on the old state. They are decided again.
         self.queued.clear();
@@ -365,7 +382,7 @@ impl LedgerStore {
             Outcome::Stale => String::from("the precondition does not hold any more"),
             Outcome::Done(_) => String::from("the answer has an unexpected type"),
         };
-        self.is_stale = true;
+        (self.is_stale, self.has_failed) = (true, true);
         self.retry_at = now + RETRY;
         let failed = |&subject: &MemberId| {
             let (object, reason) = (object(), reason.clone());

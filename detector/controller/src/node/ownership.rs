@@ -124,7 +124,9 @@ impl Ownership {
             return;
         }
         if !context.ledger.is_readable() {
-            self.set_hold(Some(Hold::Ledger), node, context);
+            if context.ledger.has_fault() {
+                self.set_hold(Some(Hold::Ledger), node, context);
+            }
             return;
         }
         let Some(object) = context.nodes.get(subject) else {

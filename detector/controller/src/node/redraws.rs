@@ -15,6 +15,7 @@ use crate::group::kubelets::may_end_hold;
 use crate::pods::facts::ANSWER_VALID;
 use crate::stores::slices::reused_in;
 use crate::task::Incident;
+use detector_core::caps::Cap;
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, REFUSED_FOR, RefusalScope, RefusedAddress, max_hosts};
 use detector_core::time::Instant;
@@ -121,7 +122,7 @@ fn is_allowed(node: &FailedNode, context: &Context) -> bool {
 
 impl Silence {
     /// It has no pods if the watches may have missed a change, or if too many nodes are silent for all to get a list.
-    fn begin(incident: &Incident, context: &Context) -> Self {
+    fn begin(incident: &Incident, context: &mut Context) -> Self {
         let places = max_hosts(context.members.len());
         let before = context.outage.members.range(..incident.subject);
         let before =
@@ -132,7 +133,11 @@ impl Silence {
             list_at: Some(context.now + LIST_SPACING.saturating_mul(place.try_into().unwrap_or(u32::MAX))),
             ..Self::default()
         };
-        if place == places || !context.watches.are_current(context.now) {
+        if place == places {
+            context.caps.note(Cap::RedrawnNodes);
+            return silence;
+        }
+        if !context.watches.are_current(context.now) {
             return silence;
         }
         let is_of_pod = |address: &&IpAddr| {

@@ -360,7 +360,7 @@ impl NodeHandovers {
             let change = match step {
                 NextStep::GiveBack(CostChange::Keep) => self
                     .siblings
-                    .prepare_return(&pod, by_set, &incident, context)
+                    .prepare_return(&pod, self.pods.values(), by_set, &incident, context)
                     .and_then(|cost| PodChange::give_back(&pod, cost)),
                 NextStep::GiveBack(cost) => PodChange::give_back(&pod, cost),
                 NextStep::GiveBackUnready | NextStep::EndKeeping => PodChange::undo(&pod),

@@ -83,10 +83,9 @@ impl Rebalancer {
         let Some(current) = &mut self.current else {
             return;
         };
-        let namespace = current.set.namespace.clone();
         let list = context.poll(
             &mut current.listing,
-            &Read::PodsIn { namespace },
+            &Read::pods_in(&current.set.namespace),
             None,
             &current.incident,
         );

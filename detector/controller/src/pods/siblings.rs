@@ -104,11 +104,31 @@ impl List {
 }
 
 impl Siblings {
+    /// The list that shows the siblings of this pod on all nodes. One list serves all pods of the node in that namespace, and
+    /// stays the same while they return.
+    fn read_of_set<'a>(&self, pod: &Pod, of_node: impl Iterator<Item = &'a Pod>) -> Read {
+        let Some(hash) = pod.template_hash() else {
+            return Read::pods_in(&pod.id.namespace);
+        };
+        let shows_set = |read: &&Read| matches!(read, Read::PodsIn { namespace, hashes } if *namespace == pod.id.namespace && hashes.contains(hash));
+        self.0.keys().find(shows_set).cloned().unwrap_or_else(|| {
+            let neighbours = of_node.filter(|other| other.id.namespace == pod.id.namespace);
+            Read::PodsIn {
+                namespace: pod.id.namespace.clone(),
+                hashes: neighbours
+                    .filter_map(Pod::template_hash)
+                    .map(str::to_owned)
+                    .collect(),
+            }
+        })
+    }
+
     /// The deletion cost with which this pod returns. None: its return could still harm a sibling, and this sends the calls
-    /// that end that.
-    pub(super) fn prepare_return(
+    /// that end that. `of_node` are the pods with our label on its node, itself included.
+    pub(super) fn prepare_return<'a>(
         &mut self,
         pod: &Pod,
+        of_node: impl Iterator<Item = &'a Pod>,
         labelled: &LabelledPods,
         incident: &Incident,
         context: &mut Context,
@@ -131,8 +151,7 @@ impl Siblings {
             .cloned()
             .collect();
         let read = if with_gap.len() > 1 {
-            let namespace = pod.id.namespace.clone();
-            Read::PodsIn { namespace }
+            self.read_of_set(pod, of_node)
         } else {
             Read::pods_on(&incident.node)
         };

@@ -3,6 +3,7 @@
 use super::world::{RemediationHarness, ms, steps};
 use crate::incident::Step;
 use detector_core::mode::Mode;
+use detector_core::verdict::Hold;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::reply::Outcome;
 
@@ -51,5 +52,28 @@ fn repeated_conflicts_are_followed_by_pauses() {
             .filter(|step| matches!(step, Step::Decided { write, .. } if *write == kind));
         let tries = tries.count();
         assert!((5..20).contains(&tries), "{kind:?}: {tries} tries");
+    }
+}
+
+#[test]
+fn ledger_that_another_steward_has_written_first_is_no_fault() {
+    type Fault = fn(&Call, usize) -> Option<Outcome>;
+    let faults: [(Fault, bool); 2] = [
+        (
+            |call, _| matches!(call, Call::Ledger { .. }).then_some(Outcome::Conflict),
+            false,
+        ),
+        (
+            |call, _| matches!(call, Call::Ledger { .. }).then(|| Outcome::GaveUp("503".into())),
+            true,
+        ),
+    ];
+    for (fault, is_reported) in faults {
+        let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+        harness.fault = fault;
+        harness.kill_together(&["n0", "n1"]);
+        harness.run(ms(3_000));
+        let held = Step::Held { hold: Hold::Ledger };
+        assert_eq!(steps(&harness.stewards[0]).contains(&held), is_reported);
     }
 }

@@ -11,6 +11,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Verdict};
 use detector_k8s::call::Call;
 use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
 const DATABASE: &str = "n0-db";
@@ -324,7 +325,24 @@ fn mark_that_a_late_restore_has_undone_is_written_again() {
 
 #[test]
 fn replacement_that_was_handed_over_too_returns_without_our_cost() {
+    return_from_two_gaps(&mut cluster(), |_| {});
+}
+
+#[test]
+fn return_from_two_gaps_lists_only_the_pods_of_its_replica_sets() {
     let mut harness = cluster();
+    return_from_two_gaps(&mut harness, RemediationHarness::label_pods);
+    let lists = harness.tries.iter().filter_map(|(.., call)| match call {
+        Call::Read(Read::PodsIn { namespace, hashes }) => Some(hashes.iter().eq([namespace])),
+        _ => None,
+    });
+    let lists: Vec<bool> = lists.collect();
+    assert!(!lists.is_empty() && !lists.contains(&false), "{lists:?}");
+}
+
+/// The second node with a gap runs a replacement for the first. `label` is called whenever there are new pods.
+fn return_from_two_gaps(harness: &mut RemediationHarness, label: fn(&mut RemediationHarness)) {
+    label(harness);
     let of_set =
         |pod: &&Pod| pod.id.namespace == "shop" && pod.owner.as_ref().is_some_and(Owner::is_replica_set);
     harness.replica_set().replicas = harness
@@ -341,18 +359,19 @@ fn replacement_that_was_handed_over_too_returns_without_our_cost() {
         harness.verdict(node, Verdict::Alive, None);
         harness.run(ms(1_000));
     };
-    pause(&mut harness, "n0");
+    pause(harness, "n0");
     harness.add_pod("n1", "young", "ReplicaSet").created_ms = 1_000;
-    pause(&mut harness, "n1");
+    label(harness);
+    pause(harness, "n1");
     harness.good("n0", 50);
     harness.run(ms(40_000));
-    assert!(pod(&harness, "n1-young").handover.is_some());
-    assert!(pod(&harness, "n0-web-a").is_kept(), "a surplus is still to come");
+    assert!(pod(harness, "n1-young").handover.is_some());
+    assert!(pod(harness, "n0-web-a").is_kept(), "a surplus is still to come");
     harness.good("n1", 50);
     harness.run(ms(5_000));
-    let young = pod(&harness, "n1-young");
+    let young = pod(harness, "n1-young");
     assert_eq!((&young.handover, &young.deletion_cost), (&None, &None));
-    assert!(pod(&harness, "n1-web-a").is_kept());
+    assert!(pod(harness, "n1-web-a").is_kept());
 }
 
 #[test]

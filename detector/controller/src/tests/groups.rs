@@ -3,15 +3,16 @@
 use super::judge::{BOOT, INCIDENT};
 use super::slow_api::handed_over;
 use super::webhooks::{add_backend, add_webhook};
-use super::world::{RemediationHarness, id, kind, ms};
+use super::world::{RemediationHarness, START, id, kind, ms};
 use crate::double::{ApiFault, Effect, Resource, key};
-use detector_core::judge::JudgeEvent;
+use detector_core::judge::{Extent, JudgeEvent};
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::Labels;
 use detector_k8s::objects::webhook::Phase;
 use detector_k8s::objects::{OwnTaint, TEMPLATE_HASH};
+use detector_k8s::read::Read;
 
 const GROUP: [&str; 3] = ["n0", "n1", "n2"];
 
@@ -55,7 +56,7 @@ impl RemediationHarness {
         self.label_pods();
     }
 
-    fn label_pods(&mut self) {
+    pub(super) fn label_pods(&mut self) {
         for pod in self.api.pods.values_mut() {
             pod.labels = [(TEMPLATE_HASH.to_owned(), pod.id.namespace.clone())].into();
         }
@@ -270,7 +271,7 @@ fn taint_takes_one_round_trip_and_the_handover_follows_the_reads() {
     harness.latency = ms(100);
     harness.run(ms(500));
     harness.kill_node("n0");
-    let verdict = harness.now - super::world::START;
+    let verdict = harness.now - START;
     harness.run(ms(1_000));
     let answered = |wanted| {
         let write = harness
@@ -283,4 +284,22 @@ fn taint_takes_one_round_trip_and_the_handover_follows_the_reads() {
         ["taint", "hand over"].map(answered),
         [Some(ms(100)), Some(ms(240))]
     );
+}
+
+/// The judge reports such Nodes until the next roster is written.
+#[test]
+fn nobody_waits_for_the_leases_of_deleted_nodes() {
+    for (silent, is_listed) in [(["n0", "n1"], true), (["deleted-a", "deleted-b"], false)] {
+        let mut harness = cluster();
+        harness.judge(&JudgeEvent::Outage {
+            members: silent.map(|name| (id(name), START)).into(),
+            extent: Extent::UpToHalf,
+        });
+        harness.run(ms(1_000));
+        let mut calls = harness.tries.iter().map(|(.., call)| call);
+        assert_eq!(
+            calls.any(|call| *call == Call::Read(Read::KubeletLeases)),
+            is_listed
+        );
+    }
 }

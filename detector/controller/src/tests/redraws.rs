@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use super::refusals::told;
 use super::world::{RemediationHarness, START, id, ms, uid};
 use crate::api::{ApiEvent, Watch};
+use detector_core::caps::Cap;
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
 use detector_core::message::refusal_list::ListKind;
@@ -165,5 +166,7 @@ fn only_as_many_nodes_get_a_list_as_a_steward_can_send() {
         harness.kill_node("n0");
         harness.run(ms(1));
         assert_eq!(harness.redraws(), expected);
+        let capped = harness.stewards[0].remediator.caps().get(Cap::RedrawnNodes);
+        assert_eq!(capped, u64::from(expected.is_empty()));
     }
 }

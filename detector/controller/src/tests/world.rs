@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::api::{ApiEvent, Command, Request, RequestId};
-use crate::double::{Access, ApiServer, Effect, Namespace, Try, TryEnd, key};
+use crate::double::{Access, ApiServer, Effect, Namespace, TryEnd, key};
 use crate::incident::{IncidentRecord, Step};
 use crate::{Config, Force, Remediator, Settings, Sickness};
 use detector_core::identity::MemberId;
@@ -23,8 +23,8 @@ use detector_k8s::objects::{
     Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, Taint, Toleration,
 };
 use detector_k8s::read::Answer;
-use detector_k8s::reply::Outcome;
-use detector_k8s::tries::Latency;
+use detector_k8s::reply::{Outcome, TryResult};
+use detector_k8s::tries::{Latency, MAX_TRIES, pause_before};
 
 pub(super) fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -534,16 +534,19 @@ impl RemediationHarness {
         self.tries.push((self.now - START, n, call.clone()));
         let scripted = (self.fault)(call, self.writes.len()).map(Effect::Answer);
         let effect = scripted.as_ref().or(self.api.faults.effect(&Access::of(call)));
-        let Try { takes, end, late } =
-            Try::new(call, tried, steward.latency.at(self.now), effect, self.posted);
+        let TryEnd { takes, result, late } = TryEnd::of(call, tried, steward.latency.at(self.now), effect);
+        let pause = pause_before(tried + 1, self.posted);
         if let Some(late) = late {
             self.post(n, late, Post::ExecuteLate(request.call.clone()));
         }
-        match end {
-            TryEnd::Execute if takes.is_zero() => self.execute(n, &request, tried),
-            TryEnd::Execute => self.post(n, takes, Post::Execute(request, tried, takes)),
-            TryEnd::Answer(outcome) => self.answer(n, &request, tried, *outcome, takes),
-            TryEnd::Again => self.post(n, takes + self.latency, Post::Arrive(request, tried + 1)),
+        match result {
+            None if takes.is_zero() => self.execute(n, &request, tried),
+            None => self.post(n, takes, Post::Execute(request, tried, takes)),
+            Some(TryResult::Final(outcome)) => self.answer(n, &request, tried, outcome, takes),
+            Some(TryResult::Again(_)) if tried + 1 < MAX_TRIES => {
+                self.post(n, takes + pause + self.latency, Post::Arrive(request, tried + 1));
+            }
+            Some(TryResult::Again(reason)) => self.answer(n, &request, tried, Outcome::GaveUp(reason), takes),
         }
     }
 

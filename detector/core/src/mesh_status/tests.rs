@@ -65,6 +65,7 @@ fn mesh(count: u64) -> (StewardStatus, Roster) {
         }
     };
     let status = StewardStatus {
+        caps: crate::caps::CapCounts::default(),
         gates: BTreeMap::new(),
         id: MemberId(1_000_000),
         roster: 1,

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::caps::Cap;
 use crate::identity::{IncidentId, MemberId};
 
 /// Maximum number of addresses in one message. So it fits into the smallest MTU of IPv6.
@@ -34,6 +35,17 @@ pub enum ListKind {
     Reject,
     /// Only the scope `Redraw`. It cannot be renewed, so it ends after [`REFUSED_FOR`].
     Redraw,
+}
+
+impl ListKind {
+    /// The cap on the hosts with such a list.
+    #[must_use]
+    pub const fn cap(self) -> Cap {
+        match self {
+            Self::Reject => Cap::RejectedNodes,
+            Self::Redraw => Cap::RedrawnNodes,
+        }
+    }
 }
 
 /// One part of the list of addresses on one host. An empty list ends all of its kind.

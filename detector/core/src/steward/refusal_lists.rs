@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::caps::CapCounts;
 use crate::identity::MemberId;
 use crate::message::refusal_list::{ListKind, REFUSED_FOR, max_hosts};
 use crate::message::{Message, RefusalList};
@@ -32,6 +33,8 @@ pub(super) struct RefusalListSender {
     /// The hosts whose lists the agents still have, and when the last one was started.
     refused: BTreeMap<ListKind, BTreeMap<MemberId, Instant>>,
     due_at: Instant,
+    /// How often a list was cut, or left out.
+    pub(super) caps: CapCounts,
 }
 
 impl RefusalListSender {
@@ -49,7 +52,7 @@ impl RefusalListSender {
         if is_end {
             refused.remove(&subject);
         } else if refused.len() >= max_hosts(agents.len()) && !refused.contains_key(&subject) {
-            return;
+            return self.caps.note(kind.cap());
         } else {
             refused.insert(subject, now);
         }
@@ -182,6 +185,7 @@ mod tests {
             5_000,
             "there is room again"
         );
+        assert_eq!(sender.caps.get(crate::caps::Cap::RejectedNodes), 1);
     }
 
     #[test]

@@ -6,10 +6,12 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::{Steward, StewardCommand, StewardRoster};
+use crate::caps::Cap;
 use crate::control::{Control, Delivery};
 use crate::identity::{BootId, IncidentId, MemberId};
 use crate::judge::{JudgeEvent, JudgeRequest};
 use crate::keys::PairSecret;
+use crate::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use crate::message::{Ability, AgentInfo, Drill, HeardSubject, Heartbeat, Message, Report};
 use crate::profile::Profile;
 use crate::roster::{Member, PublicKey, Roster, StewardEntry};
@@ -387,4 +389,24 @@ fn steward_on_the_host_of_a_drill_is_silent() {
     harness.received.clear();
     harness.run(3_000);
     assert!(!harness.received.is_empty(), "its agent takes part once a minute");
+}
+
+#[test]
+fn list_with_too_many_addresses_is_counted() {
+    let mut harness = StewardHarness::new();
+    let now = Instant(harness.now);
+    for (addresses, capped) in [(1_536, 0), (1_537, 1)] {
+        let refused = |number: u32| RefusedAddress {
+            address: Ipv4Addr::from(0x0a01_0000 + number).into(),
+            scope: RefusalScope::New,
+        };
+        let request = JudgeRequest::SendRefusalList {
+            kind: ListKind::Reject,
+            subject: agent(0),
+            incident: IncidentId(1),
+            addresses: (0..addresses).map(refused).collect(),
+        };
+        harness.steward.handle_request(&request, now);
+        assert_eq!(harness.steward.status(now).caps.get(Cap::NodeAddresses), capped);
+    }
 }

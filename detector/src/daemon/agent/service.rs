@@ -319,6 +319,7 @@ impl AgentService {
                 self.echo.echo_mode,
                 has_alarm,
                 &self.refusals.redraws(),
+                &self.refusals.caps(),
             );
             for client in self.metrics_clients.drain(..) {
                 // The client may have gone.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::TIMEOUT;
 use crate::kube::client::Servers;
@@ -45,6 +45,7 @@ pub(super) async fn read(servers: &Servers, reads: Vec<Read>) -> Cache {
 pub(super) async fn watch_pods<T: Send>(
     servers: Arc<Servers>,
     selector: LabelSelector,
+    list_lock: Arc<Mutex<()>>,
     sender: mpsc::Sender<T>,
     message: impl Fn(PodChange) -> T + Send + Sync,
 ) {
@@ -58,6 +59,7 @@ pub(super) async fn watch_pods<T: Send>(
             values.join("%2C")
         ),
         known: None,
+        list_lock,
     };
     let sender = &sender;
     follow(servers, target, |event: WatchEvent<PodView>| {

@@ -85,6 +85,7 @@ fn mirror<T: Mirrored>(
             format!("labelSelector={}", label.replace('/', "%2F").replace('=', "%3D"))
         },
         known: None,
+        list_lock: Arc::default(),
     };
     let (sender, mut known) = (seen.clone(), BTreeSet::new());
     tokio::spawn(follow_with(

@@ -32,6 +32,7 @@ fn target() -> WatchTarget {
         path: "/api/v1/configmaps".into(),
         selectors: "fieldSelector=x".into(),
         known: None,
+        list_lock: Arc::default(),
     }
 }
 
@@ -97,7 +98,10 @@ async fn watch_continues_at_the_version_of_the_whole_list() {
         "GET /api/v1/configmaps?limit=500&fieldSelector=x"
     );
     assert!(
-        requests.get(1).unwrap().ends_with("&continue=next"),
+        requests
+            .get(1)
+            .unwrap()
+            .ends_with("&continue=next&fieldSelector=x"),
         "{requests:?}"
     );
     assert!(
@@ -252,4 +256,27 @@ async fn watch_runs_only_between_its_start_and_its_end() {
         .await
         .unwrap();
     assert_eq!(states, [false, true, false]);
+}
+
+#[tokio::test]
+async fn watches_that_share_a_lock_list_one_at_a_time() {
+    let Scenario::Answer(code, first) = page("next", &["a"]) else {
+        panic!("a page is an answer");
+    };
+    let slow = Scenario::Late(Duration::from_millis(100), code, first);
+    let double = FakeApiServer::start(vec![slow, page("", &["b"])]).await;
+    let target = target();
+    let list = || {
+        follow(
+            Arc::clone(&double.servers),
+            target.clone(),
+            |_: WatchEvent<ConfigMapView>| async { false },
+        )
+    };
+    tokio::join!(list(), list());
+    let continues = double
+        .requests()
+        .into_iter()
+        .map(|request| request.contains("continue"));
+    assert_eq!(Vec::from_iter(continues), [false, true, false]);
 }

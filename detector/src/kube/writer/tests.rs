@@ -1,6 +1,8 @@
 //! Tests of the writer with a server that answers, fails or stays silent.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::time::Duration;
+
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};
 use detector_controller::api::{Precondition, RequestId, RequiredVerdict};
@@ -12,6 +14,7 @@ use detector_core::mode::Mode;
 use detector_core::profile::{Profile, WRITE_TIMEOUT};
 use detector_core::time::Instant;
 use detector_core::verdict::{Causes, Evidence, Verdict};
+use detector_k8s::call::Call;
 use detector_k8s::objects::{Pod, PodRef};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
@@ -412,4 +415,30 @@ async fn wait_for_the_limit_is_not_part_of_a_try() {
     drop(place);
     assert_eq!(bench.next_outcome().await, (1, done()));
     assert_eq!(*server.renewed().borrow(), 0);
+}
+
+#[tokio::test]
+async fn long_list_is_read_in_pages() {
+    let page = |next: &str| {
+        Scenario::Answer(
+            200,
+            format!(r#"{{"metadata":{{"continue":"{next}"}},"items":[{{}}]}}"#),
+        )
+    };
+    let mut bench = bench(vec![page("more"), page("")]).await;
+    let list = Request {
+        precondition: None,
+        call: Call::Read(Read::pods_in("d")),
+        ..mark(Instant::NEVER)
+    };
+    let (_, outcome) = bench.outcome(list).await;
+    assert!(
+        matches!(&outcome, Outcome::Done(Answer::Pods(pods)) if pods.len() == 2),
+        "{outcome:?}"
+    );
+    let first = "GET /api/v1/namespaces/d/pods?limit=250";
+    assert_eq!(
+        bench.double.requests(),
+        [first, &format!("{first}&continue=more")]
+    );
 }

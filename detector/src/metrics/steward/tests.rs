@@ -11,7 +11,7 @@ use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 use detector_k8s::call::WriteKind;
 use prometheus_client::registry::Registry;
 
-use super::{MAX_OPEN_WRITES, StewardMetrics};
+use super::{Cap, CapCounts, MAX_OPEN, StewardMetrics};
 use crate::cli::raw::Role;
 use crate::metrics::encode;
 use crate::metrics::tests::{assert_documented, assert_sample};
@@ -292,7 +292,7 @@ fn forced_move_has_its_series_from_the_start() {
 #[test]
 fn memory_is_bounded() {
     let mut harness = Harness::new();
-    for number in 0..=MAX_OPEN_WRITES {
+    for number in 0..=MAX_OPEN {
         let step = Step::Decided {
             write: WriteKind::Mark,
             object: number.to_string(),
@@ -300,7 +300,7 @@ fn memory_is_bounded() {
         };
         harness.record(1, 0, step);
     }
-    assert!(harness.metrics.open_writes.len() <= MAX_OPEN_WRITES);
+    assert!(harness.metrics.open_writes.len() <= MAX_OPEN);
     harness.judge(1, 0, Verdict::Dead);
     harness.metrics.set_roster(&roster(&["n1", "n2"]));
     assert_eq!(harness.metrics.last_verdicts.len(), 1);
@@ -323,5 +323,19 @@ fn budget_follows_the_number_of_members() {
         ("alarms_total", 1.0),
     ] {
         assert!((harness.value(series) - value).abs() < f64::EPSILON, "{series}");
+    }
+}
+
+#[test]
+fn caps_follow_the_counts_of_all_parts() {
+    let mut registry = Registry::default();
+    let metrics = StewardMetrics::new(&mut registry);
+    let mut counts = CapCounts::default();
+    counts.note(Cap::LedgerEntries);
+    metrics.set_caps(&counts);
+    metrics.set_caps(&counts.clone().and(&counts));
+    let text = encode(&registry);
+    for series in [r#"{cap="ledger_entries"} 2"#, r#"{cap="open_calls"} 0"#] {
+        assert!(text.contains(&format!("_capped_total{series}\n")), "{text}");
     }
 }

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use detector_common::packet::health;
+use detector_controller::stores::verdicts::Verdicts;
 use detector_controller::{Config, Remediator, Settings, Sickness};
 use detector_core::agent::Agent;
 use detector_core::mode::Mode;
@@ -91,6 +92,7 @@ impl Cluster {
         };
         let mut remediator = Remediator::new(config, wall);
         remediator.set_roster(&self.roster, now);
+        self.stewards[steward].calls = OpenCalls::new(remediator.verdicts().clone());
         self.stewards[steward].remediator = Some(remediator);
         for event in self.api().snapshot() {
             self.queue_watch_event(steward, event);
@@ -115,7 +117,7 @@ impl Cluster {
         state.wake = u64::MAX;
         state.pending_fault = None;
         state.pending_events.clear();
-        state.calls = OpenCalls::default();
+        state.calls = OpenCalls::new(Verdicts::default());
     }
 
     /// Starts a steward with a new id in the place of this one, and gives all processes the new roster.

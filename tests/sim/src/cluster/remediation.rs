@@ -59,8 +59,10 @@ impl Cluster {
             .and_then(Remediator::poll_command)
         {
             match command {
-                Command::Call(request) => self.start_call(steward, request),
-                Command::Cancel(id) => self.cancel_call(steward, id),
+                Command::Call(request) => {
+                    self.call_writer(steward, |writer, now| writer.handle_request(request, now));
+                }
+                Command::Cancel(id) => self.call_writer(steward, |writer, now| writer.handle_cancel(id, now)),
                 Command::Ask(ask) => {
                     let process = self.stewards[steward].process();
                     self.world.with_process(process, |program, now| {

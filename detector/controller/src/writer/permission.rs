@@ -6,14 +6,12 @@ use detector_core::time::Instant;
 use detector_k8s::call::Call;
 
 /// Whether a try of this request may start now. The pause switch stops each write, also one without a precondition.
-#[must_use]
-pub fn may_start(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
+pub(super) fn may_start(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
     is_allowed(&request.call, request.precondition, verdicts, now)
 }
 
 /// Whether a running try may go on. The time limit of a precondition is only for its start.
-#[must_use]
-pub fn may_go_on(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
+pub(super) fn may_go_on(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
     let precondition = request.precondition.map(|precondition| Precondition {
         not_after: Instant::NEVER,
         ..precondition
