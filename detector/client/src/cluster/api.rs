@@ -15,10 +15,14 @@ use detector_controller::node_incident::NodeIncident;
 use detector_core::mesh_status::{KEY, MeshStatus};
 use detector_core::names;
 use detector_k8s::http::{Http, config_map, get};
-use detector_k8s::view::ConfigMapView;
+use detector_k8s::pages::{self, MAX_PAGES, NextPage};
+use detector_k8s::view::{ConfigMapView, PageMeta};
 use detector_support::exchange::{Reply, date_ms};
 use detector_support::operator::OperatorApi;
 use detector_support::text::error_with_causes;
+
+/// Objects in a page of a list, as with kubectl.
+const PAGE: usize = 500;
 
 /// Access to a cluster.
 #[derive(Clone)]
@@ -75,6 +79,8 @@ impl NamedIncident {
 
 #[derive(Deserialize)]
 struct List<T> {
+    #[serde(default)]
+    metadata: PageMeta,
     /// An empty list of metadata has null here.
     items: Option<Vec<T>>,
 }
@@ -116,29 +122,53 @@ impl ClusterApi {
         self.send(&get(path.to_owned())).await
     }
 
-    /// Reads a list. It is empty if there is no such resource.
+    /// Reads a list, page by page. It is empty if there is no such resource.
     ///
     /// # Errors
     /// As for [`Self::send`].
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        self.list_as(path, "application/json").await
+    }
+
+    /// The same, but in one request. The path may set a limit, or allow an answer from the API server's cache.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn list_once<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
         let list: Option<List<T>> = self.get(path).await?;
         Ok(list.and_then(|list| list.items).unwrap_or_default())
     }
 
-    /// The same, but its objects have only their metadata.
+    /// The same as [`Self::list`], but its objects have only their metadata.
     ///
     /// # Errors
     /// As for [`Self::send`].
     pub async fn list_metadata<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
         const FORM: &str =
             "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-        let http = get(path.to_owned());
-        let mut request = self.0.request(&http).await?;
-        request
-            .headers_mut()
-            .insert(ACCEPT, HeaderValue::from_static(FORM));
-        let list: Option<List<T>> = self.answer(&http, request).await?;
-        Ok(list.and_then(|list| list.items).unwrap_or_default())
+        self.list_as(path, FORM).await
+    }
+
+    async fn list_as<T: DeserializeOwned>(&self, path: &str, form: &'static str) -> anyhow::Result<Vec<T>> {
+        let (mut all, mut next) = (Vec::new(), None);
+        // An error names the list, and not its page.
+        let list = get(path.to_owned());
+        for _ in 0..MAX_PAGES {
+            let page = get(pages::path(path, PAGE, next.as_ref()));
+            let mut request = self.0.request(&page).await?;
+            request
+                .headers_mut()
+                .insert(ACCEPT, HeaderValue::from_static(form));
+            let Some(page) = self.answer::<List<T>>(&list, request).await? else {
+                return Ok(Vec::new());
+            };
+            all.extend(page.items.unwrap_or_default());
+            next = NextPage::after(&page.metadata);
+            if next.is_none() {
+                return Ok(all);
+            }
+        }
+        anyhow::bail!("GET {path}: the list has more than {MAX_PAGES} pages of {PAGE} objects")
     }
 
     /// The time of the API server in ms since the epoch. The clock of a laptop may be wrong.

@@ -63,7 +63,7 @@ pub(super) struct Situation<'a> {
 pub(super) async fn read_all(api: &ClusterApi, situation: &Situation<'_>) -> Vec<StayingTaint> {
     let read = async {
         let nodes = match situation.mesh.filter(|mesh| mesh.members > MAX_LISTED) {
-            None => api.list("/api/v1/nodes?resourceVersion=0").await?,
+            None => api.list_once("/api/v1/nodes?resourceVersion=0").await?,
             Some(mesh) => {
                 let nodes = mesh
                     .nodes

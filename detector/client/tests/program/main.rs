@@ -131,3 +131,22 @@ fn status_is_printed_although_the_taints_cannot_be_read() {
     let warning = run(&mut Laptop::new(&api, json!({}), &json!({})).status()).unwrap();
     assert!(warning.contains("taints could not be read"), "{warning}");
 }
+
+#[test]
+fn list_is_read_in_pages() {
+    let api = Server::https(|request| {
+        let page = |next: &str| (200, json!({"metadata": {"continue": next}, "items": []}));
+        match request.target.split_once("/nodeincidents") {
+            Some((_, "?limit=500")) => page("a/b"),
+            Some((_, "?limit=500&continue=a%2Fb")) => page(""),
+            _ => servers::not_found(),
+        }
+    });
+    let laptop = Laptop::new(&api, json!({}), &json!({}));
+    let output = laptop.program().arg("score").output().unwrap();
+    let pages = api
+        .take()
+        .into_iter()
+        .filter(|page| page.target.contains("/nodeincidents"));
+    assert_eq!(pages.count(), 2, "{output:?}");
+}

@@ -157,7 +157,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
 }
 
 async fn pod_addresses(api: &ClusterApi) -> anyhow::Result<BTreeSet<IpAddr>> {
-    let slices = if_allowed(api.list::<SliceView>(SOME_SLICES).await)?.unwrap_or_default();
+    let slices = if_allowed(api.list_once::<SliceView>(SOME_SLICES).await)?.unwrap_or_default();
     let endpoints = slices.iter().flat_map(|view| view.slice().endpoints).flatten();
     let of_pods = endpoints.filter(|endpoint| endpoint.pod.is_some());
     Ok(of_pods.flat_map(|endpoint| endpoint.addresses).collect())
