@@ -120,8 +120,7 @@ impl Components<'_> {
             format!("--enable-bootstrap-token-auth={}", self.options.guests > 0),
             "--allow-privileged=true".to_owned(),
             "--profiling=false".to_owned(),
-            // It calls a webhook at an endpoint of its Service, because the hub has no kube-proxy.
-            "--enable-aggregator-routing=true".to_owned(),
+            format!("--enable-aggregator-routing={}", self.options.aggregator_routing),
             // The API server uses a kubelet's address and a certificate for exec and logs.
             "--kubelet-preferred-address-types=InternalIP".to_owned(),
             format!("--kubelet-client-certificate={}", self.pki("admin.crt")),

@@ -30,6 +30,9 @@ pub struct Options {
     /// Whether the first three nodes run the control plane beside their pods, with leader election. Otherwise it
     /// runs in the hub, which never fails.
     pub stacked: bool,
+    /// Whether API servers call a webhook at an endpoint of its Service. By Kubernetes' default they call the Service, which
+    /// works only on a node, because the hub has no kube-proxy.
+    pub aggregator_routing: bool,
     /// Round-trip time between the hub and the nodes, as with a managed control plane. Controller manager,
     /// scheduler and the lab's own API clients run in the hub, so they are not delayed. With any value, even
     /// zero, [`crate::lab::Lab::set_api_delay`] can change it.
@@ -148,6 +151,7 @@ impl Options {
             hollow: 0,
             api_servers: 1,
             stacked: false,
+            aggregator_routing: true,
             api_delay: None,
             kubernetes: None,
             detector: None,

@@ -136,6 +136,19 @@ impl Webhook {
             authority: ByteString(fs::read(authority.certificate())?),
         })
     }
+
+    /// Sends this API server so many objects named [`PROBE`] at once, and returns its answers.
+    ///
+    /// # Errors
+    /// Fails if they take more than ten seconds.
+    pub fn probe(self, server: &Cluster, together: usize) -> Result<Vec<String>> {
+        let (path, object) = self.rule.probe();
+        let probe = api::request("POST", path, "application/json", &object)?;
+        let client = server.client();
+        let probes = join_all((0..together).map(|_| client.request_text(probe.clone())));
+        let results = server.run(async { anyhow::Ok(probes.await) })?;
+        Ok(results.iter().map(|result| format!("{result:?}")).collect())
+    }
 }
 
 impl Running {
@@ -176,18 +189,13 @@ impl Running {
     /// # Errors
     /// Fails if this takes longer than the limit. The error holds the last answers.
     pub fn await_calls(&self, server: &Cluster, limit: Duration) -> Result<()> {
-        let (path, object) = self.webhook.rule.probe();
-        let probe = api::request("POST", path, "application/json", &object)?;
-        let client = server.client();
         let mut missing = self.webhook.nodes.to_vec();
         let mut answers = Vec::new();
         // An API server chooses a pod only for a new connection, so each try needs more connections than the last.
         let mut together = 0;
         until("the API server calls each pod of the webhook", limit, || {
             together = (together + 8).min(64);
-            let probes = join_all((0..together).map(|_| client.request_text(probe.clone())));
-            let results = server.run(async { anyhow::Ok(probes.await) })?;
-            answers = results.iter().map(|result| format!("{result:?}")).collect();
+            answers = self.webhook.probe(server, together)?;
             missing.retain(|node| {
                 let message = format!("{PROBE} answered on {node}.");
                 !answers.iter().any(|answer| answer.contains(&message))

@@ -77,6 +77,8 @@ pub enum ControlPlane {
     Stacked,
     /// The same, and the stewards release its [`LEASES`].
     StackedWithRelease,
+    /// On all three nodes, without aggregator routing: API servers call a webhook through kube-proxy.
+    StackedWithoutRouting,
 }
 
 /// The cluster in which the victim dies.
@@ -132,7 +134,7 @@ impl ControlPlane {
     const fn is_stacked(self) -> bool {
         match self {
             Self::Near | Self::Distant => false,
-            Self::Stacked | Self::StackedWithRelease => true,
+            Self::Stacked | Self::StackedWithRelease | Self::StackedWithoutRouting => true,
         }
     }
 }
@@ -159,6 +161,7 @@ pub fn up(control_plane: ControlPlane, programs: &Programs<'_>, profile: &str) -
     }
     let options = Options {
         stacked: control_plane.is_stacked(),
+        aggregator_routing: control_plane != ControlPlane::StackedWithoutRouting,
         api_delay: (control_plane == ControlPlane::Distant).then_some(Duration::ZERO),
         detector: Some(DetectorOptions {
             chart: Some(values),

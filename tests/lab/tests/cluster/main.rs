@@ -19,6 +19,7 @@ mod groups;
 mod kubeconfigs;
 mod lab;
 mod laptop;
+mod large;
 mod maintenance;
 mod networks;
 mod no_api_server;

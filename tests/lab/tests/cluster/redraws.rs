@@ -18,7 +18,7 @@ use detector_lab::netns::Namespace;
 use detector_lab::network::Network;
 use detector_lab::options::{DetectorOptions, Options, ProxyMode};
 use detector_lab::pods::agent_status;
-use detector_lab::workload::{NGINX, NGINX_PORT, deploy_nginx};
+use detector_lab::workload::{NGINX, NGINX_PORT, await_returned_pods, deploy_nginx, spread_nginx};
 use rustix::process::Signal;
 
 use crate::{LIMIT, detector, up};
@@ -119,7 +119,14 @@ fn no_connection_fails_while_the_api_server_is_stopped() -> Result<()> {
     lab.down()
 }
 
-/// kube-proxy then waits for its `minSyncPeriod` before it removes the dead pods.
+/// Changes another Service after a pause. kube-proxy then waits for its `minSyncPeriod` before it removes a pod.
+fn change_service(lab: &Lab, port: u16) -> Result<()> {
+    sleep(Duration::from_millis(300));
+    lab.apply(&format!(
+        "{{apiVersion: v1, kind: Service, metadata: {{name: other}}, spec: {{ports: [{{port: {port}}}]}}}}"
+    ))
+}
+
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_beside_a_changing_service() -> Result<()> {
@@ -130,12 +137,7 @@ fn no_connection_fails_beside_a_changing_service() -> Result<()> {
     ] {
         eprintln!("{mode:?}, {network:?}");
         let lab = start(|options| (options.proxy.mode, options.network) = (mode, network))?;
-        let change = |port| {
-            sleep(Duration::from_millis(300));
-            lab.apply(&format!(
-                "{{apiVersion: v1, kind: Service, metadata: {{name: other}}, spec: {{ports: [{{port: {port}}}]}}}}"
-            ))
-        };
+        let change = |port| change_service(&lab, port);
         ensure_no_failure(&lab, || {
             (1..8).try_for_each(change)?;
             let cut = lab.cut(VICTIM)?;
@@ -170,6 +172,26 @@ fn no_connection_fails_in_a_gap() -> Result<()> {
             Ok(())
         })?;
         sleep(Duration::from_secs(2));
+        Ok(gap.began)
+    })?;
+    lab.down()
+}
+
+/// The ReplicaSet deletes its surplus pods as in any scale-down. They must serve until kube-proxy has removed them.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn no_connection_fails_until_a_gap_has_settled_if_pods_end_late() -> Result<()> {
+    let lab = start(|_| {})?;
+    let hook = r#"{"spec": {"template": {"spec": {"containers": [{"name": "nginx", "lifecycle": {"preStop": {"sleep": {"seconds": 3}}}}]}}}}"#;
+    lab.kubectl(&["patch", "deployment", "nginx", "--patch", hook])?;
+    spread_nginx(&lab, LIMIT)?;
+    ensure_no_failure(&lab, || {
+        let gap = Gap::make(&lab, VICTIM, |_| {
+            sleep(Duration::from_millis(500));
+            Ok(())
+        })?;
+        (1..30).try_for_each(|port| change_service(&lab, port))?;
+        await_returned_pods(&lab, LIMIT)?;
         Ok(gap.began)
     })?;
     lab.down()

@@ -5,15 +5,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use detector_controller::incident::Step;
 use detector_k8s::call::WriteKind;
+use detector_lab::api::Cluster;
+use detector_lab::failover::gate::host;
 use detector_lab::failover::production::{
-    ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, SURVIVORS, Scenario, VICTIM,
-    VICTIM_PODS,
+    ControlPlane, Outcome, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, SURVIVORS, Scenario, Trial,
+    VICTIM, VICTIM_PODS,
 };
 use detector_lab::failover::round::await_recovery;
-use detector_lab::webhook::{FailurePolicy, MUTATED, Rule, TIMEOUT, Webhook};
+use detector_lab::pods::agent_status;
+use detector_lab::webhook::{FailurePolicy, MUTATED, PROBE, Rule, TIMEOUT, Webhook};
 use detector_lab::workload::await_returned_pods;
+use rustix::process::Signal;
 
-use crate::{LIMIT, recover};
+use crate::{LIMIT, recover, up};
 
 const NEAR: Scenario = Scenario::new(ControlPlane::Near);
 /// For webhooks that die. Only on a node can an agent close the API server's connections to a dead pod.
@@ -54,6 +58,47 @@ fn replacements_do_not_wait_for_dead_connections_to_a_webhook() -> Result<()> {
         created < ms(TIMEOUT),
         "created after {created:.0} ms, so a call of the webhook timed out"
     );
+    lab.down()
+}
+
+/// kube-proxy is stopped, so its rules keep the dead pod for the whole test.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn api_server_that_calls_the_service_of_a_webhook_gets_a_living_pod() -> Result<()> {
+    // Slow answers make the API server open a connection for each probe.
+    let webhook = Webhook {
+        delay: Duration::from_millis(200),
+        ..REPLICATED_WEBHOOK
+    };
+    let scenario = Scenario::new(ControlPlane::StackedWithoutRouting).with(webhook);
+    let lab = up(scenario)?;
+    let trial = Trial::prepare(&lab, scenario)?;
+    let (programs, survivor) = (lab.state()?.programs, SURVIVORS[0]);
+    for node in SURVIVORS {
+        let stopped = programs.signal(host(&lab, node)?.init, "kube-proxy", Signal::STOP)?;
+        ensure!(stopped == 1, "one kube-proxy on {node}");
+    }
+    let created = trial.cut(LIMIT)?.timeline.created.context("not created")?;
+    ensure!(created < ms(TIMEOUT), "created after {created:.0} ms");
+    let kubeconfig = lab.layout().kubeconfig(&format!("admin-{survivor}"));
+    let answers = lab
+        .hub()?
+        .enter(|| webhook.probe(&Cluster::new(&kubeconfig)?, 64))??;
+    let failed = answers
+        .iter()
+        .filter(|answer| !answer.contains(&format!("{PROBE} answered on")));
+    let failed: Vec<_> = failed.collect();
+    let status = agent_status(&lab, &host(&lab, survivor)?)?;
+    let redrawn = status
+        .pointer("/redraws/redrawn")
+        .and_then(|count| count.as_u64());
+    eprintln!(
+        "created after {created:.0} ms; {} of 64 calls failed; {redrawn:?} redraws",
+        failed.len()
+    );
+    ensure!(failed.is_empty(), "{:?}", failed.first());
+    ensure!(redrawn > Some(0), "no call has drawn the dead pod");
+    drop(trial);
     lab.down()
 }
 
