@@ -1,4 +1,4 @@
-//! IO: sends the tries that the [writer](detector_controller::writer) asks for.
+//! IO: sends the tries that the [`writer`] asks for.
 //!
 //! After a try without an answer, the next one uses another connection. This connection is opened first, as that may take
 //! longer. The try then waits for its turn in the [request limit](detector_core::limit). If all tries fail, the call ends
