@@ -65,8 +65,7 @@ pub mod mesh;
 // Measurements.
 pub mod bench;
 pub mod demo;
-pub mod report;
-pub mod table;
+pub use detector_bench::{self as report, table};
 
 // Control of a lab.
 pub mod add_on;

@@ -117,7 +117,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     samples
         .0
         .into_iter()
-        .for_each(|(name, samples)| report.add(name, samples));
+        .for_each(|(name, samples)| _ = report.add(name, samples));
     println!("{}", report.table());
     if let Some(path) = &wanted.json {
         report.write(path)?;

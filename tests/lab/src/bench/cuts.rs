@@ -62,7 +62,9 @@ impl Cuts {
     /// Adds the series `NAME/cut` and `NAME/cut_repeated`.
     pub(super) fn report(&self, report: &mut Report, name: &str) {
         report.add(format!("{name}/cut"), self.counted_ms.clone());
-        report.add(format!("{name}/cut_repeated"), self.repeated_ms.clone());
+        report
+            .add(format!("{name}/cut_repeated"), self.repeated_ms.clone())
+            .may_be_empty();
     }
 }
 
@@ -97,7 +99,7 @@ mod tests {
         let series: Vec<_> = report
             .series
             .iter()
-            .map(|series| (series.name.as_str(), series.samples_ms.as_slice()))
+            .map(|series| (series.name.as_str(), series.samples.as_slice()))
             .collect();
         assert_eq!(
             series,

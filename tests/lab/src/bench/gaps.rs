@@ -253,10 +253,8 @@ impl Samples {
             ("failed_requests", |sample| Some(sample.failed[0] as f64)),
             ("failed_requests_observe", |sample| Some(sample.failed[1] as f64)),
         ];
-        let mut report = Report {
-            false_verdicts: self.false_verdicts,
-            ..head.clone()
-        };
+        let mut report = head.clone();
+        report.false_verdicts = self.false_verdicts;
         for (length, samples) in &self.counted {
             for (field, of) in fields {
                 report.add(

@@ -24,8 +24,7 @@ impl Stock {
 
     /// The median of a series, in ms from the cut. None: stock Kubernetes has no such step.
     pub(super) fn median(&self, step: &str) -> Option<f64> {
-        let name = format!("stock/{step}");
-        self.0.series.iter().find(|series| series.name == name)?.p50_ms
+        self.0.get(&format!("stock/{step}"))?.p50()
     }
 
     /// The origin of the figures.

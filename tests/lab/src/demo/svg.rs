@@ -131,10 +131,8 @@ mod tests {
             verdict: Some(141.3),
             ..Timeline::default()
         };
-        let report = Report {
-            machine: "<A&B>".to_owned(),
-            ..Report::new("demo", json!({"profile": "cloud"}))
-        };
+        let mut report = Report::new("demo", json!({"profile": "cloud"}));
+        report.machine = "<A&B>".to_owned();
         let clients = Clients {
             last_end: Some(10_900.0),
             ..Clients::default()

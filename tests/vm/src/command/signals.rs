@@ -87,7 +87,7 @@ fn check(report: &Report, rows: &[mesh::Row]) -> Result<()> {
         )),
         Outcome::Passed | Outcome::Skipped(_) => None,
     });
-    let empty = report.series.iter().filter(|series| series.n == 0);
+    let empty = report.series.iter().filter(|series| series.samples.is_empty());
     let empty = empty.map(|series| format!("\n  the series {:?} has no samples", series.name));
     let problems: String = failed.chain(empty).collect();
     ensure!(problems.is_empty(), "the table is not valid:{problems}");

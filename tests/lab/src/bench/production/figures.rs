@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use xtask_options::FailoverOptions;
 
 use crate::failover::production::Outcome;
-use crate::report::{Report, Series, median};
+use crate::report::{Report, median};
 
 /// The series with which the others are compared.
 pub(super) const EMPTY: &str = "empty";
@@ -132,20 +132,11 @@ impl Figures {
     fn samples(&self, name: &str, step: &str) -> Vec<f64> {
         let name = full_name(name, step);
         let series = self.report.series.iter().find(|series| series.name == name);
-        series.map(|series| series.samples_ms.clone()).unwrap_or_default()
+        series.map(|series| series.samples.clone()).unwrap_or_default()
     }
 
     fn set(&mut self, name: &str, step: &str, samples: Vec<f64>) {
-        let new = Series::new(full_name(name, step), samples);
-        match self
-            .report
-            .series
-            .iter_mut()
-            .find(|series| series.name == new.name)
-        {
-            Some(series) => *series = new,
-            None => self.report.series.push(new),
-        }
+        self.report.add(full_name(name, step), Vec::new()).samples = samples;
     }
 
     /// The table of all steps, and one of the medians with a line for each series.

@@ -1,0 +1,241 @@
+//! The results of a bench, and their JSON file.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::series::{self, Series, Unit};
+use crate::{origin, table};
+
+/// The results of a bench or a demo.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub struct Report {
+    /// Name of the bench: `detection`, `failover`, `demo`.
+    pub bench: String,
+    /// The commit that was measured. The end `-dirty` means that there were uncommitted changes.
+    pub commit: String,
+    /// CPUs, memory and kernel.
+    pub machine: String,
+    /// Parameters of the measurement.
+    pub config: Value,
+    /// The series, in the order in which they were measured.
+    pub series: Vec<Series>,
+    /// Number of verdicts `Dead` about hosts that were not cut.
+    pub false_verdicts: usize,
+    /// The finished parts, also those of earlier runs.
+    #[serde(default)]
+    pub parts: Vec<Part>,
+    #[serde(skip)]
+    path: Option<PathBuf>,
+}
+
+/// A finished part of a bench. See [`Report::part`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Part {
+    /// Unique within its report.
+    pub name: String,
+    /// The commit of the run that measured it.
+    pub commit: String,
+    /// The parameters of that run.
+    pub config: Value,
+    series: Vec<String>,
+    false_verdicts: usize,
+}
+
+impl Report {
+    /// Creates an empty report of this checkout on this machine.
+    #[must_use]
+    pub fn new(bench: &str, config: Value) -> Self {
+        Self {
+            bench: bench.to_owned(),
+            commit: origin::commit(),
+            machine: origin::machine(),
+            config,
+            ..Self::default()
+        }
+    }
+
+    /// Reads a stored report.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or holds anything else.
+    pub fn read(path: &Path) -> Result<Self> {
+        let bytes = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+        serde_json::from_slice(&bytes).with_context(|| format!("{} is no report of a bench", path.display()))
+    }
+
+    /// Finds a series.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&Series> {
+        self.series.iter().find(|series| series.name == name)
+    }
+
+    /// Appends times to a series, and creates it if it is new.
+    pub fn add(&mut self, name: impl Into<String>, samples_ms: Vec<f64>) -> &mut Series {
+        self.extend(name, Unit::Ms, samples_ms)
+    }
+
+    /// Appends one sample to a series, and creates it if it is new.
+    pub fn push(&mut self, name: impl Into<String>, unit: Unit, sample: f64) {
+        self.extend(name, unit, [sample]);
+    }
+
+    /// Appends samples to a series, and creates it if it is new.
+    pub fn extend(
+        &mut self,
+        name: impl Into<String>,
+        unit: Unit,
+        samples: impl IntoIterator<Item = f64>,
+    ) -> &mut Series {
+        let name = name.into();
+        let series = match self.series.iter().position(|series| series.name == name) {
+            #[expect(clippy::indexing_slicing, reason = "the index was just found")]
+            Some(index) => &mut self.series[index],
+            None => self.series.push_mut(Series::new(name, unit)),
+        };
+        assert_eq!(series.unit, unit, "the series {} has two units", series.name);
+        // The clocks do not agree to a microsecond, so more digits mean nothing.
+        let rounded = samples.into_iter().map(|sample| (sample * 1e3).round() / 1e3);
+        series.samples.extend(rounded);
+        series
+    }
+
+    /// Measures a part of a bench and saves it at once, unless the file already has it from the same commit
+    /// and configuration. `measure` gets an empty report, and its series must be in no other part.
+    ///
+    /// # Errors
+    /// Fails as [`run`](crate::run) does. The next run then measures the part again.
+    pub fn part(&mut self, name: &str, measure: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        if self.has_finished(name) {
+            eprintln!("{name}: skipped, because the file has it from this commit");
+            return Ok(());
+        }
+        for old in self.parts.extract_if(.., |part| part.name == name) {
+            self.series.retain(|series| !old.series.contains(&series.name));
+            self.false_verdicts -= old.false_verdicts;
+        }
+        let mut new = Self::default();
+        let measured = measure(&mut new).and_then(|()| series::check(&new.series));
+        let part = Part {
+            name: name.to_owned(),
+            commit: self.commit.clone(),
+            config: self.config.clone(),
+            series: new.series.iter().map(|series| series.name.clone()).collect(),
+            false_verdicts: new.false_verdicts,
+        };
+        self.series.append(&mut new.series);
+        self.false_verdicts += new.false_verdicts;
+        measured.with_context(|| format!("part {name}"))?;
+        self.parts.push(part);
+        self.save()
+    }
+
+    /// Whether [`Self::part`] would skip this part, so that it needs no lab.
+    #[must_use]
+    pub fn has_finished(&self, name: &str) -> bool {
+        let is_same =
+            |part: &Part| part.name == name && part.commit == self.commit && part.config == self.config;
+        origin::is_exact(&self.commit) && self.parts.iter().any(is_same)
+    }
+
+    /// Makes `path` the file of this report, and takes over the finished parts in it.
+    pub(crate) fn resume(&mut self, path: &Path) -> Result<()> {
+        self.path = Some(path.to_owned());
+        if !fs::metadata(path).is_ok_and(|file| file.len() > 0) {
+            return Ok(());
+        }
+        let Self {
+            bench,
+            machine,
+            mut series,
+            parts,
+            ..
+        } = Self::read(path)?;
+        ensure!(
+            parts.is_empty() || (bench == self.bench && machine == self.machine),
+            "it is from the bench {bench} on {machine}"
+        );
+        series.retain(|series| parts.iter().any(|part| part.series.contains(&series.name)));
+        self.false_verdicts = parts.iter().map(|part| part.false_verdicts).sum();
+        (self.series, self.parts) = (series, parts);
+        Ok(())
+    }
+
+    /// Writes the file of this run, if it has one.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn save(&self) -> Result<()> {
+        self.path.as_ref().map_or(Ok(()), |path| self.write(path))
+    }
+
+    /// Writes the report. A regular file is replaced in one step, because a run may be stopped at any time.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn write(&self, path: &Path) -> Result<()> {
+        let mut fields = vec![("series", list(&self.series)?)];
+        if !self.parts.is_empty() {
+            fields.push(("parts", list(&self.parts)?));
+        }
+        fields.push(("false_verdicts", self.false_verdicts.to_string()));
+        let text = self.document_with(&fields)?;
+        let written = if path.is_file() && !path.is_symlink() {
+            let partial = path.with_added_extension("partial");
+            fs::write(&partial, text).and_then(|()| fs::rename(&partial, path))
+        } else {
+            fs::write(path, text)
+        };
+        written.with_context(|| format!("writing {}", path.display()))
+    }
+
+    /// Formats a document with the head of this report and these fields, whose values are JSON.
+    pub fn document_with(&self, fields: &[(&str, String)]) -> Result<String> {
+        let head = [
+            ("bench", serde_json::to_string(&self.bench)?),
+            ("commit", serde_json::to_string(&self.commit)?),
+            ("machine", serde_json::to_string(&self.machine)?),
+            ("config", serde_json::to_string(&self.config)?),
+        ];
+        Ok(document(&[&head, fields].concat()))
+    }
+
+    /// Formats the table, with a line for each series.
+    #[must_use]
+    pub fn table(&self) -> String {
+        let rows = self.series.iter().map(|series| {
+            let mut row = vec![series.name.clone(), series.samples.len().to_string()];
+            row.extend([series.p50(), series.p99(), series.max()].map(|value| table::figure(value, 2)));
+            row.push(series.unit.symbol().to_owned());
+            row
+        });
+        format!(
+            "{}false verdicts: {}\n{}, commit {}\n",
+            table::format(&[&self.bench, "n", "p50", "p99", "max", "unit"], rows),
+            self.false_verdicts,
+            self.machine,
+            self.commit
+        )
+    }
+}
+
+/// Formats a document from its fields, whose values are JSON. Each field and each element of a [`list`] has a
+/// line of its own, so that committed documents can be compared.
+pub fn document(fields: &[(&str, String)]) -> String {
+    let lines = fields
+        .iter()
+        .map(|(name, value)| format!("  \"{name}\": {value}"));
+    format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n"))
+}
+
+/// Formats a list for a [`document`].
+pub fn list<T: Serialize>(elements: &[T]) -> Result<String> {
+    let lines: Vec<_> = elements
+        .iter()
+        .map(|one| Ok(format!("\n    {}", serde_json::to_string(one)?)))
+        .collect::<Result<_>>()?;
+    Ok(format!("[{}\n  ]", lines.join(",")))
+}
