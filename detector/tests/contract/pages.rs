@@ -1,9 +1,6 @@
-//! The manual agrees with the program and with the measured samples.
-//!
-//! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
+//! The manual agrees with the program.
 
 mod events;
-mod figures;
 mod keys;
 mod reference;
 
@@ -13,15 +10,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use detector::doctor;
 use detector::host::rules::Problem;
+use detector_bench::pages::{Part, generate, table};
 use detector_core::names::{GATE, PREFIX};
 
-const END: &str = "<!-- end -->";
-
-/// Name of a generated part, and the function that writes it.
-type Part = (&'static str, fn() -> Result<String>);
-
 const PAGES: &[(&str, &[Part])] = &[
-    ("README.md", &[("headline", figures::headline)]),
     (
         "deploy/reference/metrics.md",
         &[("metrics", || Ok(reference::metrics()))],
@@ -51,7 +43,6 @@ const PAGES: &[(&str, &[Part])] = &[
         "deploy/troubleshooting.md",
         &[("doctor", || Ok(doctor_with_a_small_buffer()))],
     ),
-    ("tests/lab/measured/README.md", figures::PARTS),
 ];
 
 fn root() -> PathBuf {
@@ -60,13 +51,6 @@ fn root() -> PathBuf {
 
 fn read(path: &str) -> Result<String> {
     fs::read_to_string(root().join(path)).with_context(|| format!("cannot read {path}"))
-}
-
-/// A Markdown table. `header` has the titles of the columns.
-fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
-    let head = format!("| {} |\n{}|\n", header.join(" | "), "|---".repeat(header.len()));
-    let rows = rows.into_iter().map(|row| format!("| {} |\n", row.join(" | ")));
-    head + &rows.collect::<String>()
 }
 
 /// The output of `detector doctor` on a host with one problem. Of the lines that are fine, it has only the first.
@@ -86,27 +70,13 @@ fn doctor_with_a_small_buffer() -> String {
     format!("```text\n{}\n```\n", lines.join("\n"))
 }
 
-/// The page with `content` between the marks of this part.
-fn with_part(page: &str, name: &str, content: &str) -> Result<String> {
-    let start = format!("<!-- generated: {name} -->\n");
-    let (before, rest) = page.split_once(&start).context("its first line is missing")?;
-    let (old, after) = rest.split_once(END).context("its last line is missing")?;
-    ensure!(!old.contains("<!-- generated"), "its last line is missing");
-    Ok(format!("{before}{start}{content}{END}{after}"))
-}
-
 /// Rewrites each stale page, and fails all the same, so that the change gets into a commit.
 #[test]
 fn generated_parts_are_current() -> Result<()> {
     let mut stale = Vec::new();
     for &(path, parts) in PAGES {
         let old = read(path)?;
-        let mut page = old.clone();
-        for (name, generate) in parts {
-            page = generate()
-                .and_then(|content| with_part(&page, name, &content))
-                .with_context(|| format!("part {name} of {path}"))?;
-        }
+        let page = generate(&old, parts).context(path)?;
         if page != old {
             fs::write(root().join(path), page)?;
             stale.push(path);
@@ -117,16 +87,6 @@ fn generated_parts_are_current() -> Result<()> {
         "{stale:?} were out of date; this test has rewritten them, so commit them"
     );
     Ok(())
-}
-
-#[test]
-fn part_without_its_end_does_not_swallow_the_next_one() {
-    let page = "<!-- generated: a -->\nprose\n<!-- generated: b -->\nold\n<!-- end -->\nrest";
-    assert!(with_part(page, "a", "new\n").is_err());
-    assert_eq!(
-        with_part(page, "b", "new\n").ok(),
-        Some(page.replace("old", "new"))
-    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 const DIRTY: &str = "-dirty";
-const UNKNOWN: &str = "unknown";
+pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The commit of this checkout. New samples do not make it dirty, because benches write them there.
 pub(crate) fn commit() -> String {

@@ -1,13 +1,15 @@
 //! The results of a bench, and their JSON file.
 
+use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::series::{self, Series, Unit};
+use crate::series::{Series, Unit};
 use crate::{origin, table};
 
 /// The results of a bench or a demo.
@@ -27,21 +29,28 @@ pub struct Report {
     pub false_verdicts: usize,
     /// The finished parts, also those of earlier runs.
     #[serde(default)]
-    pub parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
+    /// Why the last run failed.
+    pub error: Option<String>,
+    /// Those that belong to no finished part. See [`Self::record`].
+    #[serde(default)]
+    records: Vec<Value>,
     #[serde(skip)]
     path: Option<PathBuf>,
 }
 
 /// A finished part of a bench. See [`Report::part`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Part {
-    /// Unique within its report.
-    pub name: String,
+pub(crate) struct Part {
+    name: String,
     /// The commit of the run that measured it.
-    pub commit: String,
-    /// The parameters of that run.
-    pub config: Value,
+    pub(crate) commit: String,
+    /// The parameters of that run, if they differ from the report's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    config: Option<Value>,
     series: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    records: Vec<Value>,
     false_verdicts: usize,
 }
 
@@ -83,6 +92,11 @@ impl Report {
         self.extend(name, unit, [sample]);
     }
 
+    /// Appends a count to a series, and creates it if it is new.
+    pub fn count(&mut self, name: impl Into<String>, count: usize) {
+        self.push(name, Unit::Count, count as f64);
+    }
+
     /// Appends samples to a series, and creates it if it is new.
     pub fn extend(
         &mut self,
@@ -103,42 +117,119 @@ impl Report {
         series
     }
 
+    /// Stores the evidence behind the samples, such as the faults of a round. No table shows it.
+    ///
+    /// # Errors
+    /// Fails if it cannot be written as JSON.
+    pub fn record(&mut self, record: impl Serialize) -> Result<()> {
+        self.records.push(serde_json::to_value(record)?);
+        Ok(())
+    }
+
+    /// Returns the records of the parts whose names start with `prefix`, and those of no finished part.
+    ///
+    /// # Errors
+    /// Fails if one of them is no `T`.
+    pub fn records<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<T>> {
+        let parts = self.parts.iter().filter(|part| part.name.starts_with(prefix));
+        let records = parts.flat_map(|part| &part.records).chain(&self.records);
+        records
+            .map(|record| T::deserialize(record).context("a record of another version: name another file"))
+            .collect()
+    }
+
     /// Measures a part of a bench and saves it at once, unless the file already has it from the same commit
     /// and configuration. `measure` gets an empty report, and its series must be in no other part.
     ///
     /// # Errors
     /// Fails as [`run`](crate::run) does. The next run then measures the part again.
     pub fn part(&mut self, name: &str, measure: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
-        if self.has_finished(name) {
-            eprintln!("{name}: skipped, because the file has it from this commit");
+        if self.skips(name) {
             return Ok(());
         }
-        for old in self.parts.extract_if(.., |part| part.name == name) {
-            self.series.retain(|series| !old.series.contains(&series.name));
-            self.false_verdicts -= old.false_verdicts;
-        }
         let mut new = Self::default();
-        let measured = measure(&mut new).and_then(|()| series::check(&new.series));
-        let part = Part {
-            name: name.to_owned(),
-            commit: self.commit.clone(),
-            config: self.config.clone(),
-            series: new.series.iter().map(|series| series.name.clone()).collect(),
-            false_verdicts: new.false_verdicts,
-        };
-        self.series.append(&mut new.series);
-        self.false_verdicts += new.false_verdicts;
+        let measured = measure(&mut new).and_then(|()| new.check());
+        self.absorb(name, new, measured.is_ok());
         measured.with_context(|| format!("part {name}"))?;
-        self.parts.push(part);
         self.save()
+    }
+
+    /// The same as [`Self::part`] for parts that take turns or run side by side. `measure` gets the unfinished ones.
+    ///
+    /// # Errors
+    /// As [`Self::part`]. They all finish or fail together.
+    pub fn parts_together<K: Display>(
+        &mut self,
+        keys: impl IntoIterator<Item = K>,
+        measure: impl FnOnce(&mut [(K, Self)]) -> Result<()>,
+    ) -> Result<()> {
+        let keys = keys.into_iter().filter(|key| !self.skips(&key.to_string()));
+        let mut parts: Vec<_> = keys.map(|key| (key, Self::default())).collect();
+        if parts.is_empty() {
+            return Ok(());
+        }
+        let measured = measure(&mut parts).and_then(|()| parts.iter().try_for_each(|(_, new)| new.check()));
+        for (key, new) in parts {
+            self.absorb(&key.to_string(), new, measured.is_ok());
+        }
+        measured.and(self.save())
     }
 
     /// Whether [`Self::part`] would skip this part, so that it needs no lab.
     #[must_use]
     pub fn has_finished(&self, name: &str) -> bool {
-        let is_same =
-            |part: &Part| part.name == name && part.commit == self.commit && part.config == self.config;
+        let is_same = |part: &Part| part.name == name && part.commit == self.commit && part.config.is_none();
         origin::is_exact(&self.commit) && self.parts.iter().any(is_same)
+    }
+
+    fn skips(&self, name: &str) -> bool {
+        let has_finished = self.has_finished(name);
+        if has_finished {
+            eprintln!("{name}: skipped, because the file has it from this commit");
+        }
+        has_finished
+    }
+
+    /// Replaces the results of a part. One that failed before its first sample leaves the earlier ones alone.
+    fn absorb(&mut self, name: &str, mut new: Self, has_finished: bool) {
+        if new.is_empty() {
+            return;
+        }
+        for old in self.parts.extract_if(.., |part| part.name == name) {
+            self.series.retain(|series| !old.series.contains(&series.name));
+            self.false_verdicts -= old.false_verdicts;
+        }
+        if has_finished {
+            self.parts.push(Part {
+                name: name.to_owned(),
+                commit: self.commit.clone(),
+                config: None,
+                series: new.series.iter().map(|series| series.name.clone()).collect(),
+                records: new.records,
+                false_verdicts: new.false_verdicts,
+            });
+        } else {
+            self.records.append(&mut new.records);
+        }
+        self.series.append(&mut new.series);
+        self.false_verdicts += new.false_verdicts;
+    }
+
+    fn is_empty(&self) -> bool {
+        self.series.is_empty() && self.records.is_empty()
+    }
+
+    /// Fails if nothing was measured, or if a series lacks the samples that it needs.
+    pub(crate) fn check(&self) -> Result<()> {
+        ensure!(!self.is_empty(), "nothing was measured");
+        for series in &self.series {
+            ensure!(
+                !series.lacks_samples(),
+                "the series {} has no samples",
+                series.name
+            );
+        }
+        Ok(())
     }
 
     /// Makes `path` the file of this report, and takes over the finished parts in it.
@@ -150,26 +241,34 @@ impl Report {
         let Self {
             bench,
             machine,
+            config,
             mut series,
-            parts,
+            mut parts,
             ..
         } = Self::read(path)?;
         ensure!(
             parts.is_empty() || (bench == self.bench && machine == self.machine),
             "it is from the bench {bench} on {machine}"
         );
+        for part in &mut parts {
+            let own = part.config.take().unwrap_or_else(|| config.clone());
+            part.config = (own != self.config).then_some(own);
+        }
         series.retain(|series| parts.iter().any(|part| part.series.contains(&series.name)));
         self.false_verdicts = parts.iter().map(|part| part.false_verdicts).sum();
         (self.series, self.parts) = (series, parts);
         Ok(())
     }
 
-    /// Writes the file of this run, if it has one.
+    /// Writes the file of this run, if it has one. A run without any result leaves an earlier file alone.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
     pub fn save(&self) -> Result<()> {
-        self.path.as_ref().map_or(Ok(()), |path| self.write(path))
+        match &self.path {
+            Some(path) if !(self.is_empty() && self.parts.is_empty()) => self.write(path),
+            _ => Ok(()),
+        }
     }
 
     /// Writes the report. A regular file is replaced in one step, because a run may be stopped at any time.
@@ -180,6 +279,12 @@ impl Report {
         let mut fields = vec![("series", list(&self.series)?)];
         if !self.parts.is_empty() {
             fields.push(("parts", list(&self.parts)?));
+        }
+        if !self.records.is_empty() {
+            fields.push(("records", list(&self.records)?));
+        }
+        if let Some(error) = &self.error {
+            fields.push(("error", serde_json::to_string(error)?));
         }
         fields.push(("false_verdicts", self.false_verdicts.to_string()));
         let text = self.document_with(&fields)?;
@@ -192,7 +297,8 @@ impl Report {
         written.with_context(|| format!("writing {}", path.display()))
     }
 
-    /// Formats a document with the head of this report and these fields, whose values are JSON.
+    /// Formats a document with the head of this report and these fields, whose values are JSON. Each field and
+    /// each element of a [`list`] has a line of its own, so that a diff shows what has changed.
     pub fn document_with(&self, fields: &[(&str, String)]) -> Result<String> {
         let head = [
             ("bench", serde_json::to_string(&self.bench)?),
@@ -200,7 +306,11 @@ impl Report {
             ("machine", serde_json::to_string(&self.machine)?),
             ("config", serde_json::to_string(&self.config)?),
         ];
-        Ok(document(&[&head, fields].concat()))
+        let lines = head
+            .iter()
+            .chain(fields)
+            .map(|(name, value)| format!("  \"{name}\": {value}"));
+        Ok(format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n")))
     }
 
     /// Formats the table, with a line for each series.
@@ -222,16 +332,7 @@ impl Report {
     }
 }
 
-/// Formats a document from its fields, whose values are JSON. Each field and each element of a [`list`] has a
-/// line of its own, so that committed documents can be compared.
-pub fn document(fields: &[(&str, String)]) -> String {
-    let lines = fields
-        .iter()
-        .map(|(name, value)| format!("  \"{name}\": {value}"));
-    format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n"))
-}
-
-/// Formats a list for a [`document`].
+/// Formats a list for [`Report::document_with`].
 pub fn list<T: Serialize>(elements: &[T]) -> Result<String> {
     let lines: Vec<_> = elements
         .iter()

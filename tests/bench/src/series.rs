@@ -1,8 +1,10 @@
 //! Samples of one figure, and their statistics.
 
-use anyhow::{Result, ensure};
 use serde::ser::SerializeMap;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// The sample of an event that did not happen in time. It ranks above all others, and is `null` in JSON.
+pub const NEVER: f64 = f64::INFINITY;
 
 /// The unit of a series.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +23,11 @@ pub enum Unit {
     Count,
     /// Events a second.
     PerSecond,
+    /// Events an hour.
+    PerHour,
+    /// Kibibytes.
+    #[serde(rename = "kib")]
+    KiB,
     /// Mebibytes.
     #[serde(rename = "mib")]
     MiB,
@@ -40,6 +47,8 @@ impl Unit {
             Self::Ns => "ns",
             Self::Count => "count",
             Self::PerSecond => "1/s",
+            Self::PerHour => "1/h",
+            Self::KiB => "KiB",
             Self::MiB => "MiB",
             Self::KiBPerSecond => "KiB/s",
             Self::Percent => "%",
@@ -56,7 +65,7 @@ pub struct Series {
     #[serde(default)]
     pub unit: Unit,
     /// In the order of their measurement.
-    #[serde(alias = "samples_ms")]
+    #[serde(alias = "samples_ms", deserialize_with = "read_samples")]
     pub samples: Vec<f64>,
     /// False for a stored series, which its own run has checked.
     #[serde(skip)]
@@ -71,6 +80,10 @@ impl Series {
             samples: Vec::new(),
             needs_samples: true,
         }
+    }
+
+    pub(crate) fn lacks_samples(&self) -> bool {
+        self.needs_samples && !self.samples.iter().any(|sample| sample.is_finite())
     }
 
     /// Allows this series to have no samples, which then means that its event never happened.
@@ -93,6 +106,12 @@ impl Series {
     #[must_use]
     pub fn p99(&self) -> Option<f64> {
         percentile(&self.samples, 99)
+    }
+
+    /// The arithmetic mean.
+    #[must_use]
+    pub fn mean(&self) -> Option<f64> {
+        Some(self.samples.iter().sum::<f64>() / self.samples.len() as f64).filter(|mean| mean.is_finite())
     }
 
     /// The largest sample.
@@ -122,31 +141,24 @@ impl Serialize for Series {
     }
 }
 
-/// Fails if nothing was measured, or if a series lacks the samples that it needs.
-pub(crate) fn check(all: &[Series]) -> Result<()> {
-    ensure!(!all.is_empty(), "nothing was measured");
-    for Series {
-        name,
-        samples,
-        needs_samples,
-        ..
-    } in all
-    {
-        ensure!(
-            !(*needs_samples && samples.is_empty()),
-            "the series {name} has no samples"
-        );
-    }
-    Ok(())
+fn read_samples<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<f64>, D::Error> {
+    let samples = Vec::<Option<f64>>::deserialize(deserializer)?;
+    Ok(samples
+        .into_iter()
+        .map(|sample| sample.unwrap_or(NEVER))
+        .collect())
 }
 
-/// Returns a percentile by nearest rank, or `None` without samples.
+/// Returns a percentile by nearest rank. `None` means that there are no samples, or that it is [`NEVER`].
 #[must_use]
 pub fn percentile(samples: &[f64], percent: usize) -> Option<f64> {
     let mut sorted = samples.to_vec();
     sorted.sort_unstable_by(f64::total_cmp);
     let rank = (sorted.len() * percent).div_ceil(100);
-    sorted.get(rank.checked_sub(1)?).copied()
+    sorted
+        .get(rank.checked_sub(1)?)
+        .copied()
+        .filter(|sample| sample.is_finite())
 }
 
 /// Returns the median, or `None` without samples.

@@ -1,8 +1,7 @@
 //! Tables of figures for a terminal.
 
 /// Formats a table with a line for each row. The first column is aligned left, and the others right.
-#[must_use]
-pub fn format(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub(crate) fn format(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let header = header.iter().map(|&title| title.to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
     let width = |column: usize| {

@@ -1,11 +1,14 @@
 //! Tables of measured figures, from the JSON files in `tests/lab/measured`.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
 
-use super::{Part, read, root, table};
+use super::{Part, root, table};
+use crate::origin::UNKNOWN;
+use crate::{Report, Series};
 
 /// The parts of the page of figures.
 pub(super) const PARTS: &[Part] = &[
@@ -47,50 +50,70 @@ const STOCK: Source = Source("failover", "failover");
 const PRODUCTION: Source = Source("failover-production", "failover --production --kills 10");
 const PEERS: Source = Source("peers", "peers");
 
+/// The benches whose tables name their total of false verdicts.
+const WITH_FALSE_VERDICTS: [&str; 6] = ["cost", "detection", "failover", "signals", "soak", "stateful"];
+
+type Statistic = fn(&Series) -> Option<f64>;
+
+const N: Statistic = |series| Some(series.samples.len() as f64);
+const P50: Statistic = Series::p50;
+const P99: Statistic = Series::p99;
+const MAX: Statistic = Series::max;
+const MEAN: Statistic = Series::mean;
+const SUM: Statistic = |series| Some(series.samples.iter().sum());
+
 impl Source {
-    fn path(self) -> String {
-        format!("tests/lab/measured/{}.json", self.0)
+    fn path(self) -> PathBuf {
+        root().join(format!("tests/lab/measured/{}.json", self.0))
     }
 }
 
 /// One run of a bench.
 struct Run {
     source: Source,
-    json: Value,
+    report: Report,
 }
 
 impl Run {
     fn load(source: Source) -> Result<Self> {
-        let json = serde_json::from_str(&read(&source.path())?)?;
-        Ok(Self { source, json })
+        let report = Report::read(&source.path())?;
+        Ok(Self { source, report })
     }
 
-    fn list(&self, key: &str) -> Result<&[Value]> {
-        let list = self.json.get(key).and_then(Value::as_array);
-        Ok(list.with_context(|| format!("{}.json has no list {key}", self.source.0))?)
+    fn figure(&self, series: &str, statistic: Statistic) -> Result<f64> {
+        let figure = self.report.get(series).and_then(statistic);
+        figure.with_context(|| format!("{}.json has no samples of {series}", self.source.0))
     }
 
-    fn figure(&self, series: &str, key: &str) -> Result<f64> {
-        let found = self.list("series")?.iter().find(|found| found["name"] == series);
-        let figure = found.and_then(|found| found[key].as_f64());
-        figure.with_context(|| format!("{}.json has no {key} of the series {series}", self.source.0))
+    /// A figure and its unit. Empty if it was not measured.
+    fn cell(&self, series: &str, statistic: Statistic, unit: &str) -> String {
+        self.figure(series, statistic)
+            .map_or_else(|_| String::new(), |figure| number(figure) + unit)
+    }
+
+    /// What precedes `suffix` in the names of the series, such as the sizes that were measured.
+    fn cases(&self, suffix: &str) -> impl Iterator<Item = &str> {
+        self.report
+            .series
+            .iter()
+            .filter_map(move |series| series.name.strip_suffix(suffix))
     }
 
     fn p50(&self, series: &str) -> Result<String> {
-        self.figure(series, "p50_ms").map(number)
+        self.figure(series, P50).map(number)
     }
 
     /// The median as a whole number. A series without samples stands for something that did not happen.
     fn p50_or_never(&self, series: &str) -> Result<String> {
-        if self.figure(series, "n")? > 0.0 {
-            self.figure(series, "p50_ms").map(whole_number)
+        if self.figure(series, N)? > 0.0 {
+            self.figure(series, P50).map(whole_number)
         } else {
             Ok("never".to_owned())
         }
     }
 
     fn row(&self, label: &str, series: &str) -> Result<Vec<String>> {
-        let (max, n) = (self.figure(series, "max_ms")?, self.figure(series, "n")?);
+        let (max, n) = (self.figure(series, MAX)?, self.figure(series, N)?);
         Ok(vec![
             label.to_owned(),
             self.p50(series)?,
@@ -109,8 +132,13 @@ impl Run {
     /// A paragraph with the command, and with all that the file says about machine, commit and wrong verdicts.
     fn method(&self) -> String {
         let Source(file, arguments) = self.source;
-        let mut facts: Vec<_> = texts(&self.json, "machine").into_iter().map(machine).collect();
-        let commits = texts(&self.json, "commit").into_iter().map(|commit| {
+        let report = &self.report;
+        let mut facts = Vec::from_iter((report.machine != UNKNOWN).then(|| machine(&report.machine)));
+        let mut commits: BTreeSet<_> = report.parts.iter().map(|part| &part.commit).collect();
+        commits.insert(&report.commit);
+        // The page itself names the commit of the peers.
+        commits.retain(|commit| *commit != UNKNOWN && report.bench != "peers");
+        let commits = commits.into_iter().map(|commit| {
             let modified = if commit.ends_with("-dirty") { "+" } else { "" };
             format!("`{commit:.7}`{modified}")
         });
@@ -120,22 +148,12 @@ impl Run {
             // The page names the first and the last.
             _ => {}
         }
-        facts.extend(
-            self.json
-                .get("false_verdicts")
-                .map(|count| format!("{count} false verdicts")),
-        );
+        if WITH_FALSE_VERDICTS.contains(&report.bench.as_str()) {
+            facts.push(format!("{} false verdicts", report.false_verdicts));
+        }
         facts.push(format!("[samples]({file}.json)"));
         format!("\n`cargo xtask bench {arguments}`: {}.\n", facts.join(", "))
     }
-}
-
-/// The different texts with this key, at any depth. The parts of a file can be from several runs.
-fn texts<'a>(json: &'a Value, key: &str) -> BTreeSet<&'a str> {
-    let fields = json.as_object().into_iter().flat_map(|object| object.values());
-    let inner = fields.chain(json.as_array().into_iter().flatten());
-    let own = json.get(key).and_then(Value::as_str);
-    inner.flat_map(|inner| texts(inner, key)).chain(own).collect()
 }
 
 /// The description of a machine without what the page says of all machines, and without the build of its kernel.
@@ -169,12 +187,6 @@ fn whole_number(value: f64) -> String {
     }
 }
 
-/// The figure with this key, and its unit. Empty if it was not measured.
-fn cell(object: &Value, key: &str, unit: &str) -> String {
-    let figure = object[key].as_f64();
-    figure.map_or_else(String::new, |figure| number(figure) + unit)
-}
-
 fn times(subject: &str, rows: Vec<Vec<String>>) -> String {
     table(&[subject, "p50", "max", "n"], rows)
 }
@@ -188,7 +200,7 @@ pub(super) fn headline() -> Result<String> {
         ("Open connections to it ended", "hang/learned"),
     ];
     let rows = rows.into_iter().map(|(label, series)| {
-        let seconds = run.figure(series, "p50_ms")? / 1000.0;
+        let seconds = run.figure(series, P50)? / 1000.0;
         Ok(vec![label.to_owned(), format!("{} s", number(seconds))])
     });
     Ok(table(
@@ -212,15 +224,15 @@ fn budget() -> Result<String> {
     ];
     let runs: Vec<Run> = sources.into_iter().map(Run::load).collect::<Result<_>>()?;
     let parts = [
-        ("To the first lost probe, p50", "first_loss", "p50_ms"),
-        ("To the last one: the window, p50", "span", "p50_ms"),
-        ("Timeout, report and judge, p50", "after_span", "p50_ms"),
-        ("**Verdict, p50**", "verdict", "p50_ms"),
-        ("Verdict, max", "verdict", "max_ms"),
+        ("To the first lost probe, p50", "first_loss", P50),
+        ("To the last one: the window, p50", "span", P50),
+        ("Timeout, report and judge, p50", "after_span", P50),
+        ("**Verdict, p50**", "verdict", P50),
+        ("Verdict, max", "verdict", MAX),
     ];
-    let rows = parts.into_iter().map(|(label, part, key)| {
+    let rows = parts.into_iter().map(|(label, part, of)| {
         let series = format!("idle/tc/{part}");
-        let figures = runs.iter().map(|run| run.figure(&series, key).map(number));
+        let figures = runs.iter().map(|run| run.figure(&series, of).map(number));
         [Ok(label.to_owned())].into_iter().chain(figures).collect()
     });
     let rows: Vec<Vec<String>> = rows.collect::<Result<_>>()?;
@@ -260,7 +272,7 @@ fn requests() -> Result<String> {
     ))?;
     let rows = ["20m", "100m", "250m", "500m"].into_iter().map(|request| {
         let series = format!("busy/tc/nice/{request}/verdict");
-        if run.figure(&series, "n")? == 0.0 {
+        if run.figure(&series, N)? == 0.0 {
             return Ok([request, "none", "none", "0"].map(str::to_owned).into());
         }
         run.row(request, &series)
@@ -290,7 +302,7 @@ fn failover() -> Result<String> {
 
 /// One row for each scenario that was measured. A step that never happened has an empty cell.
 fn production() -> Result<String> {
-    if !root().join(PRODUCTION.path()).exists() {
+    if !PRODUCTION.path().exists() {
         return Ok("No samples are stored for these clusters.\n".to_owned());
     }
     let run = Run::load(PRODUCTION)?;
@@ -315,19 +327,15 @@ fn production() -> Result<String> {
         ),
     ];
     let rows = scenarios.into_iter().filter_map(|(label, scenario)| {
-        let figure = |step, key| run.figure(&format!("production/{scenario}/{step}"), key).ok();
-        let time = |step, key| figure(step, key).map(number).unwrap_or_default();
+        let figure = |step, of| run.figure(&format!("production/{scenario}/{step}"), of).ok();
+        let time = |step, of| figure(step, of).map(number).unwrap_or_default();
         Some(vec![
             label.to_owned(),
-            time("tainted", "p50_ms"),
-            time("created", "p50_ms"),
-            time("ready", "p50_ms"),
-            time("ready", "max_ms"),
-            format!(
-                "{} of {}",
-                figure("ready", "n").unwrap_or(0.0),
-                figure("cut", "n")?
-            ),
+            time("tainted", P50),
+            time("created", P50),
+            time("ready", P50),
+            time("ready", MAX),
+            format!("{} of {}", figure("ready", N).unwrap_or(0.0), figure("cut", N)?),
         ])
     });
     let header = [
@@ -350,15 +358,15 @@ fn groups() -> Result<String> {
         ("Three of six, one of two zones", "three_of_six"),
     ];
     let rows = groups.into_iter().map(|(label, group)| {
-        let figure = |step, key| run.figure(&format!("group/{group}/{step}"), key).map(number);
+        let figure = |step, of| run.figure(&format!("group/{group}/{step}"), of).map(number);
         Ok(vec![
             label.to_owned(),
-            figure("verdict", "p50_ms")?,
-            figure("client_window", "p50_ms")?,
-            figure("client_window", "max_ms")?,
-            figure("ready", "p50_ms")?,
-            figure("ready", "max_ms")?,
-            run.figure(&format!("group/{group}/ready"), "n")?.to_string(),
+            figure("verdict", P50)?,
+            figure("client_window", P50)?,
+            figure("client_window", MAX)?,
+            figure("ready", P50)?,
+            figure("ready", MAX)?,
+            run.figure(&format!("group/{group}/ready"), N)?.to_string(),
         ])
     });
     let header = [
@@ -388,11 +396,11 @@ fn networks() -> Result<String> {
     let header = ["p50 (max)", "routes", "flannel", "bypass", "bypass-per-packet"];
     let rows = steps.into_iter().map(|(label, step)| {
         let cells = header.iter().skip(1).map(|network| {
-            let figure = |key| {
-                run.figure(&format!("networks/{network}/{step}"), key)
+            let figure = |of| {
+                run.figure(&format!("networks/{network}/{step}"), of)
                     .map(whole_number)
             };
-            Ok(format!("{} ({})", figure("p50_ms")?, figure("max_ms")?))
+            Ok(format!("{} ({})", figure(P50)?, figure(MAX)?))
         });
         std::iter::once(Ok(label.to_owned())).chain(cells).collect()
     });
@@ -479,17 +487,19 @@ fn add_ons() -> Result<String> {
 
 fn simulated_zones() -> Result<String> {
     let run = Run::load(Source("scale-groups", "scale --groups --nodes 9,30,300,3000"))?;
-    let rows = run.list("points")?.iter().map(|point| {
-        let (single, zone) = (&point["single"], &point["zone"]);
-        vec![
-            whole_number(point["n"].as_f64().unwrap_or_default()),
-            format!("{} of {}", zone["judged"], zone["hosts"]),
-            cell(zone, "verdict_ms", " ms"),
-            cell(single, "verdict_ms", " ms"),
-            cell(zone, "out_of_services_ms", " ms"),
-            zone["wrong_verdicts"].to_string(),
-        ]
+    let rows = run.cases("/zone/hosts").map(|nodes| {
+        let count = |name| run.figure(&format!("{nodes}/zone/{name}"), SUM);
+        let time = |name| run.cell(&format!("{nodes}/{name}"), P50, " ms");
+        Ok(vec![
+            whole_number(nodes.parse()?),
+            format!("{} of {}", count("judged")?, count("hosts")?),
+            time("zone/verdict"),
+            time("single/verdict"),
+            time("zone/out_of_services"),
+            count("wrong_verdicts")?.to_string(),
+        ])
     });
+    let rows: Vec<_> = rows.collect::<Result<_>>()?;
     let header = [
         "Nodes",
         "Hosts of the zone with a verdict",
@@ -544,15 +554,15 @@ fn gaps() -> Result<String> {
     let run = Run::load(Source("failover-gaps", "failover --gaps"))?;
     let lengths = [("0.4 s", 400), ("3 s", 3_000), ("20 s", 20_000)];
     let rows = lengths.into_iter().map(|(label, length)| {
-        let figure = |step, key| run.figure(&format!("gap/{length}/{step}"), key);
-        let max = |step| figure(step, "max_ms").map(whole_number);
+        let figure = |step, of| run.figure(&format!("gap/{length}/{step}"), of);
+        let max = |step| figure(step, MAX).map(whole_number);
         Ok(vec![
             label.to_owned(),
             max("out_of_service")?,
             max("back_after_gap").unwrap_or_default(),
             max("failed_requests")?,
             max("failed_requests_observe")?,
-            format!("{} of {}", figure("confirmed", "n")?, figure("verdict", "n")?),
+            format!("{} of {}", figure("confirmed", N)?, figure("verdict", N)?),
         ])
     });
     let header = [
@@ -588,16 +598,18 @@ fn databases() -> Result<String> {
 
 fn scale() -> Result<String> {
     let run = Run::load(Source("scale", "scale --nodes 100,1000,10000"))?;
-    let rows = run.list("points")?.iter().map(|point| {
-        vec![
-            cell(point, "n", ""),
-            cell(point, "verdict_p50_ms", " ms"),
-            cell(point, "verdict_p99_ms", " ms"),
-            cell(point, "tx_kib_s", " KiB/s"),
-            cell(point, "api_requests_death", ""),
-            point["false_verdicts"].to_string(),
-        ]
+    let rows = run.cases("/verdict_p50").map(|nodes| {
+        let cell = |name, unit| run.cell(&format!("{nodes}/{name}"), P50, unit);
+        Ok(vec![
+            whole_number(nodes.parse()?),
+            cell("verdict_p50", " ms"),
+            cell("verdict_p99", " ms"),
+            cell("tx_kib_s", " KiB/s"),
+            cell("api_requests_death", ""),
+            run.figure(&format!("{nodes}/false_verdicts"), SUM)?.to_string(),
+        ])
     });
+    let rows: Vec<_> = rows.collect::<Result<_>>()?;
     let header = [
         "Nodes",
         "Verdict, p50",
@@ -610,10 +622,21 @@ fn scale() -> Result<String> {
 }
 
 fn api_server() -> Result<String> {
-    let run = Run::load(Source(
+    let source = Source(
         "api-server",
         "api-server --nodes 5000 --lease-seconds 30 --kills 3 --seconds 20",
-    ))?;
+    );
+    // This file has lists of its own instead of series.
+    let json: Value = serde_json::from_slice(&std::fs::read(source.path())?)?;
+    let text = |key| {
+        json.get(key)
+            .and_then(Value::as_str)
+            .unwrap_or(UNKNOWN)
+            .to_owned()
+    };
+    let mut report = Report::default();
+    (report.commit, report.machine) = (text("commit"), text("machine"));
+    let run = Run { source, report };
     let rows = [
         ("Power cut to verdict, ms", "deaths", "verdict_ms"),
         ("Verdict to taint, ms", "deaths", "tainted_ms"),
@@ -621,11 +644,8 @@ fn api_server() -> Result<String> {
         ("Its peak, MiB", "stewards", "peak_mib"),
     ];
     let rows = rows.into_iter().map(|(label, list, key)| {
-        let samples: Vec<_> = run
-            .list(list)?
-            .iter()
-            .map(|sample| cell(sample, key, ""))
-            .collect();
+        let list = json.get(list).and_then(Value::as_array).context(list)?;
+        let samples = Vec::from_iter(list.iter().filter_map(|sample| sample[key].as_f64().map(number)));
         Ok(vec![label.to_owned(), samples.join(", ")])
     });
     Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
@@ -634,29 +654,23 @@ fn api_server() -> Result<String> {
 /// One row for each detector and setting.
 fn peers() -> Result<String> {
     let run = Run::load(PEERS)?;
-    let name = |cell: &Value| {
-        let [peer, setting] = ["peer", "setting"].map(|key| cell[key].as_str().unwrap_or_default());
-        format!("{peer}, {setting}")
-    };
-    let cells = run.list("cells")?;
-    let idle_cells = cells
-        .iter()
-        .filter(|cell| cell["n"] == 9 && cell["load"] == "idle");
-    let rows = idle_cells.map(|idle| {
-        let other = |nodes: u64, load: &str| {
-            let is_wanted =
-                |cell: &&Value| name(cell) == name(idle) && cell["n"] == nodes && cell["load"] == load;
-            cells.iter().find(is_wanted).unwrap_or(&Value::Null)
+    let rows = run.cases(", idle/9/detect").map(|peer| {
+        let cell = |name, statistic| run.cell(&format!("{peer}, {name}"), statistic, "");
+        let wrong = |load| {
+            run.figure(&format!("{peer}, {load}/9/false"), SUM)
+                .map(whole_number)
         };
         vec![
-            name(idle),
-            cell(idle, "detect_p50_ms", ""),
-            cell(idle, "detect_p99_ms", ""),
-            cell(idle, "tx_kib_s", ""),
-            cell(idle, "cpu_percent", ""),
-            cell(other(9, "busy"), "detect_p50_ms", ""),
-            cell(other(50, "idle"), "detect_p50_ms", ""),
-            format!("{} / {}", idle["false"], other(9, "busy")["false"]),
+            peer.replace(' ', ", "),
+            cell("idle/9/detect", P50),
+            cell("idle/9/detect", P99),
+            cell("idle/9/tx_kib_s", MEAN),
+            cell("idle/9/cpu_percent", MEAN),
+            cell("busy/9/detect", P50),
+            cell("idle/50/detect", P50),
+            ["idle", "busy"]
+                .map(|load| wrong(load).unwrap_or_default())
+                .join(" / "),
         ]
     });
     let mut rows: Vec<_> = rows.collect();
@@ -683,14 +697,7 @@ fn priority() -> Result<String> {
         ("Real time, as installed", &realtime),
     ];
     let rows = runs.into_iter().map(|(label, run)| {
-        let p50 = |peer: &str| {
-            let mut cells = run.list("cells")?.iter();
-            let cell = cells.find(|cell| {
-                cell["peer"] == peer && cell["setting"] == "tuned" && cell["n"] == 9 && cell["load"] == "idle"
-            });
-            let p50 = cell.and_then(|cell| cell["detect_p50_ms"].as_f64());
-            p50.with_context(|| format!("{}.json has no time of {peer}", run.source.0))
-        };
+        let p50 = |peer| run.figure(&format!("{peer} tuned, idle/9/detect"), P50);
         let (ours, foca) = (p50("node-failure-detector")?, p50("foca")?);
         Ok(vec![
             label.to_owned(),
@@ -706,20 +713,15 @@ fn priority() -> Result<String> {
 /// The mix of all faults, with one row for each detector and one column for each setting.
 fn tradeoff() -> Result<String> {
     let run = Run::load(Source("tradeoff", "tradeoff"))?;
-    let points = run.list("points")?;
     let rows = ["node-failure-detector", "foca", "memberlist", "keepalived-bfd"].map(|peer| {
-        let mut mix: Vec<_> = points
-            .iter()
-            .filter(|point| point["peer"] == peer && point["fault"] == "mix")
+        let mut settings: Vec<_> = run
+            .cases("/mix/detect_p50")
+            .filter(|case| case.starts_with(peer))
             .collect();
-        let setting = |point: &Value| point["setting"].as_str().unwrap_or_default().to_owned();
-        mix.sort_by_key(|point| (setting(point).len(), setting(point)));
-        let cells = mix.iter().map(|point| {
-            format!(
-                "{} / {}",
-                cell(point, "detect_p50_ms", ""),
-                cell(point, "mistakes_per_node_hour", "")
-            )
+        settings.sort_by_key(|setting| (setting.len(), *setting));
+        let cells = settings.iter().map(|setting| {
+            let cell = |name| run.cell(&format!("{setting}/mix/{name}"), P50, "");
+            format!("{} / {}", cell("detect_p50"), cell("mistakes_per_node_hour"))
         });
         std::iter::once(peer.to_owned()).chain(cells).collect()
     });
@@ -738,20 +740,16 @@ fn tradeoff() -> Result<String> {
 
 fn overhead() -> Result<String> {
     let run = Run::load(Source("overhead", "overhead --nodes 9,50,200"))?;
-    let rows = run.list("agents")?.iter().map(|agents| {
-        let state = if agents["state"] == "dead" {
-            ", one dead"
-        } else {
-            ""
-        };
+    let rows = run.cases("/cpu_percent").map(|case| {
+        let cell = |name| run.cell(&format!("{case}/{name}"), MEAN, "");
         vec![
-            format!("{}{state}", agents["n"]),
-            cell(agents, "cpu_percent", ""),
-            cell(agents, "bare_cpu_percent", ""),
-            cell(agents, "rss_mib", ""),
-            cell(agents, "tx_kib_s", ""),
-            cell(agents, "rx_kib_s", ""),
-            cell(agents, "wakeups_s", ""),
+            case.replace("/idle", "").replace("/dead", ", one dead"),
+            cell("cpu_percent"),
+            cell("bare_cpu_percent"),
+            cell("rss_mib"),
+            cell("tx_kib_s"),
+            cell("rx_kib_s"),
+            cell("wakeups_s"),
         ]
     });
     let header = [
@@ -776,7 +774,7 @@ fn echo() -> Result<String> {
         let row = |&(label, series): &(&str, &str)| {
             let figures = hooks
                 .iter()
-                .map(|hook| run.figure(&series.replace('*', hook), "median").map(number));
+                .map(|hook| run.figure(&series.replace('*', hook), P50).map(number));
             [Ok(label.to_owned())].into_iter().chain(figures).collect()
         };
         rows.iter().map(row).collect()
@@ -819,7 +817,7 @@ fn cost() -> Result<String> {
         ("Empty TCP connection over loopback", "connect"),
     ];
     let rows = rows.into_iter().map(|(label, work)| {
-        let p50 = |programs| run.figure(&format!("guest/{work}/{programs}"), "p50_ms");
+        let p50 = |programs| run.figure(&format!("guest/{work}/{programs}"), P50);
         let percent = (p50("with")? / p50("without")? - 1.0) * 100.0;
         Ok(vec![label.to_owned(), format!("{percent:.1} %")])
     });
@@ -856,36 +854,20 @@ fn signals() -> Result<String> {
 /// The longest gap between echoes and the time to a verdict, with one column for each kernel.
 fn softirq() -> Result<String> {
     let run = Run::load(Source("softirq", "softirq"))?;
-    let all = run.json.as_array().context("softirq.json is no list")?;
     let cases = [
-        (
-            "Busy subject, also with its agent killed",
-            "subject",
-            "auto",
-            2_000,
-        ),
-        ("Busy observers", "observers", "auto", 2_000),
-        ("One of twelve members", "one_of_twelve", "auto", 20_000),
-        ("Bulk traffic from an e1000e", "sender", "auto", 5_000),
-        ("Flood of 100,000 packets a second", "subject", "auto", 100_000),
-        ("Busy subject with `leave`", "subject", "leave", 2_000),
-        ("The e1000e with `leave`", "sender", "leave", 5_000),
+        ("Busy subject, also with its agent killed", "subject-auto"),
+        ("Busy observers", "observers-auto"),
+        ("One of twelve members", "twelve-auto"),
+        ("Bulk traffic from an e1000e", "sender-auto"),
+        ("Flood of 100,000 packets a second", "flood-auto"),
+        ("Busy subject with `leave`", "subject-leave"),
+        ("The e1000e with `leave`", "sender-leave"),
     ];
-    let rows = cases.map(|(label, loaded, mode, first_rate)| {
-        let cells = ["5.10.", "6.1.", "6.12."].map(|kernel| {
-            let results = all.iter().find(|results| {
-                results["kernel"]
-                    .as_str()
-                    .is_some_and(|own| own.starts_with(kernel))
-                    && (&results["loaded"], &results["cure"]) == (&loaded.into(), &mode.into())
-                    && results.pointer("/rows/0/rate") == Some(&first_rate.into())
-            })?;
-            let loads = results["rows"].as_array()?.iter();
-            let gaps = loads.filter_map(|load| load["gaps"].as_array()?.last()?[0].as_f64());
-            let verdict = results["verdict_ms"]
-                .as_f64()
-                .map_or_else(|| "none".into(), number);
-            Some(format!("{} / {verdict}", number(gaps.reduce(f64::max)?)))
+    let rows = cases.map(|(label, case)| {
+        let cells = ["5.10", "6.1", "6.12"].map(|kernel| {
+            let max = |name| run.figure(&format!("{kernel}-{case}/{name}"), MAX).map(number);
+            let verdict = max("verdict").unwrap_or_else(|_| "none".to_owned());
+            Some(format!("{} / {verdict}", max("longest_gap").ok()?))
         });
         [
             vec![label.to_owned()],
