@@ -65,7 +65,6 @@ pub mod mesh;
 // Measurements.
 pub mod bench;
 pub mod demo;
-pub use detector_bench::{self as report, table};
 
 // Control of a lab.
 pub mod add_on;

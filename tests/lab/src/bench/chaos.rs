@@ -21,6 +21,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use detector_bench::{Report, Unit};
 use detector_core::gate::GateState;
 use detector_core::names::GATE;
 use detector_k8s::objects::fence::Proof;
@@ -41,7 +42,6 @@ use crate::mesh::load::Load;
 use crate::options::Options;
 use crate::pods::agent_status;
 use crate::process;
-use crate::report::{Report, list};
 use crate::storage::Storage;
 use crate::topology::Host;
 use crate::wait::until;
@@ -97,7 +97,12 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
         "minutes": wanted.minutes, "seed": wanted.seed, "first_round": wanted.first_round, "control": wanted.control,
         "nodes": NODES, "calm_limit_s": calm::LIMIT.as_secs(), "prices": judge::PRICES,
     });
-    let report = Report::new("chaos", config);
+    detector_bench::run("chaos", config, wanted.json.as_deref(), |report| {
+        measure(wanted, detector, report)
+    })
+}
+
+fn measure(wanted: &ChaosOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let options = Options {
         real: NODES,
         ..stateful::options(Some(detector))
@@ -105,7 +110,15 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     let lab = stateful::up(&options, &Launcher::this())?;
     let mut records = Vec::new();
     let outcome = play(&lab, wanted, &mut records);
-    write_report(wanted, &report, &records, &outcome, &lab)?;
+    for record in &records {
+        report.count("faults", record.faults.len());
+        report.count("forced_moves", record.moves.len());
+        report.push("calm", Unit::Ms, record.calm_ms as f64);
+        report.record(record)?;
+    }
+    if outcome.is_err() {
+        save_logs(&lab, wanted)?;
+    }
     let faults = records
         .iter()
         .map(|record| record.faults.len() as u64)
@@ -127,7 +140,7 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
         "no violation, but an hour needs {FAULTS_AN_HOUR} faults and {MOVES_AN_HOUR} forced moves: use a quieter machine"
     );
     println!("no violation");
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Deploys the workloads, and plays the rounds.
@@ -407,29 +420,10 @@ fn starts(lab: &Lab) -> Result<BTreeMap<String, u64>> {
         .collect())
 }
 
-/// Writes the report if one is wanted, and after a failure the logs beside it.
-fn write_report(
-    wanted: &ChaosOptions,
-    report: &Report,
-    records: &[impl Serialize],
-    outcome: &Result<()>,
-    lab: &Lab,
-) -> Result<()> {
-    if let Some(path) = &wanted.json {
-        let error = json!(outcome.as_ref().err().map(|error| format!("{error:#}")));
-        std::fs::write(
-            path,
-            report.document_with(&[("rounds", list(records)?), ("error", error.to_string())])?,
-        )?;
-        if outcome.is_err() {
-            save_logs(lab, &path.with_extension("logs"))?;
-        }
-    }
-    Ok(())
-}
-
-/// Copies the logs of all components and pods, which end with the lab.
-fn save_logs(lab: &Lab, to: &Path) -> Result<()> {
+/// Copies the logs of all components and pods, which end with the lab, beside the report.
+fn save_logs(lab: &Lab, wanted: &ChaosOptions) -> Result<()> {
+    let Some(json) = &wanted.json else { return Ok(()) };
+    let to = &json.with_extension("logs");
     std::fs::create_dir_all(to)?;
     let mut copy = Command::new("sh");
     copy.args(["-c", r#"cp -r --parents logs audit-1.log disks/*/log/pods "$0""#])

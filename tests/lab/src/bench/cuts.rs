@@ -1,10 +1,10 @@
 //! Counts only the cuts whose time is known exactly. Other cuts are repeated. The report shows both.
 
 use anyhow::{Result, ensure};
+use detector_bench::Report;
 
 use crate::moment::Moment;
 use crate::progress::Progress;
-use crate::report::Report;
 
 /// Longest duration of a cut that counts, in ms. A cut takes less than 1 ms, unless another process on this
 /// machine (such as another lab) holds the kernel's only lock for network devices. The time of such a cut is
@@ -61,7 +61,9 @@ impl Cuts {
 
     /// Adds the series `NAME/cut` and `NAME/cut_repeated`.
     pub(super) fn report(&self, report: &mut Report, name: &str) {
-        report.add(format!("{name}/cut"), self.counted_ms.clone());
+        report
+            .add(format!("{name}/cut"), self.counted_ms.clone())
+            .may_be_empty_if(self.wanted == 0);
         report
             .add(format!("{name}/cut_repeated"), self.repeated_ms.clone())
             .may_be_empty();

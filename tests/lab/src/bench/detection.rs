@@ -1,12 +1,12 @@
 //! `lab bench detection`: measures the time from a power cut to the verdict on idle, loaded and starved
 //! hosts.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use detector_bench::Report;
 use serde_json::json;
 use xtask_options::{DetectionOptions, Echo};
 
@@ -15,7 +15,6 @@ use super::row::{Plan, Row};
 use crate::mesh::load::Kind;
 use crate::mesh::{Delay, STEWARDS};
 use crate::progress::Progress;
-use crate::report::Report;
 
 /// Delay in each direction. One row is measured with it.
 const DELAY: Delay = Delay {
@@ -35,44 +34,47 @@ pub(super) fn run(options: &DetectionOptions, detector: &Path) -> Result<ExitCod
         "--only {:?}: no row has a name that starts with this",
         options.only
     );
-    let mut report = Report::new("detection", config(options));
-    let mut progress = Progress::terminal();
-    for row in rows {
-        let name = row.name();
-        if !row.kind.is_possible() {
-            progress.print(format!(
-                "{name}: left out, as this machine has no cpu cgroups of version 1"
-            ));
-            continue;
+    detector_bench::run("detection", config(options), options.json.as_deref(), |report| {
+        for row in rows {
+            let (name, plan) = (row.name(), plan(options, detector, row.kind));
+            if row.kind.is_possible() {
+                report.part(&name, |report| measure(&row, plan, report))?;
+            } else {
+                eprintln!("{name}: left out, as this machine has no cpu cgroups of version 1");
+            }
         }
-        let plan = plan(options, detector, row.kind);
-        let samples = progress
-            .stage(&name, |progress| row.measure(plan, progress))
-            .with_context(|| name.clone())?;
-        report.add(format!("{name}/first_loss"), samples.first_loss);
-        report.add(format!("{name}/span"), samples.span);
-        report.add(format!("{name}/after_span"), samples.after_span);
-        report.add(format!("{name}/verdict"), samples.verdict);
-        report.add(format!("{name}/verdict_last"), samples.verdict_last);
-        samples.cuts.report(&mut report, &name);
-        report.false_verdicts += samples.wrong.len();
-        for entry in samples.wrong {
-            progress.print(format!(
-                "FALSE VERDICT in {name}: {}",
-                serde_json::to_string(&entry)?
-            ));
-        }
-        // The report is written after each row, as the user may stop a long run.
-        if let Some(path) = &options.json {
-            report.write(path)?;
-        }
-    }
-    write!(std::io::stdout(), "{}", report.table()).context("writing to the terminal")?;
-    Ok(if report.false_verdicts == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
+        ensure!(report.false_verdicts == 0, "living hosts were declared dead");
+        Ok(())
     })
+}
+
+fn measure(row: &Row, plan: Plan<'_>, report: &mut Report) -> Result<()> {
+    let name = row.name();
+    let samples = Progress::terminal().stage(&name, |progress| row.measure(plan, progress))?;
+    let missed = plan.kills - samples.verdict.len();
+    // Agents that get too little CPU may never report a death.
+    let lacks_cpu = row.kind == Kind::Starved || row.request.is_some();
+    for (step, times) in [
+        ("first_loss", samples.first_loss),
+        ("span", samples.span),
+        ("after_span", samples.after_span),
+        ("verdict", samples.verdict),
+        ("verdict_last", samples.verdict_last),
+    ] {
+        report
+            .add(format!("{name}/{step}"), times)
+            .may_be_empty_if(lacks_cpu);
+    }
+    samples.cuts.report(report, &name);
+    report.false_verdicts += samples.wrong.len();
+    for entry in samples.wrong {
+        eprintln!("FALSE VERDICT in {name}: {}", serde_json::to_string(&entry)?);
+    }
+    ensure!(
+        missed == 0 || row.kind != Kind::Idle,
+        "{missed} cuts got no verdict"
+    );
+    Ok(())
 }
 
 fn config(options: &DetectionOptions) -> serde_json::Value {

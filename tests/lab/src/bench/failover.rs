@@ -1,5 +1,4 @@
 //! `lab bench failover`: makes many power cuts in one lab. The series hold times from the cut, in ms.
-#![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -8,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use detector_bench::Report;
 use detector_core::names::MOVE_EARLY;
 use serde_json::json;
 use xtask_options::FailoverOptions;
@@ -20,7 +20,6 @@ use crate::failover::timeline::Timeline;
 use crate::lab::{Lab, Launcher};
 use crate::options::{DetectorOptions, Options, ProxyOptions};
 use crate::progress::Progress;
-use crate::report::Report;
 use crate::workload::{deploy_nginx, spread_nginx};
 
 /// Time limit of waits for nodes, pods and stewards that are not measured.
@@ -49,7 +48,7 @@ metadata: {name: other}
 spec: {selector: {app: other}, ports: [{port: 81}]}
 ";
 
-/// Runs all measurements. After a failure, it reports the results until then.
+/// Runs all measurements.
 pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode> {
     if let Some(count) = wanted.gaps {
         return gaps::run(wanted, count, detector);
@@ -66,12 +65,17 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
     if let Some(count) = wanted.sick {
         return sick::run(wanted, count, detector);
     }
-    let mut report = Report::new(
-        "failover",
-        json!({"nodes": 3, "stewards": 3, "pods": 6, "kills": wanted.kills, "profile": wanted.profile,
-                "stock": !wanted.skip_stock, "request_limit_ms": 250, "requests_per_second": 100,
-                "cut": cuts::LEGEND, "stock_cut": "none is repeated: there it hardly matters"}),
-    );
+    let config = json!({"nodes": 3, "stewards": 3, "pods": 6, "kills": wanted.kills, "profile": wanted.profile,
+        "stock": !wanted.skip_stock, "busy": !wanted.skip_busy, "returns": !wanted.skip_returns,
+        "request_limit_ms": 250, "requests_per_second": 100,
+        "cut": cuts::LEGEND, "stock_cut": "none is repeated: there it hardly matters"});
+    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+        // As a part, it stays in the file when `--production` adds to it.
+        report.part("failover", |report| measure_in_lab(wanted, detector, report))
+    })
+}
+
+fn measure_in_lab(wanted: &FailoverOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let options = Options {
         detector: Some(DetectorOptions::new(detector, &wanted.profile, "enforce")),
         ..Options::new(&format!("bench-{}", std::process::id()))
@@ -83,15 +87,10 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
         cuts: 0,
         false_verdicts: 0,
     };
-    let measured = measure(wanted, detector, &mut bench, &mut report);
+    let measured = measure(wanted, detector, &mut bench, report);
     report.false_verdicts = bench.false_verdicts;
-    println!("{}", report.table());
-    if let Some(path) = &wanted.json {
-        report.write(path)?;
-    }
     measured?;
-    lab.down()?;
-    Ok(ExitCode::SUCCESS)
+    lab.down()
 }
 
 fn measure(
@@ -333,7 +332,10 @@ pub(crate) fn add(report: &mut Report, name: &str, rounds: &[Timeline]) {
         ("ready_after_created", |round| Some(round.ready? - round.created?)),
     ];
     for (field, of) in fields {
-        report.add(format!("{name}/{field}"), rounds.iter().filter_map(of).collect());
+        // A pod that is handed over is not deleted.
+        report
+            .add(format!("{name}/{field}"), rounds.iter().filter_map(of).collect())
+            .may_be_empty_if(field == "deleted");
     }
     report.add(format!("{name}/client_window"), windows(rounds));
 }

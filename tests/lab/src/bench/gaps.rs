@@ -1,15 +1,14 @@
 //! `lab bench failover --gaps`: the series `gap/*`. The network loses a healthy node that runs the only pod of a
 //! Service. Its twin runs on the same node, in a namespace that the stewards only observe. So each gap also shows what
 //! it would have cost without them.
-#![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::{Report, Unit};
 use serde_json::json;
 use xtask_options::FailoverOptions;
 
@@ -22,7 +21,6 @@ use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
 use crate::options::{DetectorOptions, EnvVar, Options};
 use crate::progress::Progress;
-use crate::report::Report;
 
 /// Lengths of the gaps in ms: below the wait for the confirmation in profile `lan`, above it, and above all our waits.
 const LENGTHS: [u32; 3] = [400, 3_000, 20_000];
@@ -50,24 +48,17 @@ struct Sample {
     failed: [usize; 2],
 }
 
-/// The samples so far.
-#[derive(Default)]
-struct Samples {
-    /// By the length of their gap.
-    counted: BTreeMap<u32, Vec<Sample>>,
-    repeated: usize,
-    false_verdicts: usize,
+/// Measures this number of gaps of each length. The report is written after each gap, because the user may stop a long run.
+pub(super) fn run(wanted: &FailoverOptions, gaps: usize, detector: &Path) -> Result<ExitCode> {
+    let config = json!({"nodes": 3, "stewards": 3, "gaps": gaps, "profile": wanted.profile,
+        "request_limit_ms": 250, "requests_per_second": 100,
+        "observe": "a twin of the pod on the same node, in a namespace that is only observed"});
+    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+        measure_in_lab(wanted, gaps, detector, report)
+    })
 }
 
-/// Measures this number of gaps of each length. The report is written after each gap, so a failure loses none.
-pub(super) fn run(wanted: &FailoverOptions, gaps: usize, detector: &Path) -> Result<ExitCode> {
-    let head = Report::new(
-        "failover",
-        json!({"nodes": 3, "stewards": 3, "gaps": gaps, "profile": wanted.profile,
-               "request_limit_ms": 250, "requests_per_second": 100,
-               "failed_requests": "a number of requests, and no time",
-               "observe": "a twin of the pod on the same node, in a namespace that is only observed"}),
-    );
+fn measure_in_lab(wanted: &FailoverOptions, gaps: usize, detector: &Path, report: &mut Report) -> Result<()> {
     let mut options = DetectorOptions::new(detector, &wanted.profile, "enforce");
     options.steward_env.push(EnvVar::new(
         "DETECTOR_ENFORCE_NAMESPACES",
@@ -78,28 +69,15 @@ pub(super) fn run(wanted: &FailoverOptions, gaps: usize, detector: &Path) -> Res
         ..Options::new(&format!("gaps-{}", std::process::id()))
     };
     let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
-    let nodes = deploy(&lab)?;
-    let mut samples = Samples::default();
-    let measured = measure(&lab, &nodes, gaps, &mut samples, |samples| {
-        let write = |path| samples.report(&head).write(path);
-        wanted.json.as_deref().map_or(Ok(()), write)
-    });
-    println!("{}", samples.report(&head).table());
-    measured?;
-    lab.down()?;
-    Ok(ExitCode::SUCCESS)
+    measure(&lab, &deploy(&lab)?, gaps, report)?;
+    lab.down()
 }
 
 /// Nodes take turns. Each has a steward, which forgets all deaths at its reboot, so the recovery time does not grow.
-fn measure(
-    lab: &Lab,
-    nodes: &[Node],
-    gaps: usize,
-    samples: &mut Samples,
-    save: impl Fn(&Samples) -> Result<()>,
-) -> Result<()> {
+fn measure(lab: &Lab, nodes: &[Node], gaps: usize, report: &mut Report) -> Result<()> {
+    let mut repeated = 0;
     for (number, victim) in (1..).zip(nodes.iter().cycle()) {
-        let Some(length_ms) = samples.next_length(gaps) else {
+        let Some(length_ms) = next_length(report, gaps) else {
             break;
         };
         let began = Instant::now();
@@ -108,8 +86,17 @@ fn measure(
         std::thread::sleep(phase(number) / 25);
         let sample = Sample::measure(lab, nodes, victim, length_ms)?;
         let line = sample.line();
-        samples.add(length_ms, sample)?;
-        save(samples)?;
+        report.false_verdicts += sample.reaction.timeline.false_verdicts;
+        if sample.reaction.timeline.verdict.is_some() {
+            sample.add_to(report, length_ms);
+        } else {
+            repeated += 1;
+        }
+        ensure!(
+            repeated <= MAX_REPEATED,
+            "{repeated} gaps had no verdict: is the window of the profile longer than {length_ms} ms?"
+        );
+        report.save()?;
         let rebooted = reboot(lab, &victim.host.name);
         let took = began.elapsed().as_secs_f64();
         eprintln!("{number:>3} {line}; the round took {took:.0} s");
@@ -199,6 +186,23 @@ impl Sample {
         Some(self.cost.back? - self.length())
     }
 
+    fn add_to(&self, report: &mut Report, length_ms: u32) {
+        let name = |step| format!("gap/{length_ms}/{step}");
+        let timeline = &self.reaction.timeline;
+        report.push(name("length"), Unit::Ms, self.length());
+        report.extend(name("verdict"), Unit::Ms, timeline.verdict);
+        report.extend(name("tainted"), Unit::Ms, timeline.tainted);
+        report
+            .extend(name("confirmed"), Unit::Ms, timeline.confirmed)
+            .may_be_empty();
+        report.push(name("out_of_service"), Unit::Ms, self.cost.out_of_service_ms);
+        report
+            .extend(name("back_after_gap"), Unit::Ms, self.back_after_gap())
+            .may_be_empty();
+        report.count(name("failed_requests"), self.failed[0]);
+        report.count(name("failed_requests_observe"), self.failed[1]);
+    }
+
     fn line(&self) -> String {
         let ms = |value: Option<f64>| value.map_or_else(|| "-".to_owned(), |value| format!("{value:.0}"));
         let [failed, twin_failed] = self.failed;
@@ -215,54 +219,15 @@ impl Sample {
     }
 }
 
-impl Samples {
-    /// The length of the next gap. Lengths take turns, so that they have the same share of other work on this machine.
-    /// The order shifts in each turn, so that each node gets each length.
-    fn next_length(&self, gaps: usize) -> Option<u32> {
-        let count = |length: &u32| self.counted.get(length).map_or(0, Vec::len);
-        let turn = LENGTHS.iter().map(count).min().filter(|turn| *turn < gaps)?;
-        let mut lengths = LENGTHS;
-        lengths.rotate_left(turn % LENGTHS.len());
-        lengths.into_iter().find(|length| count(length) == turn)
-    }
-
-    fn add(&mut self, length_ms: u32, sample: Sample) -> Result<()> {
-        self.false_verdicts += sample.reaction.timeline.false_verdicts;
-        if sample.reaction.timeline.verdict.is_some() {
-            self.counted.entry(length_ms).or_default().push(sample);
-        } else {
-            self.repeated += 1;
-        }
-        ensure!(
-            self.repeated <= MAX_REPEATED,
-            "{} gaps had no verdict: is the window of the profile longer than {length_ms} ms?",
-            self.repeated
-        );
-        Ok(())
-    }
-
-    fn report(&self, head: &Report) -> Report {
-        type Field = fn(&Sample) -> Option<f64>;
-        let fields: [(&str, Field); 8] = [
-            ("length", |sample| Some(sample.length())),
-            ("verdict", |sample| sample.reaction.timeline.verdict),
-            ("tainted", |sample| sample.reaction.timeline.tainted),
-            ("confirmed", |sample| sample.reaction.timeline.confirmed),
-            ("out_of_service", |sample| Some(sample.cost.out_of_service_ms)),
-            ("back_after_gap", Sample::back_after_gap),
-            ("failed_requests", |sample| Some(sample.failed[0] as f64)),
-            ("failed_requests_observe", |sample| Some(sample.failed[1] as f64)),
-        ];
-        let mut report = head.clone();
-        report.false_verdicts = self.false_verdicts;
-        for (length, samples) in &self.counted {
-            for (field, of) in fields {
-                report.add(
-                    format!("gap/{length}/{field}"),
-                    samples.iter().filter_map(of).collect(),
-                );
-            }
-        }
-        report
-    }
+/// The length of the next gap. Lengths take turns, so that they have the same share of other work on this machine.
+/// The order shifts in each turn, so that each node gets each length.
+fn next_length(report: &Report, gaps: usize) -> Option<u32> {
+    let count = |length: &u32| {
+        let series = report.get(&format!("gap/{length}/length"));
+        series.map_or(0, |series| series.samples.len())
+    };
+    let turn = LENGTHS.iter().map(count).min().filter(|turn| *turn < gaps)?;
+    let mut lengths = LENGTHS;
+    lengths.rotate_left(turn % LENGTHS.len());
+    lengths.into_iter().find(|length| count(length) == turn)
 }

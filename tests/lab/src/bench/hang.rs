@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
 use detector_controller::incident::Step;
 
 use super::failover::FailoverLab;
@@ -12,13 +13,13 @@ use crate::failover::round::heal;
 use crate::failover::timeline::ms;
 use crate::options::{DetectorOptions, EnvVar};
 use crate::pods::incidents;
-use crate::report::Report;
 use crate::wait::until;
 
 /// Time limit of each wait.
 const LIMIT: Duration = Duration::from_secs(120);
 /// Power cuts with refusals. Without them, there is one.
 const ROUNDS: usize = 3;
+const WITH_REFUSALS: &str = "hang";
 
 /// Measures both series. The stewards run in mode `enforce` before and after.
 pub(super) fn measure(
@@ -27,7 +28,7 @@ pub(super) fn measure(
     profile: &str,
     report: &mut Report,
 ) -> Result<()> {
-    measure_cuts(bench, "hang", ROUNDS, report)?;
+    measure_cuts(bench, WITH_REFUSALS, ROUNDS, report)?;
     let options = DetectorOptions::new(detector, profile, "enforce");
     let mut without = options.clone();
     without
@@ -83,7 +84,7 @@ fn measure_cuts(bench: &FailoverLab<'_>, name: &str, rounds: usize, report: &mut
         refused_udp.extend(udp.filter_map(|calls| Some(first_after(&calls.refused_udp, cut)? - verdict)));
     }
     report.add(format!("{name}/learned"), learned);
-    if !refused.is_empty() {
+    if name == WITH_REFUSALS {
         report.add(format!("{name}/refused_after_verdict"), refused);
         report.add(format!("{name}/refused_udp_after_verdict"), refused_udp);
         report.add(format!("{name}/ended_after_phase"), ended);

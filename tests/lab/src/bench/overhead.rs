@@ -2,7 +2,6 @@
 //! live, and in small ones while one of them is dead.
 
 mod bare_sender;
-mod figures;
 mod syscalls;
 mod usage;
 
@@ -13,11 +12,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::{Report, Unit};
 use detector_core::identity::MemberId;
 use rustix::process::Pid;
+use serde_json::json;
 use xtask_options::OverheadOptions;
 
-use self::figures::{AgentCost, Figures, State};
 use self::syscalls::SyscallCounter;
 use self::usage::Usage;
 use crate::lab::Launcher;
@@ -35,29 +35,36 @@ const VERDICT_LIMIT: Duration = Duration::from_secs(10);
 /// Exists if the kernel passes bridged packets through its firewall (`br_netfilter`).
 const BRIDGE_FIREWALL: &str = "/proc/sys/net/bridge";
 
+/// How the figures are counted, for readers of the document.
+const LEGEND: &str = "one sample for each agent; in the state dead, for each observer of the dead node, from its verdict on. \
+    cpu_percent: of one processor, with the kernel's work for the agent's packets on the virtual link, also that of the receiver; \
+    in the state idle, it is measured before the counters of system calls start; \
+    bare_cpu_percent: of a loop that only sleeps and sends one datagram in each slot, measured just before; \
+    rss_mib: with the pages of the program, which all agents of a machine share; anon_mib: without them; \
+    kib_s and packets_s: IP packets with their headers, as eth0 counts them, and ARP; \
+    syscalls_s: by counters of perf(1) at sys_enter; wakeups_s: voluntary switches in /proc";
+
 /// Measures each size.
 pub(super) fn run(options: &OverheadOptions, detector: &Path) -> Result<ExitCode> {
     ensure!(options.seconds > 0, "--seconds 0: at least 1 is needed");
-    let mut progress = Progress::terminal();
-    let mut figures = Figures::new(options.seconds);
-    for &nodes in &options.nodes {
-        progress.stage(&format!("{nodes} nodes"), |progress| {
-            measure(nodes, options.seconds, detector, &mut figures, progress)
-        })?;
-        // The document is written after each size, as the user may stop a long run.
-        if let Some(path) = &options.json {
-            figures.write(path)?;
-        }
-    }
-    figures.print()?;
-    Ok(ExitCode::SUCCESS)
+    let config = json!({"seconds": options.seconds, "figures": LEGEND});
+    detector_bench::run("overhead", config, options.json.as_deref(), |report| {
+        options.nodes.iter().try_for_each(|&nodes| {
+            let name = format!("{nodes} nodes");
+            report.part(&name, |report| {
+                Progress::terminal().stage(&name, |progress| {
+                    measure(nodes, options.seconds, detector, report, progress)
+                })
+            })
+        })
+    })
 }
 
 fn measure(
     nodes: u8,
     seconds: u64,
     detector: &Path,
-    figures: &mut Figures,
+    report: &mut Report,
     progress: &mut Progress,
 ) -> Result<()> {
     let time = Duration::from_secs(seconds);
@@ -77,13 +84,13 @@ fn measure(
     }
     sleep(WARM_UP);
     let mut agents = mesh.agent_processes()?;
-    let bare_cpu_percent = bare_sender::measure(&mesh, time)?;
-    figures.add(
-        nodes,
-        State::Idle,
-        &spend_idle(&agents, time)?,
-        Some(bare_cpu_percent),
-    );
+    let (idle, dead) = (format!("{nodes}/idle"), format!("{nodes}/dead"));
+    let bare = bare_sender::measure(&mesh, time)?;
+    report.push(format!("{idle}/bare_cpu_percent"), Unit::Percent, bare);
+    // The counters of system calls cost CPU time, which matters in an idle agent.
+    let cpu = cpu_percents(&agents, time)?;
+    report.extend(format!("{idle}/cpu_percent"), Unit::Percent, cpu);
+    add_costs(&agents, time, &idle, report)?;
     if nodes > LARGEST_WITH_DEATH {
         return mesh.down();
     }
@@ -97,7 +104,8 @@ fn measure(
     let verdicts = mesh.await_verdicts(&death, VERDICT_LIMIT)?;
     ensure!(!verdicts.is_empty(), "no steward has declared {victim} dead");
     agents.retain(|name, _| observers.contains(name));
-    figures.add(nodes, State::Dead, &spend(&agents, time)?, None);
+    let cpu = add_costs(&agents, time, &dead, report)?;
+    report.extend(format!("{dead}/cpu_percent"), Unit::Percent, cpu);
     let wrong = mesh.false_verdicts()?;
     ensure!(wrong.is_empty(), "living hosts were declared dead: {wrong:?}");
     mesh.down()
@@ -121,20 +129,20 @@ fn observers(mesh: &Mesh, subject: &str) -> Result<Vec<String>> {
     Ok(observers)
 }
 
-/// Measures idle agents. The counters of system calls cost them processor time, so this time is measured before.
-fn spend_idle(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost>> {
+fn cpu_percents(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<f64>> {
     let before: Vec<_> = agents.iter().map(read_usage).collect::<Result<_>>()?;
     sleep(time);
-    let after: Vec<_> = agents.iter().map(read_usage).collect::<Result<_>>()?;
-    let mut costs = spend(agents, time)?;
-    for (cost, (usage, earlier)) in costs.iter_mut().zip(after.iter().zip(&before)) {
-        cost.cpu_percent = usage.since(earlier).cpu_percent();
-    }
-    Ok(costs)
+    let percent = |(agent, earlier)| Ok(read_usage(agent)?.since(earlier).cpu_percent());
+    agents.iter().zip(&before).map(percent).collect()
 }
 
-/// Measures these agents for some time, and counts their system calls meanwhile.
-fn spend(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost>> {
+/// Adds all costs of these agents but their CPU shares, which it returns.
+fn add_costs(
+    agents: &BTreeMap<String, Pid>,
+    time: Duration,
+    prefix: &str,
+    report: &mut Report,
+) -> Result<Vec<f64>> {
     let mut counter = SyscallCounter::start(agents.values().copied())?;
     let mut read = |agent: (&String, &Pid)| anyhow::Ok((read_usage(agent)?, counter.of(*agent.1)?));
     let before: Vec<_> = agents.iter().map(&mut read).collect::<Result<_>>()?;
@@ -142,7 +150,22 @@ fn spend(agents: &BTreeMap<String, Pid>, time: Duration) -> Result<Vec<AgentCost
     let costs = agents.iter().zip(before).map(|(agent, (earlier, syscalls))| {
         let (usage, total) = read(agent)?;
         ensure!(total > syscalls, "{}: no system call was counted", agent.0);
-        Ok(AgentCost::new(&usage, &usage.since(&earlier), total - syscalls))
+        let spent = usage.since(&earlier);
+        let rate = |count: u64| count as f64 / spent.seconds;
+        let mut add = |name, unit, sample| report.push(format!("{prefix}/{name}"), unit, sample);
+        add("rss_mib", Unit::MiB, usage.resident_kib as f64 / 1024.0);
+        add("anon_mib", Unit::MiB, usage.anonymous_kib as f64 / 1024.0);
+        add("tx_kib_s", Unit::KiBPerSecond, rate(spent.sent.bytes) / 1024.0);
+        add(
+            "rx_kib_s",
+            Unit::KiBPerSecond,
+            rate(spent.received.bytes) / 1024.0,
+        );
+        add("tx_packets_s", Unit::PerSecond, rate(spent.sent.packets));
+        add("rx_packets_s", Unit::PerSecond, rate(spent.received.packets));
+        add("syscalls_s", Unit::PerSecond, rate(total - syscalls));
+        add("wakeups_s", Unit::PerSecond, rate(spent.wakeups));
+        Ok(spent.cpu_percent())
     });
     costs.collect()
 }

@@ -1,6 +1,5 @@
 //! `lab bench failover --production`: the series `production/*`. Each one is a scenario of
 //! [`crate::failover::production`], and is compared with the empty cluster.
-#![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
 mod figures;
 
@@ -8,10 +7,12 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
+use serde_json::json;
 use xtask_options::FailoverOptions;
 
-use self::figures::{Figures, READY_LIMIT};
+use self::figures::READY_LIMIT;
 use super::failover::phase;
 use crate::failover::production::{
     self, ControlPlane, Programs, REPLICATED_WEBHOOK, SINGLE_WEBHOOK, SLOW_WEBHOOK, Scenario, Trial,
@@ -53,47 +54,56 @@ pub(super) fn run(wanted: &FailoverOptions, names: &[String], detector: &Path) -
         webhook: &std::env::current_exe()?.with_file_name("webhook"),
         detector,
     };
-    let mut figures = Figures::open(wanted.json.as_deref(), &wanted.profile)?;
+    let config = json!({"nodes": 3, "stewards": 3, "pods": 6, "kills": wanted.kills,
+        "profile": wanted.profile, "legend": figures::LEGEND});
+    detector_bench::ensure_comparable(wanted.json.as_deref(), &config, &["profile"])?;
     let mut series = SERIES.to_vec();
     series.retain(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
-    let mut code = ExitCode::SUCCESS;
-    for series in series.chunk_by(|(_, a), (_, b)| a.control_plane == b.control_plane) {
-        if let Err(error) = measure_in_one_lab(series, &programs, wanted, &mut figures) {
-            eprintln!("error: {error:#}");
-            code = ExitCode::FAILURE;
+    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+        series.retain(|(name, _)| !report.has_finished(name));
+        let mut failures = 0;
+        for series in series.chunk_by(|(_, a), (_, b)| a.control_plane == b.control_plane) {
+            if let Err(error) = measure_in_one_lab(series, &programs, wanted, report) {
+                eprintln!("error: {error:#}");
+                failures += 1;
+            }
         }
-    }
-    println!("{}", figures.tables());
-    Ok(code)
+        figures::compare(report);
+        ensure!(failures == 0, "{failures} labs failed");
+        Ok(())
+    })
 }
 
 fn measure_in_one_lab(
     series: &[Series],
     programs: &Programs<'_>,
     wanted: &FailoverOptions,
-    figures: &mut Figures,
+    report: &mut Report,
 ) -> Result<()> {
     let (_, first) = series.first().context("a lab without series")?;
     let lab = production::up(first.control_plane, programs, &wanted.profile)?;
     // Series take turns, so that they have the same share of other work on this machine. Those with the leaders in
     // another place come later, because a move of the leaders takes seconds.
     for series in series.chunk_by(|(_, a), (_, b)| a.victim_leads == b.victim_leads) {
-        for cut in 1..=wanted.kills {
-            for one in series {
-                measure(&lab, one, cut, figures).with_context(|| format!("{}, cut {cut}", one.0))?;
+        report.parts_together(series.iter().map(|(name, _)| name), |parts| {
+            for cut in 1..=wanted.kills {
+                for (one, (name, report)) in series.iter().zip(&mut *parts) {
+                    measure(&lab, one, cut, report).with_context(|| format!("{name}, cut {cut}"))?;
+                }
             }
-        }
+            Ok(())
+        })?;
     }
     lab.down()
 }
 
-fn measure(lab: &Lab, &(name, scenario): &Series, cut: usize, figures: &mut Figures) -> Result<()> {
+fn measure(lab: &Lab, &(name, scenario): &Series, cut: usize, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     let trial = Trial::prepare(lab, scenario)?;
     // Up to 200 ms, which covers the periods of the probes.
     std::thread::sleep(phase(cut) / 25);
     let outcome = trial.cut(READY_LIMIT)?;
-    figures.add(name, &outcome)?;
+    figures::add(report, name, &outcome);
     let reset = trial.reset();
     let took = began.elapsed().as_secs_f64();
     eprintln!(

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
 
 use super::failover::FailoverLab;
 use crate::failover::round::heal;
@@ -13,7 +14,6 @@ use crate::failover::{Timeline, Watcher, await_alive};
 use crate::images::PAUSE;
 use crate::lab::Lab;
 use crate::moment::Moment;
-use crate::report::Report;
 use crate::wait::until;
 use crate::workload::{await_returned_pods, nginx_on, while_cordoned};
 

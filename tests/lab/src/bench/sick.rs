@@ -1,6 +1,5 @@
 //! `lab bench failover --sick`: the series `sick/*`. One of four nodes turns sick, with the option `evacuate` and with
 //! Kubernetes alone. The series hold times from the fault, in ms.
-#![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -8,6 +7,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
+use detector_bench::{Report, Unit};
 use detector_controller::incident::Step;
 use serde_json::json;
 use xtask_options::FailoverOptions;
@@ -22,7 +22,6 @@ use crate::netns::add_address;
 use crate::options::{DetectorOptions, Options};
 use crate::pods::incidents;
 use crate::progress::Progress;
-use crate::report::Report;
 use crate::topology::{on_lan, spare_client};
 use crate::wait::until;
 use crate::workload::{await_returned_pods, crowd_nginx, deploy_nginx};
@@ -35,6 +34,8 @@ const LIMIT: Duration = Duration::from_secs(120);
 const LONGEST: Duration = Duration::from_secs(70);
 /// The client goes on for this time afterwards, in which the pods are evicted.
 const AFTER: Duration = Duration::from_secs(5);
+/// Prefix of the series with Kubernetes alone, which never notices most faults.
+const STOCK: &str = "sick/stock";
 
 /// What came of one fault.
 struct Sample {
@@ -45,15 +46,16 @@ struct Sample {
     false_verdicts: usize,
 }
 
-/// Measures each fault this often, and once with Kubernetes alone. After a failure, it reports the
-/// results until then.
+/// Measures each fault this often, and once with Kubernetes alone.
 pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> Result<ExitCode> {
-    let mut report = Report::new(
-        "failover",
-        json!({"nodes": 4, "stewards": 3, "pods": 6, "pods_on_the_node": 2, "sick": rounds, "profile": wanted.profile,
-               "request_limit_ms": 250, "requests_per_second": 100, "longest_fault_s": LONGEST.as_secs(),
-               "failed_requests": "a number of requests, and no time"}),
-    );
+    let config = json!({"nodes": 4, "stewards": 3, "pods": 6, "pods_on_the_node": 2, "sick": rounds, "profile": wanted.profile,
+        "request_limit_ms": 250, "requests_per_second": 100, "longest_fault_s": LONGEST.as_secs()});
+    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+        measure(wanted, rounds, detector, report)
+    })
+}
+
+fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mut Report) -> Result<()> {
     let ours = evacuating(DetectorOptions::new(detector, &wanted.profile, "enforce"));
     let options = Options {
         real: 4,
@@ -64,27 +66,17 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     deploy_nginx(&lab, LIMIT)?;
     let mut addresses = (0..).map(spare_client);
     let mut series =
-        |prefix, sickness, rounds| series(&lab, prefix, sickness, (&mut addresses).take(rounds), &mut report);
-    let mut measure = || -> Result<()> {
-        for sickness in Sickness::ALL {
-            series("sick", sickness, rounds)?;
-        }
-        if !wanted.skip_stock {
-            lab.reconfigure(&DetectorOptions::new(detector, &wanted.profile, "observe"))?;
-            for sickness in Sickness::ALL {
-                series("sick/stock", sickness, 1)?;
-            }
-        }
-        Ok(())
-    };
-    let measured = measure();
-    println!("{}", report.table());
-    if let Some(path) = &wanted.json {
-        report.write(path)?;
+        |prefix, sickness, rounds| series(&lab, prefix, sickness, (&mut addresses).take(rounds), report);
+    for sickness in Sickness::ALL {
+        series("sick", sickness, rounds)?;
     }
-    measured?;
-    lab.down()?;
-    Ok(ExitCode::SUCCESS)
+    if !wanted.skip_stock {
+        lab.reconfigure(&DetectorOptions::new(detector, &wanted.profile, "observe"))?;
+        for sickness in Sickness::ALL {
+            series(STOCK, sickness, 1)?;
+        }
+    }
+    lab.down()
 }
 
 /// Measures one round from each address.
@@ -96,20 +88,18 @@ fn series(
     report: &mut Report,
 ) -> Result<()> {
     let name = format!("{prefix}/{}", sickness.name());
-    let mut samples = Vec::new();
     for (number, address) in addresses.enumerate() {
         send_from(lab, address)?;
         let sample = round(lab, sickness, number)?;
         eprintln!("{name}: out after {:.0?} ms; {:?}", sample.out_ms, sample.errors);
         report.false_verdicts += sample.false_verdicts;
-        samples.push(sample);
+        report
+            .extend(format!("{name}/out"), Unit::Ms, sample.out_ms)
+            .may_be_empty_if(prefix == STOCK);
+        let window = sample.errors.last_ms.unwrap_or(0.0);
+        report.push(format!("{name}/client_window"), Unit::Ms, window);
+        report.count(format!("{name}/failed_requests"), sample.errors.failed);
     }
-    let mut add = |field: &str, of: fn(&Sample) -> Option<f64>| {
-        report.add(format!("{name}/{field}"), samples.iter().filter_map(of).collect());
-    };
-    add("out", |sample| sample.out_ms);
-    add("client_window", |sample| sample.errors.last_ms.or(Some(0.0)));
-    add("failed_requests", |sample| Some(sample.errors.failed as f64));
     Ok(())
 }
 

@@ -9,25 +9,22 @@ mod sampler;
 mod schedule;
 mod usage;
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use rustix::process::Signal;
-use serde::Serialize;
 use serde_json::json;
 use xtask_options::SoakOptions;
 
-use self::growth::{Comparison, table};
-use self::sampler::{Sample, Sampler, Samples};
+use self::growth::Comparison;
+use self::sampler::Sampler;
 use self::schedule::{End, Round, rounds};
 use crate::lab::Launcher;
 use crate::mesh::load::{Kind, Load};
-use crate::mesh::{Mesh, MeshOptions, STEWARDS};
+use crate::mesh::{Mesh, MeshOptions};
 use crate::progress::Progress;
-use crate::report::{Report, list};
 
 /// Number of parts. The first one warms up.
 const PARTS: usize = 6;
@@ -77,40 +74,33 @@ pub(super) fn run(options: &SoakOptions, detector: &Path) -> Result<ExitCode> {
         "rounds": rounds.iter().map(|round| format!("{round:?}")).collect::<Vec<_>>(),
         "rule": "the median of part 5 is compared with that of part 1; part 0 warms up",
     });
-    // This notes the commit, which may be another one after an hour.
-    let report = Report::new("soak", config);
-    let sampler = Sampler::start(part / SAMPLES);
-    let outcome = soak.run_parts(&rounds, &sampler, &mut progress);
-    let samples = sampler.stop()?;
-    let wrong = soak.mesh.false_verdicts()?;
-    for entry in &wrong {
-        progress.print(format!("FALSE VERDICT: {}", serde_json::to_string(entry)?));
-    }
-    if let Some(path) = &options.json {
-        write(path, &report, &samples, wrong.len())?;
-    }
-    outcome?;
-    let compared = Comparison::all(&samples, agents.iter().chain(&stewards), 1, PARTS - 1)?;
-    write!(
-        std::io::stdout(),
-        "{}power cuts, all declared by {STEWARDS} stewards: {}\nfalse verdicts: {}\n",
-        table(&compared),
-        soak.cuts,
-        wrong.len()
-    )
-    .context("writing to the terminal")?;
-    drop(soak.load);
-    soak.mesh.down()?;
-    let grown: Vec<_> = compared.iter().flat_map(Comparison::growth).collect();
-    if !grown.is_empty() {
-        bail!("{}", grown.join("\n"));
-    }
-    ensure!(
-        wrong.is_empty(),
-        "{} verdicts declared a living host dead",
-        wrong.len()
-    );
-    Ok(ExitCode::SUCCESS)
+    detector_bench::run("soak", config, options.json.as_deref(), |report| {
+        let sampler = Sampler::start(part / SAMPLES);
+        let outcome = soak.run_parts(&rounds, &sampler, &mut progress);
+        let samples = sampler.stop()?;
+        let wrong = soak.mesh.false_verdicts()?;
+        for entry in &wrong {
+            progress.print(format!("FALSE VERDICT: {}", serde_json::to_string(entry)?));
+        }
+        report.false_verdicts = wrong.len();
+        report.count("declared_power_cuts", soak.cuts);
+        growth::add_samples(report, &samples);
+        outcome?;
+        let compared = Comparison::all(&samples, agents.iter().chain(&stewards), 1, PARTS - 1)?;
+        compared.iter().for_each(|host| host.add_to(report));
+        drop(soak.load);
+        soak.mesh.down()?;
+        let grown: Vec<_> = compared.iter().flat_map(Comparison::growth).collect();
+        if !grown.is_empty() {
+            bail!("{}", grown.join("\n"));
+        }
+        ensure!(
+            wrong.is_empty(),
+            "{} verdicts declared a living host dead",
+            wrong.len()
+        );
+        Ok(())
+    })
 }
 
 /// A mesh whose hosts are restarted under changing load.
@@ -168,44 +158,4 @@ impl Soak {
         std::thread::sleep(length.saturating_sub(started.elapsed()));
         Ok(())
     }
-}
-
-/// The samples of one host, as columns.
-#[derive(Serialize)]
-struct Columns<'a> {
-    host: &'a str,
-    at_s: Vec<f64>,
-    part: Vec<usize>,
-    process: Vec<i32>,
-    memory_kib: Vec<u64>,
-    open_files: Vec<u64>,
-    map_entries: Vec<u64>,
-    pins: Vec<u64>,
-}
-
-impl<'a> Columns<'a> {
-    fn new((host, samples): (&'a String, &Vec<Sample>)) -> Self {
-        let column = |of: fn(&Sample) -> u64| samples.iter().map(of).collect();
-        Self {
-            host,
-            at_s: samples.iter().map(|sample| sample.at_s).collect(),
-            part: samples.iter().map(|sample| sample.part).collect(),
-            process: samples.iter().map(|sample| sample.process).collect(),
-            memory_kib: column(|sample| sample.usage.memory_kib),
-            open_files: column(|sample| sample.usage.open_files),
-            map_entries: column(|sample| sample.usage.map_entries),
-            pins: column(|sample| sample.usage.pins),
-        }
-    }
-}
-
-fn write(path: &Path, report: &Report, samples: &Samples, false_verdicts: usize) -> Result<()> {
-    let text = report.document_with(&[
-        (
-            "hosts",
-            list(&samples.iter().map(Columns::new).collect::<Vec<_>>())?,
-        ),
-        ("false_verdicts", false_verdicts.to_string()),
-    ])?;
-    std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
 }

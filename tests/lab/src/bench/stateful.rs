@@ -1,7 +1,5 @@
 //! `lab bench stateful`: from the failure of a database's node to its next commit elsewhere.
-#![expect(clippy::print_stdout, reason = "a table for a terminal")]
 
-mod figures;
 mod gate;
 
 use std::path::Path;
@@ -9,9 +7,10 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::{Report, Unit};
+use serde_json::json;
 use xtask_options::{StatefulOptions, StatefulPart as Part};
 
-use self::figures::{Figures, Run};
 use super::failover::phase;
 use crate::database::{Database, Engine};
 use crate::failover::await_alive;
@@ -27,25 +26,28 @@ const STOCK_LIMIT: Duration = Duration::from_mins(8);
 
 /// Measures the parts. If one fails, the others still run.
 pub(super) fn run(wanted: &StatefulOptions, detector: &Path) -> Result<ExitCode> {
-    let mut figures = Figures::open(wanted.json.as_deref())?;
-    let mut code = ExitCode::SUCCESS;
-    let is_wanted = |part: &&Part| wanted.only.is_empty() || wanted.only.contains(part);
-    for &part in Part::all().iter().filter(is_wanted) {
-        let outcome = measure(part, wanted, detector).and_then(|run| {
-            let verdict = run.check();
-            figures.add(run)?;
-            verdict
-        });
-        if let Err(error) = outcome {
-            eprintln!("error: {}: {error:#}", part.name());
-            code = ExitCode::FAILURE;
+    let config = json!({
+        "nodes": 3, "stewards": 3, "profile": "lan", "kills": wanted.kills, "cables": wanted.cables,
+        "stock_limit_s": STOCK_LIMIT.as_secs(),
+        "legend": "off/forced, off/ready and off/answers count from the start of kubectl detector fence; \
+            stock/answers has no sample if the database did not commit within the limit; \
+            gate_cable has the lengths of its gaps; gate_switch/answers counts from the return of the links",
+    });
+    detector_bench::run("stateful", config, wanted.json.as_deref(), |report| {
+        let mut failures = 0;
+        let is_wanted = |part: &&Part| wanted.only.is_empty() || wanted.only.contains(part);
+        for &part in Part::all().iter().filter(is_wanted) {
+            if let Err(error) = report.part(&part.name(), |report| measure(part, wanted, detector, report)) {
+                eprintln!("error: {error:#}");
+                failures += 1;
+            }
         }
-    }
-    println!("{}", figures.tables());
-    Ok(code)
+        ensure!(failures == 0, "{failures} parts failed");
+        Ok(())
+    })
 }
 
-fn measure(part: Part, wanted: &StatefulOptions, detector: &Path) -> Result<Run> {
+fn measure(part: Part, wanted: &StatefulOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let (engine, driver, detector) = match part {
         Part::Control => (Engine::Postgres, Driver::Attaching, None),
         Part::Stock => (Engine::Postgres, Driver::Revoking, None),
@@ -63,12 +65,13 @@ fn measure(part: Part, wanted: &StatefulOptions, detector: &Path) -> Result<Run>
     let lab = stateful::up(&options, &Launcher::this())?;
     let mut storage = Storage::start(&lab)?;
     let database = Database::deploy(&lab, &mut storage, engine, driver)?;
-    let mut run = Run::new(part);
     match part {
         Part::Control => {
             Move::watch(&lab, &database)?.force_without_proof()?;
-            run.failures = 1;
-            run.control_second_writes = Some(database.volume().writers()?.second_writes);
+            let second_writes = database.volume().writers()?.second_writes;
+            report.count("control/second_writes", second_writes);
+            ensure!(second_writes > 0, "the judge has missed the second writer");
+            return Ok(());
         }
         Part::Stock => {
             let cut = lab.cut(&database.node()?)?;
@@ -76,46 +79,45 @@ fn measure(part: Part, wanted: &StatefulOptions, detector: &Path) -> Result<Run>
             while database.first_commit(cut.ended).is_none() && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_secs(1));
             }
-            run.failures = 1;
-            run.note(
-                "answers",
-                database
-                    .first_commit(cut.ended)
-                    .map(|at| at.ms_since(cut.started)),
-            );
+            let answers = database
+                .first_commit(cut.ended)
+                .map(|at| at.ms_since(cut.started));
+            report.extend("stock/answers", Unit::Ms, answers).may_be_empty();
+            return Ok(());
         }
-        Part::GateCable => {
-            gate::pull_cables(&lab, &database, wanted.cables, &mut run)?;
-            run.audit = Some(database.audit()?);
-        }
-        Part::GateSwitch => {
-            gate::take_all_links(&lab, &database, &mut run)?;
-            run.audit = Some(database.audit()?);
-        }
+        Part::GateCable => gate::pull_cables(&lab, &database, wanted.cables, report)?,
+        Part::GateSwitch => gate::take_all_links(&lab, &database, report)?,
         Part::Storage | Part::Off | Part::Cable | Part::DefaultKubelet | Part::Gate => {
             if part == Part::Gate {
-                run.open_gate_ns = Some(gate::cost(&lab, &database)?);
+                report.push("gate/open_gate_ns", Unit::Ns, gate::cost(&lab, &database)? as f64);
             }
             for number in 1..=wanted.kills {
-                fail(&lab, &database, part, &mut run).with_context(|| format!("failure {number}"))?;
+                fail(&lab, &database, part, number, report).with_context(|| format!("failure {number}"))?;
             }
-            run.audit = Some(database.audit()?);
         }
     }
-    Ok(run)
+    let audit = database.audit()?;
+    for (name, count) in [
+        ("mounts", audit.mounts),
+        ("second_writes", audit.second_writes),
+        ("rows", audit.rows),
+        ("lost_rows", audit.lost_rows),
+    ] {
+        report.count(format!("{}/{name}", part.name()), count);
+    }
+    audit.check()
 }
 
 /// Lets the database's node fail once, and brings it back.
-fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result<()> {
+fn fail(lab: &Lab, database: &Database<'_>, part: Part, number: u8, report: &mut Report) -> Result<()> {
     let began = Instant::now();
     if part == Part::Gate {
         gate::arm(lab, database)?;
     }
     let failure = Move::watch(lab, database)?;
     let victim = &failure.victim;
-    run.failures += 1;
     // This covers the period of the kubelet's status: 10 s by default, otherwise 1 s.
-    let phase = phase(run.failures);
+    let phase = phase(number.into());
     std::thread::sleep(if part == Part::DefaultKubelet {
         phase * 2
     } else {
@@ -136,7 +138,7 @@ fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result
         if part == Part::Off {
             Fence::wait(lab, victim, "a fence is wanted", |fence| fence.is_wanted)?;
             start = Moment::now();
-            run.note("wanted", Some(start.ms_since(cut.started)));
+            report.push("off/wanted", Unit::Ms, start.ms_since(cut.started));
             declare_off(lab, victim)?;
         }
         (start, failure.finish(cut.ended)?)
@@ -147,23 +149,22 @@ fn fail(lab: &Lab, database: &Database<'_>, part: Part, run: &mut Run) -> Result
         ("answers", moved.answers),
     ];
     let times = steps.map(|(step, at)| {
-        run.note(step, Some(at.ms_since(start)));
+        report.push(format!("{}/{step}", part.name()), Unit::Ms, at.ms_since(start));
         format!("{step} {:.0} ms", at.ms_since(start))
     });
     boot(lab, victim)?;
-    end_round(lab, victim, start, run)?;
+    end_round(lab, victim, start, report)?;
     let took = began.elapsed().as_secs_f64();
     eprintln!(
-        "{:>3} {}: {}; the round took {took:.0} s",
-        run.failures,
+        "{number:>3} {}: {}; the round took {took:.0} s",
         part.name(),
         times.join(", ")
     );
     Ok(())
 }
 
-fn end_round(lab: &Lab, victim: &str, start: Moment, run: &mut Run) -> Result<()> {
-    run.false_verdicts += Reaction::since(lab, victim, start)?.timeline.false_verdicts;
+fn end_round(lab: &Lab, victim: &str, start: Moment, report: &mut Report) -> Result<()> {
+    report.false_verdicts += Reaction::since(lab, victim, start)?.timeline.false_verdicts;
     // Stewards remember deaths, and the recovery time of a node doubles with each one.
     lab.restart_stewards()?;
     await_alive(lab, LIMIT)

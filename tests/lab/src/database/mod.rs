@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde::{Deserialize, Serialize};
 
 pub use self::engine::Engine;
 use self::writer::Writer;
@@ -43,7 +42,7 @@ pub struct Database<'a> {
 }
 
 /// What has become of a database's data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Audit {
     /// Number of times that a node has mounted the volume.
     pub mounts: usize,

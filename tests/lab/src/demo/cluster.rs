@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
 use serde_json::json;
 use xtask_options::DemoOptions;
 
@@ -25,7 +26,6 @@ use crate::failover::timeline::Timeline;
 use crate::lab::{Lab, Launcher};
 use crate::options::{DetectorOptions, EnvVar, Options};
 use crate::progress::Progress;
-use crate::report::Report;
 use crate::storage::{Driver, Storage};
 use crate::wait::until;
 use crate::workload::{await_returned_pods, deploy_nginx};

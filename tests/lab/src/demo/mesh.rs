@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
 use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::{Evidence, Verdict};
 use serde_json::json;
@@ -15,7 +16,6 @@ use xtask_options::DemoOptions;
 use crate::lab::Launcher;
 use crate::mesh::{Death, Mesh, MeshOptions, STEWARDS, dead_evidence};
 use crate::progress::Progress;
-use crate::report::Report;
 
 /// Time from the first moment when all members are Alive to the power cut.
 pub(super) const SETTLE: Duration = Duration::from_secs(2);

@@ -2,8 +2,7 @@
 //! minutes.
 
 use anyhow::{Context, Result};
-
-use crate::report::Report;
+use detector_bench::Report;
 
 /// Results of `cargo xtask bench failover`, with the machine on which they were measured.
 const MEASURED: &str = include_str!("../../measured/failover.json");

@@ -3,8 +3,9 @@
 //! GitHub runs no scripts in pictures, so CSS moves a curtain off the finished drawing. A viewer without animations shows
 //! that drawing. The picture has its own background, because a page's theme may differ from the one that CSS reports.
 
+use detector_bench::Report;
+
 use super::steps::{MARKS, Step, decades, time};
-use crate::report::Report;
 
 /// Size of the picture, in pixels.
 const WIDTH: f64 = 760.0;

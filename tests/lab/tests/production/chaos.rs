@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::Report;
 use detector_lab::database::{Database, Engine, FIRST_NODE};
 use detector_lab::failover::stateful;
 use detector_lab::moment::Moment;
@@ -32,13 +33,8 @@ fn chaos(arguments: &[&str]) -> Result<(Result<String>, Vec<Value>)> {
         .arg("--detector")
         .arg(detector());
     let printed = process::output(&mut command, LIMIT);
-    let report: Value =
-        serde_json::from_slice(&std::fs::read(json).with_context(|| format!("{printed:?}"))?)?;
-    let rounds = report
-        .get("rounds")
-        .and_then(Value::as_array)
-        .context("no rounds")?;
-    Ok((printed, rounds.clone()))
+    let report = Report::read(&json).with_context(|| format!("{printed:?}"))?;
+    Ok((printed, report.records("")?))
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! `bench scale --groups`: one of three zones loses its power, beside a single death in a cluster of the same size.
 
-use std::io::Write as _;
+use std::process::ExitCode;
 
 use anyhow::Result;
+use detector_bench::Unit;
 use detector_core::verdict::Verdict;
-use serde::Serialize;
+use serde_json::json;
 use xtask_options::ScaleOptions;
 
-use super::write_json;
 use crate::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use crate::members;
 use crate::rng::Rng;
@@ -23,7 +23,7 @@ const PODS: usize = 2;
 const WATCHED: u64 = 3 * SECOND;
 
 /// What followed when some hosts lost their power at one instant. Times are in ms from then, and None means never.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Loss {
     /// Number of these hosts.
     pub hosts: usize,
@@ -39,14 +39,6 @@ pub struct Loss {
     pub replaced_ms: Option<u64>,
     /// Number of new pods that were sent to one of them.
     pub misplaced_pods: usize,
-}
-
-/// The figures of one size.
-#[derive(Serialize)]
-struct Point {
-    n: u32,
-    single: Loss,
-    zone: Loss,
 }
 
 /// A settled cluster with [`PODS`] pods on each node, whose stewards run in three zones.
@@ -122,36 +114,30 @@ pub fn measure(seed: u64, nodes: u32) -> (Loss, Loss) {
     (lost(&[0]), lost(&zone(nodes)))
 }
 
-/// Measures each size, and prints two rows for it.
+/// Measures each size.
 ///
 /// # Errors
-/// The file cannot be written.
-pub fn run(options: &ScaleOptions) -> Result<()> {
-    let mut out = std::io::stdout();
-    writeln!(
-        out,
-        "   nodes    lost   with a verdict   last verdict   out of Services   all Ready   wrong verdicts"
-    )?;
-    let mut points = Vec::new();
-    for &n in &options.nodes {
-        let (single, zone) = measure(options.seed, n);
-        for loss in [single, zone] {
-            let [verdict, services, replaced] = [loss.verdict_ms, loss.out_of_services_ms, loss.replaced_ms]
-                .map(|time| time.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms")));
-            let Loss {
-                hosts,
-                judged,
-                wrong_verdicts,
-                ..
-            } = loss;
-            writeln!(
-                out,
-                "{n:>8} {hosts:>7} {judged:>16} {verdict:>14} {services:>17} {replaced:>11} {wrong_verdicts:>16}"
-            )?;
+/// A loss got no verdict, or the file cannot be written.
+pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
+    let config = json!({"seed": options.seed});
+    detector_bench::run("scale-groups", config, options.json.as_deref(), |report| {
+        for &nodes in &options.nodes {
+            let (single, zone) = measure(options.seed, nodes);
+            for (case, loss) in [("single", single), ("zone", zone)] {
+                let name = |figure| format!("{nodes}/{case}/{figure}");
+                let ms = |time: Option<u64>| time.map(|ms| ms as f64);
+                report.count(name("hosts"), loss.hosts);
+                report.count(name("judged"), loss.judged);
+                report.count(name("wrong_verdicts"), loss.wrong_verdicts);
+                report.false_verdicts += loss.wrong_verdicts;
+                report.extend(name("verdict"), Unit::Ms, ms(loss.verdict_ms));
+                if nodes <= MAX_WITH_API {
+                    report.extend(name("out_of_services"), Unit::Ms, ms(loss.out_of_services_ms));
+                    report.extend(name("replaced"), Unit::Ms, ms(loss.replaced_ms));
+                    report.count(name("misplaced_pods"), loss.misplaced_pods);
+                }
+            }
         }
-        points.push(Point { n, single, zone });
-    }
-    options.json.as_ref().map_or(Ok(()), |path| {
-        write_json(path, &serde_json::json!({"points": points}))
+        Ok(())
     })
 }

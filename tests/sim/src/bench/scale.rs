@@ -1,12 +1,12 @@
 //! How verdicts, traffic and API requests depend on the size of the cluster.
 
-use std::io::Write as _;
+use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use serde::Serialize;
+use detector_bench::Unit;
+use serde_json::json;
 use xtask_options::ScaleOptions;
 
-use super::write_json;
 use crate::cluster::{Cluster, Fault, MS, SECOND, Setup};
 use crate::rng::Rng;
 use crate::scenario::settled;
@@ -25,7 +25,7 @@ const OFF: u64 = 400 * MS;
 const RETURN: u64 = 12 * SECOND;
 
 /// The figures of one size.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct Point {
     /// Number of nodes.
     pub n: u32,
@@ -47,7 +47,7 @@ pub struct Point {
 }
 
 /// The largest difference between two sizes, as a share of the smaller figure.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Spread {
     /// Of the traffic of a node.
     pub tx_kib_s: f64,
@@ -55,58 +55,36 @@ pub struct Spread {
     pub api_requests_death: f64,
 }
 
-/// The figures of all sizes, as they are written to the file.
-#[derive(Serialize)]
-struct Figures<'a> {
-    points: &'a [Point],
-    spread: Spread,
-}
-
-/// Measures each size, and prints a row for it.
+/// Measures each size.
 ///
 /// # Errors
 /// A death was not found, or the file cannot be written.
-pub fn run(options: &ScaleOptions) -> Result<()> {
-    let mut out = std::io::stdout();
-    writeln!(
-        out,
-        "   nodes   verdict p50   verdict p99   sent by a node   API requests   false   mistaken\n\
-         {:>69}",
-        "for a death"
-    )?;
-    let mut points = Vec::new();
-    for nodes in &options.nodes {
-        let point = measure(*nodes, options.kills, options.seed)?;
-        writeln!(
-            out,
-            "{:>8} {:>10.1} ms {:>10.1} ms {:>10.1} KiB/s {:>14.1} {:>7} {:>10}",
-            point.n,
-            point.verdict_p50_ms,
-            point.verdict_p99_ms,
-            point.tx_kib_s,
-            point.api_requests_death,
-            point.false_verdicts,
-            point.mistaken_verdicts
-        )?;
-        points.push(point);
-    }
-    let spread = spread(&points);
-    writeln!(
-        out,
-        "Between these sizes, the traffic of a node differs by {:.1} %, and its API requests by {:.1} %.",
-        spread.tx_kib_s * 100.0,
-        spread.api_requests_death * 100.0
-    )?;
-    if let Some(path) = &options.json {
-        write_json(
-            path,
-            &Figures {
-                points: &points,
-                spread,
-            },
-        )?;
-    }
-    Ok(())
+pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
+    let config = json!({"kills": options.kills, "seed": options.seed});
+    detector_bench::run("scale", config, options.json.as_deref(), |report| {
+        let mut points = Vec::new();
+        for &nodes in &options.nodes {
+            let point = measure(nodes, options.kills, options.seed)?;
+            let name = |figure| format!("{nodes}/{figure}");
+            report.push(name("verdict_p50"), Unit::Ms, point.verdict_p50_ms);
+            report.push(name("verdict_p99"), Unit::Ms, point.verdict_p99_ms);
+            report.push(name("tx_kib_s"), Unit::KiBPerSecond, point.tx_kib_s);
+            report.push(name("api_requests_idle"), Unit::PerHour, point.api_requests_idle);
+            report.push(name("api_requests_death"), Unit::Count, point.api_requests_death);
+            report.count(name("mistaken_verdicts"), point.mistaken_verdicts);
+            report.count(name("false_verdicts"), point.false_verdicts);
+            report.false_verdicts += point.false_verdicts;
+            points.push(point);
+        }
+        let spread = spread(&points);
+        report.push("spread/traffic", Unit::Percent, spread.tx_kib_s * 100.0);
+        report.push(
+            "spread/requests",
+            Unit::Percent,
+            spread.api_requests_death * 100.0,
+        );
+        Ok(())
+    })
 }
 
 /// Measures one size: first without faults, then with this number of deaths.

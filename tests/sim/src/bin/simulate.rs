@@ -22,7 +22,7 @@ fn main() -> ExitCode {
         _ => Err(anyhow::anyhow!("this program runs only `bench scale`")),
     };
     match outcome {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(error) => {
             let _ignored = writeln!(std::io::stderr(), "error: {error:#}");
             ExitCode::FAILURE

@@ -8,10 +8,10 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use anyhow::Result;
+use detector_bench::{Report, median};
 use detector_lab::bench::cost::{Cost, LOADS, Load};
 use detector_lab::process;
 use detector_lab::progress::Progress;
-use detector_lab::report::{Report, median};
 use serde_json::json;
 use xtask_options::CostOptions;
 
@@ -53,14 +53,11 @@ pub(super) fn bench(options: &CostOptions, programs: &BuiltPrograms, folder: &Pa
         "series": "a run, in ms; the guest's clock takes a million instructions for one",
         "refused on this machine": here.missing, "refused in the guest": guest.missing,
     });
-    let mut report = Report::new("cost", config);
-    add(&mut report, "machine", "ns", &here);
-    add(&mut report, "guest", "instructions", &guest);
-    println!("{}", report.table());
-    if let Some(path) = &options.json {
-        report.write(path)?;
-    }
-    Ok(ExitCode::SUCCESS)
+    detector_bench::run("cost", config, options.json.as_deref(), |report| {
+        add(report, "machine", "ns", &here);
+        add(report, "guest", "instructions", &guest);
+        Ok(())
+    })
 }
 
 fn add(report: &mut Report, host: &str, unit: &str, cost: &Cost) {

@@ -8,7 +8,6 @@ use std::process::ExitCode;
 use anyhow::{Result, ensure};
 use detector_lab::bench::goodbyes;
 use detector_lab::progress::Progress;
-use detector_lab::report::Report;
 use serde_json::json;
 use xtask_options::SignalsOptions;
 
@@ -23,63 +22,53 @@ pub(super) fn bench(options: &SignalsOptions, programs: &BuiltPrograms, folder: 
     let kernel = super::kernel(&options.kernel, &mut progress)?;
     let folder = folder.join("signals");
 
-    let guest_times: BTreeMap<String, Vec<f64>> = if options.faults > 0 {
-        progress.stage(&format!("faults in a guest with {kernel}"), |_| {
-            let arguments = ["faults", &options.faults.to_string()];
-            signals::measure(
-                arguments,
-                &kernel,
-                Vec::new(),
-                &init,
-                &host,
-                &folder.join("guest"),
-            )
-        })?
-    } else {
-        BTreeMap::new()
-    };
     let config = json!({
         "kernel": kernel.release, "faults": options.faults, "rounds": options.rounds,
         "series": "guest/…: from the fault until a process of that host knows; stewards/…: until the last of three has judged",
     });
-    let goodbyes = goodbyes::measure(
-        programs.detector(),
-        programs.launcher()?,
-        options.goodbyes,
-        &mut progress,
-    )?;
-    let mut report = Report::new("signals", config);
-    if options.goodbyes > 0 {
-        report.add("machine/goodbye to the last steward".to_owned(), goodbyes);
-    }
-    for (name, samples) in guest_times {
-        report.add(format!("guest/{name}"), samples);
-    }
-    let mut rows = Vec::new();
-    if options.rounds > 0 {
-        let mesh_report = mesh::run(
-            mesh::Series::Reported(options.rounds),
-            &kernel,
-            &init,
-            programs.detector(),
-            &folder.join("mesh"),
-            &mut progress,
-        )?;
-        for (fault, samples) in until_last_steward(&mesh_report) {
-            report.add(format!("stewards/{fault}"), samples);
+    detector_bench::run("signals", config, options.json.as_deref(), |report| {
+        if options.faults > 0 {
+            let times: BTreeMap<String, Vec<f64>> =
+                progress.stage(&format!("faults in a guest with {kernel}"), |_| {
+                    let arguments = ["faults", &options.faults.to_string()];
+                    signals::measure(
+                        arguments,
+                        &kernel,
+                        Vec::new(),
+                        &init,
+                        &host,
+                        &folder.join("guest"),
+                    )
+                })?;
+            for (name, samples) in times {
+                report.add(format!("guest/{name}"), samples);
+            }
         }
-        rows = mesh_report.rows;
-    }
-    println!("{}", report.table());
-    if let Some(path) = &options.json {
-        report.write(path)?;
-    }
-    check(&report, &rows)?;
-    Ok(ExitCode::SUCCESS)
+        if options.goodbyes > 0 {
+            let (detector, launcher) = (programs.detector(), programs.launcher()?);
+            let times = goodbyes::measure(detector, launcher, options.goodbyes, &mut progress)?;
+            report.add("machine/goodbye to the last steward", times);
+        }
+        if options.rounds > 0 {
+            let mesh_report = mesh::run(
+                mesh::Series::Reported(options.rounds),
+                &kernel,
+                &init,
+                programs.detector(),
+                &folder.join("mesh"),
+                &mut progress,
+            )?;
+            for (fault, samples) in until_last_steward(&mesh_report) {
+                report.add(format!("stewards/{fault}"), samples);
+            }
+            check(&mesh_report.rows)?;
+        }
+        Ok(())
+    })
 }
 
-/// Fails if a series has no samples, or if a round has failed, which can also end the rounds after it.
-fn check(report: &Report, rows: &[mesh::Row]) -> Result<()> {
+/// Fails if a round has failed, which can also end the rounds after it.
+fn check(rows: &[mesh::Row]) -> Result<()> {
     let failed = rows.iter().filter_map(|row| match &row.outcome {
         Outcome::Failed(why) => Some(format!(
             "\n  the round {:?} on {} failed: {why}",
@@ -87,9 +76,7 @@ fn check(report: &Report, rows: &[mesh::Row]) -> Result<()> {
         )),
         Outcome::Passed | Outcome::Skipped(_) => None,
     });
-    let empty = report.series.iter().filter(|series| series.samples.is_empty());
-    let empty = empty.map(|series| format!("\n  the series {:?} has no samples", series.name));
-    let problems: String = failed.chain(empty).collect();
+    let problems: String = failed.collect();
     ensure!(problems.is_empty(), "the table is not valid:{problems}");
     Ok(())
 }
@@ -119,10 +106,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failed_round_or_empty_series_fails_the_bench() {
-        let error = |samples: &[f64], outcome| {
-            let mut report = Report::new("signals", json!({}));
-            report.add("stewards/kexec", samples.to_vec());
+    fn failed_round_fails_the_bench() {
+        let error = |outcome| {
             let row = mesh::Row {
                 fault: "kexec".to_owned(),
                 guest: "guest-4".to_owned(),
@@ -134,10 +119,9 @@ mod tests {
                 well_after: None,
                 outcome,
             };
-            check(&report, &[row]).map_or_else(|error| error.to_string(), |()| String::new())
+            check(&[row]).map_or_else(|error| error.to_string(), |()| String::new())
         };
-        assert_eq!(error(&[1.0], Outcome::Passed), "");
-        assert!(error(&[], Outcome::Passed).contains(r#""stewards/kexec" has no samples"#));
-        assert!(error(&[1.0], Outcome::Failed("no record".to_owned())).contains("guest-4 failed: no record"));
+        assert_eq!(error(Outcome::Passed), "");
+        assert!(error(Outcome::Failed("no record".to_owned())).contains("guest-4 failed: no record"));
     }
 }

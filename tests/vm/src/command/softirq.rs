@@ -1,14 +1,14 @@
 //! `guests bench softirq`, and its short form, which `guests test` runs.
 
-use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, bail, ensure};
+use detector_bench::Report;
 use detector_lab::cache::Cache;
 use detector_lab::progress::Progress;
-use detector_lab::report;
+use serde_json::json;
 use xtask_options::SoftirqOptions;
 
 use super::BuiltPrograms;
@@ -29,15 +29,24 @@ impl BuiltPrograms {
     }
 }
 
-/// Measures and prints the whole table. Results replace those of the same case in the file. Fails if a check does, or if a
-/// fix leaves longer gaps than the control has.
+/// Measures each case as a part. Fails if a check does, or if a fix leaves longer gaps than the control has.
 pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: &Path) -> Result<ExitCode> {
+    let config = json!({"seconds": options.seconds, "profile": options.profile});
+    detector_bench::run("softirq", config, options.json.as_deref(), |report| {
+        measure(options, programs, folder, report)
+    })
+}
+
+fn measure(
+    options: &SoftirqOptions,
+    programs: &BuiltPrograms,
+    folder: &Path,
+    report: &mut Report,
+) -> Result<()> {
     let programs = programs.for_meshes()?;
     let time = Duration::from_secs(options.seconds);
     let mut progress = Progress::terminal();
     let mut count = CheckCount::default();
-    let mut all = options.json.as_deref().map_or(Ok(Vec::new()), read)?;
-    print!("{}", StallResults::HEAD);
     for line in &options.kernels {
         for case in &options.cases {
             let find = if case == "sender" {
@@ -61,7 +70,9 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                 };
                 let (loaded, loads): (Loaded, &[Load]) = match (case.as_str(), mode.as_str()) {
                     ("guards", DEFAULT_MODE) => {
-                        count.add_check(&name, test.check_guards(&mut progress));
+                        let outcome = test.check_guards(&mut progress);
+                        report.count(format!("{name}/passed"), outcome.is_ok().into());
+                        count.add_check(&name, outcome);
                         continue;
                     }
                     ("guards", _) | ("flood" | "twelve", "leave") => continue,
@@ -75,25 +86,14 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
                     ("flood", _) => (Loaded::Subject, &[Load::FLOOD]),
                     (unknown, _) => bail!("unknown case {unknown}"),
                 };
-                let results = test.measure(loaded, loads, time, &mut progress);
-                let outcome = results.and_then(|results| {
-                    let outcome = check(&results);
-                    all.retain(|old| {
-                        !(old.kernel == results.kernel
-                            && old.mode == results.mode
-                            && old.has_loads_of(&results))
-                    });
-                    all.push(results);
-                    outcome
+                let outcome = report.part(&name, |report| {
+                    check(&test.measure(loaded, loads, time, &mut progress)?, &name, report)
                 });
                 count.add_check(&name, outcome);
-                if let Some(path) = &options.json {
-                    fs::write(path, report::list(&all)? + "\n")
-                        .with_context(|| path.display().to_string())?;
-                }
             }
         }
     }
+    let all: Vec<StallResults> = report.records("")?;
     for results in all
         .iter()
         .filter(|results| results.defers && !results.can_stall())
@@ -111,20 +111,8 @@ pub(super) fn bench(options: &SoftirqOptions, programs: &BuiltPrograms, folder: 
             count.add_check(&name, compare_gaps(results, control));
         }
     }
-    Ok(if count.failed == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
-}
-
-/// Reads the results of an earlier run, if there was one.
-fn read(path: &Path) -> Result<Vec<StallResults>> {
-    if !path.exists() {
-        return Ok(Vec::new());
-    }
-    serde_json::from_slice(&fs::read(path)?)
-        .with_context(|| format!("{} is no result of this bench: name another file", path.display()))
+    ensure!(count.failed == 0, "{} checks failed", count.failed);
+    Ok(())
 }
 
 fn compare_gaps(results: &StallResults, control: &StallResults) -> Result<()> {
@@ -136,9 +124,10 @@ fn compare_gaps(results: &StallResults, control: &StallResults) -> Result<()> {
     Ok(())
 }
 
-/// Prints the results, and fails if something is wrong with them.
-fn check(results: &StallResults) -> Result<()> {
-    print!("{}", results.table_rows());
+/// Reports the results, and fails if something is wrong with them.
+fn check(results: &StallResults, name: &str, report: &mut Report) -> Result<()> {
+    results.add_to(report, name);
+    report.record(results)?;
     let errors = results.find_errors();
     ensure!(errors.is_empty(), errors.join("; "));
     Ok(())
@@ -179,7 +168,7 @@ pub(super) fn test(
             folder: &folder.join(&name),
         };
         count.add_check(&name, guards.check_guards(&mut progress));
-        print!("\n{}", StallResults::HEAD);
+        let mut report = Report::new("softirq", json!({}));
         for (mode, loads) in modes {
             let name = format!("softirq-{}-{mode}", line.name());
             let test = StallTest {
@@ -188,8 +177,12 @@ pub(super) fn test(
                 ..guards
             };
             let results = test.measure(Loaded::Subject, loads, Duration::from_secs(8), &mut progress);
-            count.add_check(&name, results.and_then(|results| check(&results)));
+            count.add_check(
+                &name,
+                results.and_then(|results| check(&results, &name, &mut report)),
+            );
         }
+        print!("{}", report.table());
     }
     Ok(())
 }

@@ -9,7 +9,6 @@ use detector_core::verdict::Verdict;
 use detector_lab::mesh::MemberProber;
 use detector_lab::mesh::load::Flood;
 use detector_lab::progress::Progress;
-use detector_lab::report::Report;
 use serde::{Deserialize, Serialize};
 
 use super::member::Member;
@@ -113,10 +112,7 @@ impl StallTest<'_> {
         let verdict_ms = verdicts.get(first).map(|entry| death.ms(entry).round());
         drop(floods);
         rig.down()?;
-        let Report { commit, machine, .. } = Report::new("softirq", serde_json::Value::Null);
         Ok(StallResults {
-            commit,
-            machine,
             kernel: self.kernel.release.clone(),
             defers: self.defers(),
             loaded,

@@ -1,6 +1,7 @@
-//! The results of a measurement, their checks, and the table for people.
+//! The results of a measurement, and their checks.
 
 use detector::softirq::deferral::Deferral;
+use detector_bench::{Report, Unit};
 use detector_core::profile::{MIN_REPORTED_STALL_MS, STALL_WINDOW};
 use serde::{Deserialize, Serialize};
 
@@ -42,10 +43,6 @@ pub struct Row {
 /// The results of a measurement.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StallResults {
-    /// The commit of the checkout.
-    pub commit: String,
-    /// The machine that ran the guests.
-    pub machine: String,
     /// `uname -r`.
     pub kernel: String,
     /// Whether softirqs wait on this kernel, by its version.
@@ -164,49 +161,20 @@ impl StallResults {
             .map_or_else(|| "no verdict".to_owned(), |ms| format!("{ms} ms"))
     }
 
-    /// One line for each load, as Markdown.
-    #[must_use]
-    pub fn table_rows(&self) -> String {
-        let head = [self.kernel.as_str(), self.loaded.word(), &self.mode];
-        let mut text = String::new();
+    /// Adds the series `PREFIX/*`. All but the verdict have one sample for each load.
+    pub fn add_to(&self, report: &mut Report, prefix: &str) {
+        let name = |figure| format!("{prefix}/{figure}");
         for row in &self.rows {
-            let cgroup = if row.load.in_cgroup { ", cgroup" } else { "" };
-            let killed = if row.load.killed { ", killed" } else { "" };
-            text.push_str(&format!(
-                "| {} | {}{cgroup}{killed} | {}/{} | {} | {} | {} | {} % | {} | {} |\n",
-                head.join(" | "),
-                row.load.rate,
-                row.answered,
-                row.asked,
-                row.longest_gap(),
-                row.stall_ms.map_or_else(|| "-".to_owned(), |ms| ms.to_string()),
-                row.window_ms,
-                row.user_percent,
-                row.false_dead,
-                row.deaf,
-            ));
+            report.push(name("longest_gap"), Unit::Ms, row.longest_gap().into());
+            report.push(name("window"), Unit::Ms, row.window_ms as f64);
+            report.push(name("cpu_left"), Unit::Percent, row.user_percent as f64);
+            report.count(name("unanswered"), row.asked.saturating_sub(row.answered));
+            report.false_verdicts += row.false_dead;
         }
-        for sent in self.rows.iter().filter_map(|row| row.sent) {
-            text.push_str(&format!(
-                "beside {} KiB, {} messages reached a steward; the longest gap has {} ms\n",
-                sent.bulk_kib, sent.messages, sent.longest_gap_ms
-            ));
-        }
-        text.push_str(&format!(
-            "{}: {}; can stall: {}; a death: {}\n",
-            head.join(", "),
-            self.softirqs,
-            self.fault.as_deref().unwrap_or("no"),
-            self.verdict_text(),
-        ));
-        text
+        report
+            .extend(name("verdict"), Unit::Ms, self.verdict_ms)
+            .may_be_empty_if(self.can_stall());
     }
-
-    /// The header of [`Self::table_rows`].
-    pub const HEAD: &'static str = "\
-| kernel | loaded | --softirq | foreign a second | answered | longest gap | stall | W | CPU left | false Dead | Deaf |
-|---|---|---|---|---|---|---|---|---|---|---|
-";
 }
 
 impl Row {

@@ -30,7 +30,7 @@ pub struct SoftirqOptions {
     /// Profile of all agents and stewards
     #[arg(long, default_value = "cloud", value_parser = PROFILES)]
     pub profile: String,
-    /// Writes the samples to this file. If it exists, only the measured cases are replaced
+    /// Writes the samples to this file. If it exists, the bench resumes it
     #[arg(long)]
     pub json: Option<PathBuf>,
 }

@@ -13,7 +13,7 @@ pub struct StatefulOptions {
     /// Pulled cables in the part gate_cable
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u8).range(1..))]
     pub cables: u8,
-    /// Measures only these parts. They replace the same parts in the report that the file already holds
+    /// Measures only these parts. The file keeps its other parts
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]
     pub only: Vec<StatefulPart>,
     /// Writes the report to this file

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::{Report, list, median};
 use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
@@ -13,7 +14,6 @@ use xtask_options::ApiServerOptions;
 use super::objects::slices;
 use super::processes::Memory;
 use crate::moment::Moment;
-use crate::report::{Report, list, median};
 
 /// Longest time from a verdict to the first write, in ms.
 const FIRST_WRITE_LIMIT_MS: f64 = 40.0;

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::ValueEnum;
+use detector_bench::{Report, Unit};
 use kube::ResourceExt as _;
 use serde::Serialize;
 use serde_json::json;
@@ -30,14 +31,13 @@ use self::judge::{DELAY, NO_AGENT, Outcome};
 use self::operator::{LIMIT, Operator, PACE, Release, await_detector};
 use self::schedule::{LEAD, Round, Step};
 use super::schedule::NODES;
-use super::{calm, write_report};
+use super::{calm, save_logs};
 use crate::detector::DEPLOY;
 use crate::failover::{await_alive, gate};
 use crate::lab::{Lab, Launcher};
 use crate::options::Options;
 use crate::pods::agent_status;
 use crate::progress::Progress;
-use crate::report::Report;
 
 /// Time limit for a part of an operation in the control.
 const CONTROL_LIMIT: Duration = Duration::from_mins(6);
@@ -79,7 +79,17 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
         "minutes": wanted.minutes, "seed": wanted.seed, "first_round": wanted.first_round, "nodes": NODES,
         "delay_s": DELAY.as_secs(), "leftover_limit_s": LEFTOVER_LIMIT.as_secs(), "release": release, "upgrade_from": previous,
     });
-    let report = Report::new("chaos-maintenance", config);
+    detector_bench::run("chaos-maintenance", config, wanted.json.as_deref(), |report| {
+        measure(wanted, release, previous, report)
+    })
+}
+
+fn measure(
+    wanted: &ChaosOptions,
+    release: Release,
+    previous: Option<Release>,
+    report: &mut Report,
+) -> Result<()> {
     let up = |name| {
         let options = Options {
             real: NODES,
@@ -99,13 +109,22 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     };
     let mut records = Vec::new();
     let outcome = bench.play(wanted, &mut records).and_then(|()| conclude(&records));
-    write_report(wanted, &report, &records, &outcome, &bench.lab)?;
+    for record in &records {
+        if let (Outcome::Seconds(control), Outcome::Seconds(ours)) = (&record.control, &record.detector) {
+            let name = format!("{}/{}/delay", record.operation, record.part);
+            report.push(name, Unit::Seconds, ours - control);
+        }
+        report.record(record)?;
+    }
+    if outcome.is_err() {
+        save_logs(&bench.lab, wanted)?;
+    }
     outcome.with_context(|| format!("seed {}", wanted.seed))?;
     drop(bench.prometheus);
     bench.lab.down()?;
     bench.control.down()?;
     println!("no violation");
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Fails for a violation, and for a part that never had a control to be compared with.

@@ -19,6 +19,7 @@ use aya::programs::{
 use aya_obj::programs::XdpAttachType;
 use detector::clock;
 use detector::datapath::pinned_keys;
+use detector_bench::median;
 use detector_common::state::{Arrival, LAYOUT, LocalNode, PeerState};
 use detector_core::identity::MemberId;
 use xtask_options::Echo;
@@ -26,7 +27,6 @@ use xtask_options::Echo;
 use super::packet::{PacketKind, Pair};
 use super::subject::{OBSERVER, Subject};
 use crate::echo::PORT;
-use crate::report::median;
 
 /// Calls for each kind of packet in a round.
 const CALLS: u32 = 2_000;

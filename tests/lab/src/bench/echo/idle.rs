@@ -5,13 +5,13 @@ use std::path::Path;
 use anyhow::{Context as _, Result, ensure};
 use aya::programs::{SchedClassifier, TestRun as _, TestRunOptions};
 use detector::datapath::{Error, RejectPrograms};
+use detector_bench::median;
 
 use crate::bpf::{Hook, pin_returning};
 use crate::mounts::{BPFFS, in_own_mounts};
-use crate::report::median;
 
 /// The programs, as they are named in the series.
-pub(super) const PROGRAMS: [&str; 3] = [EMPTY, "reject", "heard"];
+const PROGRAMS: [&str; 3] = [EMPTY, "reject", "heard"];
 const EMPTY: &str = "empty";
 
 /// `TC_ACT_UNSPEC`.

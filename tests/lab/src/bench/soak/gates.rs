@@ -4,13 +4,13 @@
 //! A host that loses all three guards at once must reach the API server before its lease ends. If that is slow, the gate shuts,
 //! which is part of its price. The bench fails all the same, and counts these rounds apart to show the cause.
 
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use detector_bench::{Report, Unit};
 use detector_core::gate::{GateState, GateStatus};
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -25,7 +25,6 @@ use crate::failover::gate::{await_state, host, hosts_off, opt_in};
 use crate::failover::stateful;
 use crate::lab::{Lab, Launcher};
 use crate::options::Options;
-use crate::report::{Report, list};
 use crate::topology::Host;
 use crate::workload::while_cordoned;
 
@@ -38,16 +37,19 @@ const AWAY: Duration = Duration::from_secs(4);
 
 /// Runs the bench. The kernel counts each packet that meets a gate without a lease, also while no agent runs.
 pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
+    let config = json!({"minutes": wanted.minutes, "seed": wanted.seed, "nodes": NODES});
+    detector_bench::run("soak-gates", config, wanted.json.as_deref(), |report| {
+        measure(wanted, detector, report)
+    })
+}
+
+fn measure(wanted: &SoakOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let options = Options {
         real: NODES,
         csi_driver: false,
         quick_node_status: false,
         ..stateful::options(Some(detector))
     };
-    let mut report = Report::new(
-        "soak-gates",
-        json!({"minutes": wanted.minutes, "seed": wanted.seed, "nodes": NODES}),
-    );
     let lab = stateful::up(&options, &Launcher::this())?;
     let hosts: Vec<Host> = options.nodes().collect();
     deploy_pods(&lab, &hosts)?;
@@ -55,7 +57,7 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
     opt_in(&lab)?;
     let mut gates = await_armed(&lab, &hosts)?;
     let mut random = SmallRng::seed_from_u64(wanted.seed);
-    let (mut kills, mut unarmed_ms) = (0, Vec::new());
+    let mut kills = 0;
     let mut harm = Harm::default();
     let client = Client::start(lab.client()?, &pods)?;
     let end = Instant::now() + Duration::from_mins(wanted.minutes);
@@ -84,7 +86,7 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
             let has_lost_all = number == hosts.len() - 1 && !victims.contains(&host.name());
             harm.note(has_lost_all, after.enforced != before.enforced);
         }
-        unarmed_ms.push(began.elapsed().as_secs_f64() * 1e3);
+        report.push("armed_again", Unit::Ms, began.elapsed().as_secs_f64() * 1e3);
         eprintln!("{victims:?} killed; {} packets dropped so far", dropped(&gates));
         std::thread::sleep(ROUND.saturating_sub(began.elapsed()));
     }
@@ -96,7 +98,6 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
             .count()
     };
     let answers: Vec<usize> = pods.iter().map(answers).collect();
-    report.add("armed_again", unarmed_ms);
     let (dropped, reboots) = (dropped(&gates), hosts_off(&lab)?);
     let totals = [
         ("kills", kills as u64),
@@ -108,12 +109,10 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
         ("shut_without_guards", harm.shut_without_guards),
         ("shut_with_a_guard", harm.shut_with_a_guard),
     ];
-    if let Some(path) = &wanted.json {
-        let mut fields = vec![("series", list(&report.series)?), ("gates", list(&gates)?)];
-        fields.extend(totals.map(|(name, total)| (name, total.to_string())));
-        std::fs::write(path, report.document_with(&fields)?)?;
+    for (name, total) in totals {
+        report.push(name, Unit::Count, total as f64);
     }
-    writeln!(std::io::stdout(), "{}{totals:?}", report.table())?;
+    gates.iter().try_for_each(|gate| report.record(gate))?;
     lab.down()?;
     ensure!(
         answers
@@ -125,7 +124,7 @@ pub(super) fn run(wanted: &SoakOptions, detector: &Path) -> Result<ExitCode> {
         dropped == 0 && harm.shut_with_a_guard == 0 && reboots == 0,
         "healthy hosts were harmed: {harm:?}, {gates:?}"
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Counts what happened to each host in each round.

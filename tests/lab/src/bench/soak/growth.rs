@@ -5,15 +5,16 @@
 //! just started, or of a short peak.
 
 use anyhow::{Context, Result};
+use detector_bench::{Report, Unit};
 
 use super::sampler::Samples;
 use super::usage::Usage;
-use crate::table;
 
 /// Something that a process uses, and that must not grow.
 #[derive(Debug)]
 struct Resource {
     name: &'static str,
+    unit: Unit,
     of: fn(&Usage) -> u64,
     /// Growth that is allowed from the first measured part to the last one.
     allowed: u64,
@@ -24,22 +25,26 @@ struct Resource {
 /// file of incidents at the first incident.
 const RESOURCES: [Resource; 4] = [
     Resource {
-        name: "memory (KiB)",
+        name: "memory_kib",
+        unit: Unit::KiB,
         of: |usage| usage.memory_kib,
         allowed: 512,
     },
     Resource {
-        name: "open files",
+        name: "open_files",
+        unit: Unit::Count,
         of: |usage| usage.open_files,
         allowed: 1,
     },
     Resource {
-        name: "map entries",
+        name: "map_entries",
+        unit: Unit::Count,
         of: |usage| usage.map_entries,
         allowed: 0,
     },
     Resource {
         name: "pins",
+        unit: Unit::Count,
         of: |usage| usage.pins,
         allowed: 0,
     },
@@ -89,6 +94,15 @@ impl Comparison {
         hosts.into_iter().map(compare).collect()
     }
 
+    /// Adds its restarts, and the change of each median.
+    pub(super) fn add_to(&self, report: &mut Report) {
+        report.count(format!("{}/restarts", self.host), self.restarts);
+        for (&(first, last), resource) in self.medians.iter().zip(&RESOURCES) {
+            let name = format!("{}/{}_growth", self.host, resource.name);
+            report.push(name, resource.unit, last as f64 - first as f64);
+        }
+    }
+
     /// Describes each resource that has grown.
     pub(super) fn growth(&self) -> impl Iterator<Item = String> {
         let pairs = self.medians.iter().zip(&RESOURCES);
@@ -99,20 +113,16 @@ impl Comparison {
     }
 }
 
-/// Formats the table, with a line for each host.
-pub(super) fn table(comparisons: &[Comparison]) -> String {
-    let mut header = vec!["host", "restarts"];
-    header.extend(RESOURCES.iter().map(|resource| resource.name));
-    let rows = comparisons.iter().map(|comparison| {
-        let mut row = vec![comparison.host.clone(), comparison.restarts.to_string()];
-        row.extend(
-            comparison
-                .medians
-                .map(|(first, last)| format!("{first} → {last}")),
-        );
-        row
-    });
-    table::format(&header, rows)
+/// Adds a series for each host and resource, and one with the times of its samples.
+pub(super) fn add_samples(report: &mut Report, samples: &Samples) {
+    for (host, samples) in samples {
+        let times = samples.iter().map(|sample| sample.at_s);
+        report.extend(format!("{host}/at_s"), Unit::Seconds, times);
+        for Resource { name, unit, of, .. } in RESOURCES {
+            let values = samples.iter().map(|sample| of(&sample.usage) as f64);
+            report.extend(format!("{host}/{name}"), unit, values);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -154,7 +164,7 @@ mod tests {
         assert_eq!(growth(&[41], &[42]), Vec::<String>::new());
         assert_eq!(
             growth(&[40, 41, 41], &[41, 43, 43]),
-            ["node-4: open files grew from 41 to 43"]
+            ["node-4: open_files grew from 41 to 43"]
         );
         assert_eq!(
             growth(&[41, 41, 41], &[41, 60, 41]),
@@ -170,8 +180,8 @@ mod tests {
         assert_eq!(
             growth(&[40], &[46]),
             [
-                "node-4: memory (KiB) grew from 4000 to 4600",
-                "node-4: open files grew from 40 to 46"
+                "node-4: memory_kib grew from 4000 to 4600",
+                "node-4: open_files grew from 40 to 46"
             ]
         );
     }
@@ -185,12 +195,14 @@ mod tests {
     }
 
     #[test]
-    fn table_shows_restarts_and_medians() {
-        let table = table(&compare(&[40], &[41]).unwrap());
-        let line = table.lines().nth(1).unwrap();
-        assert_eq!(
-            line.split_whitespace().collect::<Vec<_>>().join(" "),
-            "node-4 1 4000 → 4100 40 → 41 0 → 0 0 → 0"
-        );
+    fn report_shows_restarts_and_growth() {
+        let mut report = Report::default();
+        compare(&[40], &[41])
+            .unwrap()
+            .first()
+            .unwrap()
+            .add_to(&mut report);
+        let figures = report.series.iter().filter_map(|series| series.p50());
+        assert_eq!(Vec::from_iter(figures), [1.0, 100.0, 1.0, 0.0, 0.0]);
     }
 }

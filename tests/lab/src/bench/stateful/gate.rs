@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use aya::programs::{SchedClassifier, TcAttachType, TestRun as _, TestRunOptions};
+use detector_bench::{Report, Unit};
 use detector_core::gate::GateState;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::end_round;
-use super::figures::Run;
 use crate::bpf::{Hook, pin_returning};
 use crate::database::Database;
 use crate::failover::gap::Gap;
@@ -40,11 +40,11 @@ pub(super) fn arm(lab: &Lab, database: &Database<'_>) -> Result<()> {
 }
 
 /// Pulls the cable of the database's node again and again, each time for a random while.
-pub(super) fn pull_cables(lab: &Lab, database: &Database<'_>, cables: u8, run: &mut Run) -> Result<()> {
+pub(super) fn pull_cables(lab: &Lab, database: &Database<'_>, cables: u8, report: &mut Report) -> Result<()> {
     let mut random = SmallRng::seed_from_u64(1);
     for number in 1..=cables {
         let gap = random.random_range(if number % 2 == 0 { RACING_GAP } else { ANY_GAP });
-        let was_fenced = pull_cable(lab, database, Duration::from_millis(gap), run)
+        let was_fenced = pull_cable(lab, database, Duration::from_millis(gap), report)
             .with_context(|| format!("cable {number}"))?;
         let writers = database.volume().writers()?;
         ensure!(writers.second_writes == 0, "cable {number}: {writers:?}");
@@ -54,7 +54,7 @@ pub(super) fn pull_cables(lab: &Lab, database: &Database<'_>, cables: u8, run: &
 }
 
 /// Returns whether the node was fenced.
-fn pull_cable(lab: &Lab, database: &Database<'_>, gap: Duration, run: &mut Run) -> Result<bool> {
+fn pull_cable(lab: &Lab, database: &Database<'_>, gap: Duration, report: &mut Report) -> Result<bool> {
     arm(lab, database)?;
     let (failure, start) = (Move::watch(lab, database)?, Moment::now());
     let wait = |_| {
@@ -62,40 +62,44 @@ fn pull_cable(lab: &Lab, database: &Database<'_>, gap: Duration, run: &mut Run) 
         Ok(())
     };
     let aftermath = failure.survive(|| Gap::make(lab, &failure.victim, wait).map(drop))?;
-    run.failures += 1;
-    *run.late_answers.get_or_insert(0) += aftermath.late_answers;
-    run.note(
-        if aftermath.was_fenced {
-            "fenced_gaps"
-        } else {
-            "survived_gaps"
-        },
-        Some(gap.as_secs_f64() * 1e3),
+    let outcome = if aftermath.was_fenced {
+        "fenced"
+    } else {
+        "survived"
+    };
+    report.push(
+        format!("gate_cable/{outcome}_gaps"),
+        Unit::Ms,
+        gap.as_secs_f64() * 1e3,
+    );
+    report.count("gate_cable/late_answers", aftermath.late_answers);
+    ensure!(
+        aftermath.late_answers == 0,
+        "an old pod has answered after the commit"
     );
     database.await_commit(Moment::now(), LIMIT)?;
     if aftermath.was_fenced {
         boot(lab, &failure.victim)?;
     }
-    end_round(lab, &failure.victim, start, run)?;
+    end_round(lab, &failure.victim, start, report)?;
     Ok(aftermath.was_fenced)
 }
 
 /// Takes all links away, and counts the hosts that reboot afterwards.
-pub(super) fn take_all_links(lab: &Lab, database: &Database<'_>, run: &mut Run) -> Result<()> {
+pub(super) fn take_all_links(lab: &Lab, database: &Database<'_>, report: &mut Report) -> Result<()> {
     arm(lab, database)?;
     reboot_switch(lab, SWITCH_AWAY)?;
     let back = Moment::now();
-    run.failures = 1;
-    run.note(
-        "answers",
-        Some(database.await_commit(back, LIMIT)?.ms_since(back)),
-    );
+    let answers = database.await_commit(back, LIMIT)?.ms_since(back);
+    report.push("gate_switch/answers", Unit::Ms, answers);
     let gate = await_state(lab, &database.node()?, GateState::Armed)?;
     ensure!(
         gate.enforced.times > 0,
         "the gate was never shut, so this shows nothing"
     );
-    run.reboots = Some(hosts_off(lab)?);
+    let reboots = hosts_off(lab)?;
+    report.count("gate_switch/reboots", reboots);
+    ensure!(reboots == 0, "a host has rebooted");
     Ok(())
 }
 
