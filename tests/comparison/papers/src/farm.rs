@@ -4,20 +4,20 @@
 //! 2015, figure 16.
 
 use std::fmt::{self, Display, Formatter};
-use std::io::Write;
 
 use anyhow::Result;
+use detector_bench::{Report, Unit};
 use detector_core::profile::Profile;
 use detector_core::time::nanos;
 use detector_sim::cluster::{Fault, MS, SECOND, Setup};
 use detector_sim::scenario::settled;
 use detector_sim::wake_delays::WakeDelays;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::Plan;
 use crate::jobs::run_all;
 use crate::lease::{Renewal, count_expired};
 use crate::outcome::Outcome;
-use crate::{Plan, print_differences};
 
 /// Number of machines, with the manager.
 const MACHINES: u32 = 90;
@@ -117,7 +117,7 @@ enum Subject {
 
 /// One point: a row of the table at one length of the lease or window.
 #[derive(Clone, Copy, Debug)]
-struct Point {
+pub(crate) struct Point {
     subject: Subject,
     length: u64,
 }
@@ -163,7 +163,7 @@ impl Subject {
 }
 
 /// Our figures for one length.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct Figures {
     /// Length of the lease, or the window of the profile.
     length_ms: u64,
@@ -238,48 +238,11 @@ fn run_detector(window: u64, delays: WakeDelays, seed: u64) -> Figures {
     }
 }
 
-/// The statements of the paper about its figure. The figure itself has no numbers.
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Published {
-    implementation: &'static str,
-    expired: &'static str,
-    source: &'static str,
-}
-
-impl Subject {
-    /// The published implementation that is most like this row.
-    const fn published(self) -> Published {
-        let (implementation, expired) = match self {
-            Self::Normal | Self::DetectorNormal => (
-                "UD+thread: a dedicated thread with normal priority",
-                "none with 100 ms; some with 10 ms",
-            ),
-            _ => (
-                "UD+thread+pri: a dedicated thread with the highest priority",
-                "none with 5 ms; some with less",
-            ),
-        };
-        Published {
-            implementation,
-            expired,
-            source: "SOSP 2015, figure 16 and section 6.5",
-        }
-    }
-}
-
-/// Our figures of one kind of thread, beside the published ones.
-#[derive(Clone, Debug, Serialize)]
-pub struct Row {
-    name: &'static str,
-    /// Whether the row comes from a model of leases. The others come from our detector in the simulation.
-    is_model: bool,
-    published: Published,
-    ours: Vec<Figures>,
-    differences: &'static [&'static str],
-}
-
-/// Each difference between the paper's set-up and this one.
-const DIFFERENCES: &[&str] = &[
+/// The published results, and each difference between the paper's set-up and this one.
+pub(crate) const NOTES: &[&str] = &[
+    "FaRM (SOSP 2015, figure 16 and section 6.5): false expiries of leases on 90 machines.",
+    "UD+thread, a dedicated thread with normal priority: none with 100 ms; some with 10 ms.",
+    "UD+thread+pri, a dedicated thread with the highest priority: none with 5 ms; some with less.",
     "The rows `lease-` are a model: threads that wait for a processor, and a network with 0.1 ms of delay.",
     "The paper's machines run Windows, and load the network. Ours run Linux, and 32 busy loops load the processors.",
     "The wake delays are measured quantiles of one virtual machine. Each thread waits by itself.",
@@ -289,50 +252,19 @@ const DIFFERENCES: &[&str] = &[
     "The rows `detector-` are our detector. Their length is the window of a profile, and a quorum must agree.",
 ];
 
-/// Measures all rows.
-pub(crate) fn run(plan: &Plan) -> Result<Vec<Row>> {
-    let points = Subject::ALL.into_iter().flat_map(|subject| {
+pub(crate) fn points() -> impl Iterator<Item = Point> {
+    Subject::ALL.into_iter().flat_map(|subject| {
         let lengths = subject.lengths().into_iter();
         lengths.map(move |length| Point { subject, length })
-    });
-    let runs = plan.select(points);
-    let figures = run_all("farm", &runs, |run| measure(&run.case, run.seed))?;
-    let rows = Subject::ALL.into_iter().map(|subject| {
-        let all = runs.iter().zip(&figures);
-        let own = all.filter(|(run, _)| run.case.subject == subject);
-        Row {
-            name: subject.name(),
-            is_model: !matches!(subject, Subject::DetectorNormal | Subject::DetectorRealTime),
-            published: subject.published(),
-            ours: own.map(|(_, figures)| figures.clone()).collect(),
-            differences: DIFFERENCES,
-        }
-    });
-    Ok(rows.filter(|row| !row.ours.is_empty()).collect())
+    })
 }
 
-/// Prints the false expiries of each row, beside the published statement.
-pub(crate) fn print(out: &mut impl Write, rows: &[Row]) -> Result<()> {
-    let Some(first) = rows.first() else {
-        return Ok(());
-    };
-    writeln!(
-        out,
-        "FaRM: false expiries of {MACHINES} machines ({})",
-        first.published.source
-    )?;
-    for row in rows {
-        writeln!(
-            out,
-            "{}\n  published: {}: {}",
-            row.name, row.published.implementation, row.published.expired
-        )?;
-        let ours: Vec<String> = row
-            .ours
-            .iter()
-            .map(|figures| format!("{} with {} ms", figures.expired, figures.length_ms))
-            .collect();
-        writeln!(out, "  ours:      {}", ours.join(", "))?;
+/// Measures all points.
+pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<()> {
+    let runs = plan.select(points());
+    for (point, figures) in run_all(report, "farm", runs, None, |run| measure(&run.case, run.seed))? {
+        report.push(format!("{point}/expired"), Unit::Count, figures.expired as f64);
+        report.false_verdicts += figures.verdicts.unwrap_or_default().false_verdicts;
     }
-    print_differences(out, first.differences)
+    Ok(())
 }

@@ -14,56 +14,44 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
+use detector_bench::Report;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::Run;
 
 /// A note about the progress appears after each of so many parts of the jobs.
 const NOTES: usize = 10;
 
-/// Runs the jobs, and returns the results in the order of the jobs.
+/// Runs the jobs that the report lacks, and saves each as a part. After `limit`, no further job starts. Returns
+/// the case and the result of each part whose name starts with `label`, also of earlier ones.
 ///
 /// # Errors
 /// A simulation has panicked, as it broke one of its limits. The error names the job.
-pub(crate) fn run_all<J, R>(label: &str, jobs: &[J], run: impl Fn(&J) -> R + Sync) -> Result<Vec<R>>
-where
-    J: Display + Sync,
-    R: Send,
-{
-    let mut results = Vec::new();
-    run_each(label, jobs, None, run, |index, result| {
-        results.push((index, result));
-        Ok(())
-    })?;
-    results.sort_by_key(|(index, _)| *index);
-    Ok(results.into_iter().map(|(_, result)| result).collect())
-}
-
-/// Runs the jobs, and gives each result to `keep` as soon as it is there, with the index of its job. After `limit`, no
-/// further job starts.
-///
-/// # Errors
-/// As [`run_all`], or `keep` has failed. The other jobs that have started run to their end.
-pub(crate) fn run_each<J, R>(
+pub(crate) fn run_all<C, R>(
+    report: &mut Report,
     label: &str,
-    jobs: &[J],
+    mut jobs: Vec<Run<C>>,
     limit: Option<Duration>,
-    run: impl Fn(&J) -> R + Sync,
-    mut keep: impl FnMut(usize, R) -> Result<()>,
-) -> Result<()>
+    run: impl Fn(&Run<C>) -> R + Sync,
+) -> Result<Vec<(String, R)>>
 where
-    J: Display + Sync,
-    R: Send,
+    C: Display + Sync,
+    R: Send + Serialize + DeserializeOwned,
 {
+    jobs.retain(|job| !report.has_finished(&job.to_string()));
     let next = AtomicUsize::new(0);
     let started = Instant::now();
     let is_in_time = || limit.is_none_or(|limit| started.elapsed() < limit);
     let (sender, results) = mpsc::channel();
     let work = |sender: mpsc::Sender<_>| {
         while is_in_time()
-            && let Some((index, job)) = take(jobs, &next)
+            && let Some(job) = jobs.get(next.fetch_add(1, Ordering::Relaxed))
         {
             let result = catch_unwind(AssertUnwindSafe(|| run(job)));
             let result =
                 result.map_err(|_| anyhow!("{job}: the simulation broke a limit, see the message above"));
-            if sender.send((index, result)).is_err() {
+            if sender.send((job, result)).is_err() {
                 // Another job has failed.
                 return;
             }
@@ -77,17 +65,16 @@ where
         }
         // The channel ends with the last worker.
         drop(sender);
-        for (done, (index, result)) in results.into_iter().enumerate() {
-            keep(index, result?)?;
+        for (done, (job, result)) in results.into_iter().enumerate() {
+            let record = (job.case.to_string(), result?);
+            report.part(&job.to_string(), |report| report.record(record))?;
             note_progress(label, done + 1, jobs.len());
         }
-        Ok(())
-    })
-}
-
-fn take<'a, J>(jobs: &'a [J], next: &AtomicUsize) -> Option<(usize, &'a J)> {
-    let index = next.fetch_add(1, Ordering::Relaxed);
-    Some((index, jobs.get(index)?))
+        anyhow::Ok(())
+    })?;
+    let mut results: Vec<(String, R)> = report.records(label)?;
+    results.sort_by(|(one, _), (other, _)| one.cmp(other));
+    Ok(results)
 }
 
 fn note_progress(label: &str, done: usize, all: usize) {

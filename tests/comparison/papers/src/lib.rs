@@ -1,7 +1,6 @@
-//! Experiments of published papers, repeated in the simulation. Each row names the published result, its source, and
+//! Experiments of published papers, repeated in the simulation. The report names each published result, its source, and
 //! each difference in the set-up.
 
-mod document;
 pub mod farm;
 mod jobs;
 pub mod lease;
@@ -10,23 +9,15 @@ pub mod outcome;
 pub mod rapid;
 
 use std::fmt::{self, Display, Formatter};
-use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, ensure};
+use detector_bench::Report;
 use detector_sim::rng::mix;
-use serde::Serialize;
+use serde_json::json;
 
-use self::document::Document;
-
-/// One list of new rows for each paper.
-#[derive(Serialize, Default)]
-struct Figures<'a> {
-    lifeguard: &'a [lifeguard::Row],
-    rapid: &'a [rapid::Row],
-    farm: &'a [farm::Row],
-}
+use self::lifeguard::Blocked;
 
 /// The runs that the user wants.
 #[derive(Clone, Debug)]
@@ -41,51 +32,41 @@ pub struct Plan {
     pub grid_limit: Option<Duration>,
 }
 
-/// Repeats the experiments, and prints the published rows beside ours. `json` is the file for the figures. If it exists, it
-/// keeps its other rows, and the points of Lifeguard's grid that it has do not run again.
+/// Repeats the experiments, and prints the published results above ours. Each run is a part of the report.
 ///
 /// # Errors
 /// No experiment has the given name, a simulation broke a limit, or the file cannot be written.
 pub fn run(plan: &Plan, json: Option<&Path>) -> Result<()> {
-    let mut out = std::io::stdout();
-    let mut document = json.map(Document::read).transpose()?.unwrap_or_default();
-    let known = lifeguard::known_cells(&document.lifeguard);
-    // The grid takes hours, so each of its points is saved at once.
-    let lifeguard = lifeguard::run(plan, &known, |row| {
-        let lifeguard = std::slice::from_ref(row);
-        save(
-            &mut document,
-            json,
-            &Figures {
-                lifeguard,
-                ..Figures::default()
-            },
-        )
-    })?;
-    lifeguard::print(&mut out, &lifeguard)?;
-    let rapid = rapid::run(plan)?;
-    rapid::print(&mut out, &rapid)?;
-    let farm = farm::run(plan)?;
-    farm::print(&mut out, &farm)?;
-    if lifeguard.is_empty() && rapid.is_empty() && farm.is_empty() {
-        bail!(
-            "--only: no experiment begins with {:?}; the names begin with lifeguard/, rapid/ or farm/",
-            plan.only
-        );
+    let papers = [
+        (
+            plan.select(Blocked::ALL.into_iter().flat_map(lifeguard::grid))
+                .len(),
+            lifeguard::NOTES,
+        ),
+        (plan.select(rapid::Case::ALL).len(), rapid::NOTES),
+        (plan.select(farm::points()).len(), farm::NOTES),
+    ];
+    ensure!(
+        papers.iter().any(|(runs, _)| *runs > 0),
+        "--only: no experiment begins with {:?}; the names begin with lifeguard/, rapid/ or farm/",
+        plan.only
+    );
+    for (_, notes) in papers.iter().filter(|(runs, _)| *runs > 0) {
+        eprintln!("{}\n", notes.join("\n  - "));
     }
-    let figures = Figures {
-        lifeguard: &lifeguard,
-        rapid: &rapid,
-        farm: &farm,
-    };
-    save(&mut document, json, &figures)
+    let config = json!({"seed": plan.seed, "papers": papers.map(|(_, notes)| notes)});
+    detector_bench::ensure_comparable(json, &config, &["seed"])?;
+    detector_bench::run("papers", config, json, |report| measure(plan, report)).map(drop)
 }
 
-/// Adds these rows to the document, and writes it if there is a file.
-fn save(document: &mut Document, json: Option<&Path>, figures: &Figures<'_>) -> Result<()> {
-    let Some(path) = json else { return Ok(()) };
-    document.add(figures)?;
-    document.write(path)
+/// Does the runs that the report lacks, and adds the series of all that it then has.
+///
+/// # Errors
+/// As [`run`].
+pub fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
+    lifeguard::run(plan, report)?;
+    rapid::run(plan, report)?;
+    farm::run(plan, report)
 }
 
 impl Plan {
@@ -122,13 +103,4 @@ impl<C: Display> Display for Run<C> {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}, seed {}", self.case, self.seed)
     }
-}
-
-/// Prints each difference between the set-ups on a line of its own.
-fn print_differences(out: &mut impl Write, differences: &[&str]) -> Result<()> {
-    for difference in differences {
-        writeln!(out, "  - {difference}")?;
-    }
-    writeln!(out)?;
-    Ok(())
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::iter::Sum;
 use std::ops::Add;
 
+use detector_bench::Report;
 use detector_core::verdict::Verdict;
 use detector_sim::cluster::Cluster;
 use detector_sim::members;
@@ -55,6 +56,15 @@ impl Outcome {
             pods_handed_over: writes().map(|writes| writes.handed_over).sum(),
             pods_evicted: writes().map(|writes| writes.deleted).sum(),
         }
+    }
+
+    /// Adds one sample to each of the series `PREFIX/*`.
+    pub(crate) fn add_to(self, report: &mut Report, prefix: &str) {
+        report.false_verdicts += self.false_verdicts;
+        report.count(format!("{prefix}/false"), self.false_verdicts);
+        report.count(format!("{prefix}/mistaken"), self.mistaken);
+        report.count(format!("{prefix}/pods_handed_over"), self.pods_handed_over);
+        report.count(format!("{prefix}/pods_evicted"), self.pods_evicted);
     }
 }
 

@@ -4,19 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
-use std::io::Write;
 
 use anyhow::Result;
+use detector_bench::{Report, Unit};
 use detector_core::verdict::Verdict;
 use detector_sim::cluster::{Cluster, Fault, SECOND, Setup};
 use detector_sim::rng::Rng;
 use detector_sim::scenario::{SETTLED, settled};
 use detector_sim::stats::Series;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use crate::Plan;
 use crate::jobs::run_all;
 use crate::outcome::Outcome;
-use crate::{Plan, print_differences};
 
 /// Number of members.
 pub const MEMBERS: u32 = 1_000;
@@ -31,8 +31,7 @@ const FLIP: u64 = 20 * SECOND;
 const LOSS: f64 = 0.8;
 
 /// A failure of the faulty members.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Case {
     /// They crash at once.
     Crash,
@@ -61,35 +60,6 @@ impl Case {
             Self::OutgoingLoss | Self::IncomingLoss => 40 * SECOND,
         }
     }
-
-    const fn published(self) -> Published {
-        let (rapid, memberlist, zookeeper, source) = match self {
-            Self::Crash => (
-                "removes all ten in one step, about 10 s after Memberlist",
-                "removes all ten, in several steps",
-                "removes all ten, in several steps",
-                "USENIX ATC 2018, figure 8",
-            ),
-            Self::FlipFlop => (
-                "removes the ten",
-                "never removes all ten, and its view oscillates",
-                "does not react",
-                "USENIX ATC 2018, figure 9",
-            ),
-            Self::OutgoingLoss | Self::IncomingLoss => (
-                "removes only the ten",
-                "does not remove all ten, and its views differ",
-                "reacts after 110 s, and does not remove all ten",
-                "USENIX ATC 2018, figure 10",
-            ),
-        };
-        Published {
-            rapid,
-            memberlist,
-            zookeeper,
-            source,
-        }
-    }
 }
 
 impl Display for Case {
@@ -103,17 +73,8 @@ impl Display for Case {
     }
 }
 
-/// The results of the paper. It shows them as plots, so there are no numbers.
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Published {
-    rapid: &'static str,
-    memberlist: &'static str,
-    zookeeper: &'static str,
-    source: &'static str,
-}
-
 /// Our result for one case.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CaseOutcome {
     /// Faulty members that a steward declared `Dead`.
     pub dead: usize,
@@ -190,18 +151,12 @@ fn schedule_faults(cluster: &mut Cluster, case: Case, host: u32) {
     }
 }
 
-/// Our result for one case, beside the published one.
-#[derive(Clone, Debug, Serialize)]
-pub struct Row {
-    name: String,
-    published: Published,
-    ours: CaseOutcome,
-    seed: u64,
-    differences: &'static [&'static str],
-}
-
-/// Each difference between the paper's set-up and this one.
-const DIFFERENCES: &[&str] = &[
+/// The published results, and each difference between the paper's set-up and this one.
+pub(crate) const NOTES: &[&str] = &[
+    "Rapid (USENIX ATC 2018): 10 of 1,000 members have a fault.",
+    "Crash (figure 8): Rapid removes all ten in one step, about 10 s after Memberlist. Memberlist and ZooKeeper remove them in several steps.",
+    "Flip-flop (figure 9): Rapid removes the ten. Memberlist never removes all ten, and its view oscillates. ZooKeeper does not react.",
+    "Loss (figure 10): Rapid removes only the ten. Memberlist does not remove all ten, and its views differ. ZooKeeper reacts after 110 s, and does not remove all ten.",
     "The paper's 1,000 members are processes on 100 virtual machines. Ours are simulated hosts.",
     "Rapid removes members that it hears badly. Our stewards declare `Dead` only if nobody hears the host.",
     "A host that gets no packets is `Deaf`: its endpoints are not ready, but no pod is deleted.",
@@ -210,52 +165,19 @@ const DIFFERENCES: &[&str] = &[
 ];
 
 /// Runs all cases.
-pub(crate) fn run(plan: &Plan) -> Result<Vec<Row>> {
+pub(crate) fn run(plan: &Plan, report: &mut Report) -> Result<()> {
     let runs = plan.select(Case::ALL);
-    let outcomes = run_all("rapid", &runs, |run| run_case(run.case, MEMBERS, run.seed))?;
-    let rows = runs.iter().zip(outcomes).map(|(run, ours)| Row {
-        name: run.case.to_string(),
-        published: run.case.published(),
-        ours,
-        seed: run.seed,
-        differences: DIFFERENCES,
-    });
-    Ok(rows.collect())
-}
-
-/// Prints each case with the published results.
-pub(crate) fn print(out: &mut impl Write, rows: &[Row]) -> Result<()> {
-    let Some(first) = rows.first() else {
-        return Ok(());
-    };
-    writeln!(out, "Rapid: {FAULTY} of {MEMBERS} members have a fault")?;
-    for row in rows {
-        let Published {
-            rapid,
-            memberlist,
-            zookeeper,
-            source,
-        } = row.published;
-        let ours = &row.ours;
-        let after = match (ours.p50_ms, ours.max_ms) {
-            (Some(p50), Some(max)) => format!(" after {p50:.0} ms (p50) and {max:.0} ms (max)"),
-            _ => String::new(),
-        };
-        writeln!(out, "{} ({source})", row.name)?;
-        writeln!(
-            out,
-            "  Rapid       {rapid}\n  Memberlist  {memberlist}\n  ZooKeeper   {zookeeper}"
-        )?;
-        writeln!(
-            out,
-            "  ours        {} dead, {} out of service{after}, {} pods evicted",
-            ours.dead, ours.out_of_service, ours.faulty.pods_evicted
-        )?;
-        writeln!(
-            out,
-            "              about the other members: {} false and {} mistaken verdicts, {} pods evicted",
-            ours.healthy.false_verdicts, ours.healthy.mistaken, ours.healthy.pods_evicted
-        )?;
+    let outcomes = run_all(report, "rapid", runs, None, |run| {
+        run_case(run.case, MEMBERS, run.seed)
+    })?;
+    for (case, ours) in outcomes {
+        report.count(format!("{case}/dead"), ours.dead);
+        report.count(format!("{case}/out_of_service"), ours.out_of_service);
+        report
+            .extend(format!("{case}/last_out_of_service"), Unit::Ms, ours.max_ms)
+            .may_be_empty_if(case.ends_with("loss"));
+        ours.faulty.add_to(report, &format!("{case}/faulty"));
+        ours.healthy.add_to(report, &format!("{case}/healthy"));
     }
-    print_differences(out, first.differences)
+    Ok(())
 }

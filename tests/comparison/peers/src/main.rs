@@ -3,14 +3,13 @@
 //! ```text
 //! plan ─▶ rounds ─▶ cluster ─┬─ ours: agents and stewards
 //!           │                └─ network: nodes of a peer ─▶ logs ─▶ journal
-//!           └─▶ document: cells with samples, which a later run continues
+//!           └─▶ cell: its series are one part of the report
 //! ```
 #![expect(clippy::disallowed_methods, reason = "labs use clocks, threads and processes")]
 
 mod cell;
 mod cluster;
 mod corosync;
-mod document;
 mod frr;
 mod journal;
 mod keepalived;
@@ -31,13 +30,13 @@ use std::process::ExitCode;
 use std::thread;
 
 use anyhow::{Result, bail, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use detector_lab::command;
 use detector_lab::options::required_detector;
-use xtask_options::{Bench, BenchOptions, LabOptions, PeersOptions, Setting};
+use serde_json::{Map, Value, json};
+use xtask_options::{Bench, BenchOptions, LabOptions, PeerName, PeersOptions, Setting};
 
 use self::cell::CellKey;
-use self::document::Document;
 use self::ours::Tuning;
 use self::peer::MeshSize;
 use self::rounds::Rounds;
@@ -83,28 +82,46 @@ fn compare(options: &PeersOptions, detector: &Path) -> Result<ExitCode> {
         profile: options.profile.clone(),
         is_realtime: options.realtime,
     };
-    let document = Document::open(options.json.as_deref(), tuning)?;
-    let mut rounds = Rounds::new(detector, document, options.seed);
-    let mut failures = 0;
+    let config = config(options, &tuning);
+    let mut rounds = Rounds::new(detector, tuning, options.seed);
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     for key in plan::too_large(options, processors) {
         let needed = plan::expected_percent(key) / 100.0;
         eprintln!("{key}: left out, as it needs {needed:.1} processors, and this machine has {processors}");
     }
-    for phase in plan::phases(options, processors) {
-        // Many other measurements may follow.
-        if let Err(error) = rounds.run_phase(&phase) {
-            eprintln!("error: {error:#}\nThe bench goes on with the next detectors.");
-            rounds.abandon();
-            failures += 1;
+    detector_bench::run("peers", config, options.json.as_deref(), |report| {
+        let mut failures = 0;
+        for phase in plan::phases(options, processors) {
+            let keys = phase.iter().map(|cell| cell.key);
+            // Many other measurements may follow.
+            if let Err(error) = report.parts_together(keys, |parts| rounds.run_phase(&phase, parts)) {
+                eprintln!("error: {error:#}\nThe bench goes on with the next detectors.");
+                rounds.abandon();
+                failures += 1;
+            }
         }
-    }
-    rounds.document.print()?;
-    ensure!(
-        failures == 0,
-        "{failures} parts failed: run the bench again with the same --json file to continue them"
-    );
-    Ok(ExitCode::SUCCESS)
+        ensure!(
+            failures == 0,
+            "{failures} parts failed: run the bench again with the same --json file to continue them"
+        );
+        Ok(())
+    })
+}
+
+fn config(options: &PeersOptions, tuning: &Tuning) -> Value {
+    let knows = PeerName::value_variants().iter().map(|name| {
+        let knows = peer::of_name(*name).map_or(ours::KNOWS, |peer| peer.knows());
+        (cell::word(name), knows.into())
+    });
+    json!({
+        "kills": options.kills, "seed": options.seed, "ours_tuned": tuning.to_string(),
+        "detect": "from the power cut until half of the nodes know that should; first and last: one of them, and all",
+        "knows": Map::from_iter(knows),
+        "false": "living nodes that were declared dead, once for each cut",
+        "tx_kib_s": "sent by the whole mesh while all nodes live, with IP headers, divided by n; our three stewards are included",
+        "cpu_percent": "of one processor, for the whole mesh, divided by n",
+        "busy": rounds::LOAD,
+    })
 }
 
 /// Describes the settings of a cell.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use detector_bench::Report;
 use detector_lab::bench::cuts::Cuts;
 use detector_lab::lab::Launcher;
 use detector_lab::mesh::MeshOptions;
@@ -15,15 +16,16 @@ use detector_lab::power::Cut;
 use detector_lab::progress::Progress;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use xtask_options::PeerName;
 
 use crate::cell::CellKey;
 use crate::cluster::Cluster;
-use crate::document::Document;
 use crate::network::PeerMesh;
-use crate::ours::OwnMesh;
+use crate::ours::{OwnMesh, Tuning};
 use crate::peer::{self, MeshSize};
 use crate::plan::{Phase, PlannedCell};
 use crate::sample::Sample;
+use crate::settings_of;
 use crate::usage::{Reading, Usage};
 
 /// Describes the load of busy rows.
@@ -74,37 +76,33 @@ struct Track {
 #[derive(Debug)]
 pub(crate) struct Rounds<'a> {
     pub(crate) detector: &'a Path,
-    pub(crate) document: Document,
+    tuning: Tuning,
     pub(crate) random: SmallRng,
     pub(crate) progress: Progress,
     tracks: Vec<Track>,
 }
 
 impl<'a> Rounds<'a> {
-    pub(crate) fn new(detector: &'a Path, document: Document, seed: u64) -> Self {
+    pub(crate) fn new(detector: &'a Path, tuning: Tuning, seed: u64) -> Self {
         Self {
             detector,
-            document,
+            tuning,
             random: SmallRng::seed_from_u64(seed),
             progress: Progress::terminal(),
             tracks: Vec::new(),
         }
     }
 
-    /// Measures the cells of a phase.
+    /// Measures those cells of a phase that have a report in `parts`.
     ///
     /// # Errors
     /// Fails if a mesh cannot be started, or if one of its processes ends.
-    pub(crate) fn run_phase(&mut self, phase: &Phase) -> Result<()> {
+    pub(crate) fn run_phase(&mut self, phase: &Phase, parts: &mut [(CellKey, Report)]) -> Result<()> {
         for cell in phase {
-            let left = cell.cuts.saturating_sub(self.document.cuts(cell.key));
-            if left > 0 {
-                let track = self.start(cell, left).with_context(|| cell.key.to_string())?;
+            if report_of(cell.key, parts).is_some() {
+                let track = self.start(cell).with_context(|| cell.key.to_string())?;
                 self.tracks.push(track);
             }
-        }
-        if self.tracks.is_empty() {
-            return Ok(());
         }
         let busy = self.tracks.first().filter(|track| track.key.row.is_busy);
         let load = busy.map(|track| Load::busy(track.cluster.hub())).transpose()?;
@@ -116,19 +114,22 @@ impl<'a> Rounds<'a> {
         }
         std::thread::sleep(WARM_UP);
         while !self.tracks.is_empty() {
-            self.run_round(load.as_ref())?;
+            self.run_round(load.as_ref(), parts)?;
             // A mesh ends after its last cut. So accusations count for the same time in each mesh.
             self.tracks.retain(|track| !track.cuts.are_enough());
+        }
+        for (key, report) in parts {
+            report.record(settings_of(*key, &self.tuning))?;
         }
         Ok(())
     }
 
-    /// Ends all meshes after an error. Their samples are in the document.
+    /// Ends all meshes after an error. Their samples are in the report.
     pub(crate) fn abandon(&mut self) {
         self.tracks.clear();
     }
 
-    fn start(&mut self, cell: &PlannedCell, cuts: usize) -> Result<Track> {
+    fn start(&mut self, cell: &PlannedCell) -> Result<Track> {
         let key = cell.key;
         let size = MeshSize {
             nodes: key.row.nodes,
@@ -144,7 +145,7 @@ impl<'a> Rounds<'a> {
         let mut own = MeshOptions::new(&label, self.detector.to_owned(), Launcher::this());
         own.nodes = size.nodes;
         if size.is_tuned() {
-            self.document.tuning.apply(&mut own);
+            self.tuning.apply(&mut own);
         }
         let cluster = self.progress.stage(&format!("{key}: started"), |_| {
             Ok::<Box<dyn Cluster>, anyhow::Error>(match peer::of_name(key.peer) {
@@ -155,14 +156,14 @@ impl<'a> Rounds<'a> {
         Ok(Track {
             key,
             cluster,
-            cuts: Cuts::wanted(cuts),
+            cuts: Cuts::wanted(cell.cuts),
             is_restless: false,
             state: State::Joining(Instant::now()),
         })
     }
 
     /// Cuts a node in each mesh that is ready, and records the deaths that are known.
-    fn run_round(&mut self, load: Option<&Load>) -> Result<()> {
+    fn run_round(&mut self, load: Option<&Load>, parts: &mut [(CellKey, Report)]) -> Result<()> {
         let joined_by = Instant::now() + JOIN_PART;
         for track in &mut self.tracks {
             let key = track.key;
@@ -194,8 +195,10 @@ impl<'a> Rounds<'a> {
             load.off()?;
         }
         for (track, known) in self.tracks.iter_mut().zip(known) {
-            if let Some(Known::Death(sample)) = known {
-                track.record(sample, &mut self.document, &mut self.progress)?;
+            if let Some(Known::Death(sample)) = known
+                && let Some(report) = report_of(track.key, parts)
+            {
+                track.record(sample, report, &mut self.progress)?;
             }
         }
         // Each round begins with another mesh.
@@ -234,6 +237,12 @@ impl<'a> Rounds<'a> {
         }
         Ok(())
     }
+}
+
+fn report_of(key: CellKey, parts: &mut [(CellKey, Report)]) -> Option<&mut Report> {
+    parts
+        .iter_mut()
+        .find_map(|(own, report)| (*own == key).then_some(report))
 }
 
 /// The end of a wait for a mesh in one round.
@@ -280,18 +289,18 @@ impl Track {
     }
 
     /// Adds a death to the result, and boots the node again.
-    fn record(&mut self, sample: Sample, document: &mut Document, progress: &mut Progress) -> Result<()> {
+    fn record(&mut self, sample: Sample, report: &mut Report, progress: &mut Progress) -> Result<()> {
         let State::Dead { cut, usage, .. } = &self.state else {
             return Ok(());
         };
         let accused = self.cluster.take_accused()?;
-        let counts = self.cuts.note(cut.started, cut.ended, progress)?;
-        document.update(self.key, |cell, commit| {
-            cell.add_false_deaths(accused);
-            if counts {
-                cell.add(sample, *usage, commit);
-            }
-        })?;
+        report.count(format!("{}/false", self.key), accused);
+        if self.key.peer == PeerName::NodeFailureDetector {
+            report.false_verdicts += accused;
+        }
+        if self.cuts.note(cut.started, cut.ended, progress)? {
+            self.key.add(report, sample, *usage);
+        }
         progress.print(format!("{}: {sample}, {accused} false", self.key));
         if !self.cuts.are_enough() {
             self.cluster.heal()?;

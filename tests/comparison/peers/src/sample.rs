@@ -2,10 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use serde::{Deserialize, Serialize};
-
 /// Times in ms from the power cut. A time is missing if too few nodes knew of the death within the limit.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Sample {
     /// The first node knows.
     pub(crate) first_ms: Option<f64>,
@@ -19,11 +17,7 @@ impl Sample {
     /// Creates a sample from the times of the nodes that know. `expected` is the number of nodes that should know.
     pub(crate) fn new(mut known_ms: Vec<f64>, expected: usize) -> Self {
         known_ms.sort_unstable_by(f64::total_cmp);
-        // More digits mean nothing.
-        let time = |rank: usize| {
-            let ms = known_ms.get(rank.checked_sub(1)?)?;
-            Some((ms * 1e3).round() / 1e3)
-        };
+        let time = |rank: usize| known_ms.get(rank.checked_sub(1)?).copied();
         Self {
             first_ms: time(1),
             median_ms: time(expected.div_ceil(2)),

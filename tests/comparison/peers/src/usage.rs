@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use detector_lab::proc::{Idle, Process};
-use serde::{Deserialize, Serialize};
 
-/// Consumption of a mesh while all its nodes lived. Values of several times can be added.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+/// Consumption of a mesh while all its nodes lived.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Usage {
     /// Duration of the measurement.
     pub(crate) seconds: f64,
@@ -19,16 +18,6 @@ pub(crate) struct Usage {
     pub(crate) machine_busy_seconds: f64,
     /// Time of all processors of the machine.
     pub(crate) machine_seconds: f64,
-}
-
-impl Usage {
-    pub(crate) fn add(&mut self, other: Self) {
-        self.seconds += other.seconds;
-        self.tx_bytes += other.tx_bytes;
-        self.cpu_seconds += other.cpu_seconds;
-        self.machine_busy_seconds += other.machine_busy_seconds;
-        self.machine_seconds += other.machine_seconds;
-    }
 }
 
 /// Counters of a mesh at one moment.

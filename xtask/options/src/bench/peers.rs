@@ -45,7 +45,7 @@ pub struct PeersOptions {
     /// Seed for the victims and the moments of the power cuts
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Writes the figures to this file after each power cut. If it exists, the bench continues it
+    /// Writes the figures to this file. If it exists, the bench keeps its finished rows
     #[arg(long, value_name = "FILE", value_parser = absolute_path)]
     pub json: Option<PathBuf>,
 }

@@ -15,7 +15,6 @@ mod svg;
 mod tally;
 mod trace;
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -28,7 +27,7 @@ use xtask_options::TradeoffOptions;
 
 use self::contender::CONTENDERS;
 use self::replay::Replay;
-use self::results::{Point, Results};
+use self::results::Point;
 use self::stalls::StallWatch;
 use self::trace::{CALM, Slot};
 use crate::usage::Reading;
@@ -48,18 +47,12 @@ const STAGGER: Duration = Duration::from_millis(330);
 /// Fails if a mesh cannot be started, if one of its processes ends, or if a file cannot be written.
 pub(crate) fn run(options: &TradeoffOptions, detector: &Path) -> Result<ExitCode> {
     let trace: Arc<[Slot]> = trace::generate(options.seed, options.rounds).into();
-    let mut results = Results::open(options, &trace)?;
-    let mut progress = Progress::terminal();
-    for &setting in &options.settings {
-        if !results.has(setting) {
-            let length: Duration = trace.iter().map(Slot::total).sum();
-            progress.print(format!("setting {setting}: {} s of faults", length.as_secs()));
-            results.add(measure(setting, &trace, detector, &mut progress)?);
-        }
-        results.write()?;
-    }
-    write!(std::io::stdout(), "{}", results.table()).context("writing to the terminal")?;
-    Ok(ExitCode::SUCCESS)
+    results::run(options, &trace, |setting| {
+        let mut progress = Progress::terminal();
+        let length: Duration = trace.iter().map(Slot::total).sum();
+        progress.print(format!("setting {setting}: {} s of faults", length.as_secs()));
+        measure(setting, &trace, detector, &mut progress)
+    })
 }
 
 /// Replays the trace in one mesh of each contender.

@@ -1,12 +1,10 @@
-//! The points of the curves, and the files that hold them. A later run continues the JSON document.
+//! The points of the curves, and their report.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
-use detector_lab::report::{Report, document, list};
-use detector_lab::table::{self, figure};
+use detector_bench::{Report, Unit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use xtask_options::TradeoffOptions;
@@ -54,7 +52,6 @@ pub(super) struct Point {
     calm_mistakes: usize,
     pub(super) tx_kib_s: Option<f64>,
     pub(super) cpu_percent: Option<f64>,
-    commit: String,
 }
 
 impl Point {
@@ -155,164 +152,55 @@ fn node_hours<'a>(slots: impl Iterator<Item = &'a Slot>) -> f64 {
     (seconds * f64::from(NODES) / 3_600.0 * 1e5).round() / 1e5
 }
 
-/// The part of the document that a later run reads.
-#[derive(Deserialize)]
-struct Stored {
-    machine: String,
-    config: Value,
-    points: Vec<Point>,
-}
-
-/// All results.
-#[derive(Debug)]
-pub(super) struct Results {
-    path: Option<PathBuf>,
-    head: Report,
-    /// The slots after the calm beginning. With them, a reader can recompute the rates.
-    trace: Vec<Value>,
-    points: Vec<Point>,
-}
-
-impl Results {
-    /// Reads the file of an earlier run, if there is one.
-    ///
-    /// # Errors
-    /// Fails if the file holds anything else, or the figures of another machine or trace.
-    pub(super) fn open(options: &TradeoffOptions, trace: &[Slot]) -> Result<Self> {
-        let head = Report::new("tradeoff", legend(options, trace));
-        let points = options
-            .json
-            .as_deref()
-            .map(|path| read(path, &head))
-            .transpose()?;
-        Ok(Self {
-            path: options.json.clone(),
-            head,
-            trace: trace.iter().filter_map(describe_slot).collect(),
-            points: points.unwrap_or_default(),
-        })
-    }
-
-    /// Whether this setting is measured.
-    pub(super) fn has(&self, setting: u8) -> bool {
-        CONTENDERS.iter().all(|contender| {
-            let wanted = (contender.name(), contender.label(setting));
-            let mut points = self.points.iter();
-            points.any(|point| (&point.peer, &point.setting) == (&wanted.0, &wanted.1))
-        })
-    }
-
-    /// Adds points of this commit.
-    pub(super) fn add(&mut self, points: Vec<Point>) {
-        for point in points {
-            let commit = self.head.commit.clone();
-            self.points.push(Point { commit, ..point });
-        }
-    }
-
-    /// Replaces the JSON document and the picture, each in one step.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
-    pub(super) fn write(&self) -> Result<()> {
-        let Some(path) = &self.path else { return Ok(()) };
-        let comparisons = self
-            .points
-            .iter()
-            .filter_map(|point| rival::best(point, &self.points));
-        let json = document(&[
-            ("bench", serde_json::to_string(&self.head.bench)?),
-            ("machine", serde_json::to_string(&self.head.machine)?),
-            ("config", self.head.config.to_string()),
-            ("points", list(&self.points)?),
-            ("comparisons", list(&comparisons.collect::<Vec<_>>())?),
-            ("trace", list(&self.trace)?),
-        ]);
-        let picture = svg::draw(&self.points, &self.head.machine);
-        let partial = path.with_extension("partial");
-        for (path, text) in [(path, json), (&path.with_extension("svg"), picture)] {
-            fs::write(&partial, text)
-                .and_then(|()| fs::rename(&partial, path))
+/// Measures each setting as a part, and draws the points of all parts beside the report.
+pub(super) fn run(
+    options: &TradeoffOptions,
+    trace: &[Slot],
+    measure: impl Fn(u8) -> Result<Vec<Point>>,
+) -> Result<ExitCode> {
+    let (json, config) = (options.json.as_deref(), legend(options, trace));
+    let picture = json.map(|path| path.with_extension("svg"));
+    ensure!(
+        json.is_none() || json != picture.as_deref(),
+        "the picture would replace the report: name a .json file"
+    );
+    detector_bench::ensure_comparable(json, &config, &["seed", "rounds"])?;
+    detector_bench::run("tradeoff", config, json, |report| {
+        let measured = options.settings.iter().try_for_each(|&setting| {
+            report.part(&format!("setting {setting}"), |report| {
+                measure(setting)?
+                    .iter()
+                    .try_for_each(|point| report.record(point))
+            })
+        });
+        let points = report.records("")?;
+        add_series(report, &points)?;
+        if let Some(path) = picture.filter(|_| !points.is_empty()) {
+            fs::write(&path, svg::draw(&points, &report.machine))
                 .with_context(|| format!("writing {}", path.display()))?;
         }
-        Ok(())
-    }
-
-    /// Formats all points as a table.
-    pub(super) fn table(&self) -> String {
-        let mut points: Vec<_> = self.points.iter().collect();
-        points.sort_by_key(|point| (&point.fault, &point.peer));
-        let rows = points.into_iter().map(|point| {
-            let best = rival::best(point, &self.points);
-            vec![
-                format!("{}: {} {}", point.fault, point.peer, point.setting),
-                figure(point.detect_p50_ms, 0),
-                point.detect_p50_interval_ms.map(|ms| figure(ms, 0)).join(" to "),
-                figure(best.as_ref().map(|best| best.behind_ms), 0),
-                best.map_or_else(String::new, |best| {
-                    format!("{} {}, {}", best.rival, best.rival_setting, best.shared_faults)
-                }),
-                point
-                    .deaths_ms
-                    .iter()
-                    .filter(|ms| ms.is_none())
-                    .count()
-                    .to_string(),
-                point.mistakes.to_string(),
-                figure(Some(point.node_hours), 3),
-                figure(point.mistakes_per_node_hour, 0),
-                figure(point.shortest_mistaken_ms, 0),
-                point.bystanders.to_string(),
-                point.skipped.to_string(),
-                point.calm_mistakes.to_string(),
-                figure(point.tx_kib_s, 1),
-                figure(point.cpu_percent, 2),
-            ]
-        });
-        let header = [
-            "fault and detector",
-            "p50 ms",
-            "95 %",
-            "behind ms",
-            "rival, shared faults",
-            "missed",
-            "mistakes",
-            "node-hours",
-            "rate",
-            "from ms",
-            "bystanders",
-            "skipped",
-            "when calm",
-            "tx KiB/s",
-            "cpu %",
-        ];
-        table::format(&header, rows)
-    }
+        measured
+    })
 }
 
-/// Reads the points of an earlier run.
-fn read(path: &Path, head: &Report) -> Result<Vec<Point>> {
-    let name = path.display();
-    ensure!(
-        path.extension().is_none_or(|extension| extension != "svg"),
-        "{name} would be replaced by the picture: name a .json file"
-    );
-    let text = match fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        text => text.with_context(|| format!("reading {name}"))?,
-    };
-    let stored: Stored = serde_json::from_str(&text)
-        .with_context(|| format!("{name} is no result of this bench: name another file"))?;
-    ensure!(
-        stored.machine == head.machine,
-        "{name} was measured on another machine ({}): name another file",
-        stored.machine
-    );
-    ensure!(
-        stored.config == head.config,
-        "{name} was measured with another trace: give its --seed and --rounds, or name another file"
-    );
-    Ok(stored.points)
+/// Adds both coordinates of each point, and how far it is behind its best rival.
+fn add_series(report: &mut Report, points: &[Point]) -> Result<()> {
+    for point in points {
+        let name = |figure| format!("{}/{}/{}/{figure}", point.peer, point.setting, point.fault);
+        // A detector may miss most deaths, or recover too late for all faults of a kind.
+        report
+            .extend(name("detect_p50"), Unit::Ms, point.detect_p50_ms)
+            .may_be_empty();
+        let rate = point.mistakes_per_node_hour;
+        report
+            .extend(name("mistakes_per_node_hour"), Unit::PerHour, rate)
+            .may_be_empty_if(point.fault != MIX);
+        if let Some(best) = rival::best(point, points) {
+            report.push(name("behind"), Unit::Ms, best.behind_ms);
+            report.record(best)?;
+        }
+    }
+    Ok(())
 }
 
 /// Describes a slot, unless it is the calm beginning.
@@ -352,10 +240,11 @@ fn legend(options: &TradeoffOptions, trace: &[Slot]) -> Value {
         "detect_p50_ms": "Kaplan-Meier median of the deaths, pauses and bursts of a whole node, which look alike until they end; in the mix, of the deaths alone",
         "mistakes_by_fault": "one entry for each slot of this fault in the trace that is no death; null if it was skipped",
         "mistakes_per_node_hour": "for the whole trace: a skipped event gets the result of the counted ones of its kind that are nearest in length; each takes its length and 400 ms",
-        "comparisons": "each point beside the fastest other detector with no more mistakes in the faults that count for both",
+        "behind": "each point beside the fastest other detector with no more mistakes in the faults that count for both",
         "mistakes": "verdicts about a living node that the fault hit, once for each event; those about others are bystanders",
         "skipped": "events whose victim most observers had not met again, and loss during which the machine stalled for 10 ms",
         "scheduling": "nice -20 for all",
+        "trace": Vec::from_iter(trace.iter().filter_map(describe_slot)),
     })
 }
 
@@ -367,7 +256,7 @@ mod tests {
     use serde_json::{Value, json};
     use xtask_options::TradeoffOptions;
 
-    use super::{CONTENDERS, Event, Fault, Point, Results, Slot, Usage};
+    use super::{CONTENDERS, Event, Fault, Point, Report, Slot, Usage, run};
     use crate::journal::{Entry, Statement};
     use crate::peer::neighbours;
     use crate::tradeoff::{tally, trace};
@@ -477,26 +366,28 @@ mod tests {
     #[test]
     fn later_run_continues_only_the_same_trace() -> Result<()> {
         let folder = tempfile::tempdir()?;
-        let open = |seed, file: &str| {
+        let bench = |seed, setting, file: &str| {
             let options = TradeoffOptions {
                 rounds: 1,
-                settings: Vec::new(),
+                settings: vec![setting],
                 seed,
                 json: Some(folder.path().join(file)),
             };
-            Results::open(&options, &trace::generate(seed, 1))
+            run(&options, &trace::generate(seed, 1), |setting| Ok(hasty(setting)))
         };
-        let mut results = open(1, "curve.json")?;
-        results.add(hasty(2));
-        results.write()?;
+        bench(1, 2, "curve.json")?;
         assert!(folder.path().join("curve.svg").is_file());
-        let results = open(1, "curve.json")?;
-        assert_eq!([1, 2].map(|setting| results.has(setting)), [false, true]);
+        bench(1, 1, "curve.json")?;
+        let series = Report::read(&folder.path().join("curve.json"))?.series;
+        let mixes = series
+            .iter()
+            .filter(|series| series.name.ends_with("/mix/detect_p50"));
+        assert_eq!(mixes.count(), 2 * CONTENDERS.len());
         for (seed, file, reason) in [
-            (2, "curve.json", "another trace"),
+            (2, "curve.json", "another --seed"),
             (1, "curve.svg", "the picture"),
         ] {
-            let error = open(seed, file).err().map(|error| error.to_string());
+            let error = bench(seed, 1, file).err().map(|error| error.to_string());
             assert!(error.is_some_and(|error| error.contains(reason)), "{reason}");
         }
         Ok(())

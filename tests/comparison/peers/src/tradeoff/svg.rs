@@ -2,8 +2,7 @@
 //!
 //! The picture has its own background, because a page's theme may differ from the one that CSS reports.
 
-use detector_lab::report::median;
-use detector_lab::table::figure;
+use detector_bench::{figure, median};
 
 use super::NODES;
 use super::contender::CONTENDERS;
