@@ -8,6 +8,7 @@
 
 mod add_ons;
 mod artifacts;
+mod benches;
 mod build;
 mod cache;
 mod client;
@@ -80,6 +81,8 @@ enum Task {
     Lab(LabOptions),
     /// Measures the detector on this machine
     Bench(BenchOptions),
+    /// Writes the manual's tables of figures from the samples in tests/lab/measured
+    Docs,
     /// Searches for input that breaks a rule of tests/fuzz
     Fuzz(fuzz::Options),
 }
@@ -104,6 +107,7 @@ impl Task {
             | Self::Image(_)
             | Self::Release(_)
             | Self::Lint
+            | Self::Docs
             | Self::Lab(_)
             | Self::Fuzz(_) => Level::Linux,
         }
@@ -131,6 +135,7 @@ fn run(task: &Task) -> Result<bool> {
         Task::Demo(options) => labs::demo(&workspace, options),
         Task::Lab(options) => labs::lab(&workspace, options),
         Task::Bench(options) => labs::bench(&workspace, options),
+        Task::Docs => benches::write_figures(&workspace),
         Task::Setup => setup::run(&workspace),
         Task::Build(options) => build::run(&workspace, options),
         Task::Image(options) => image::run(&workspace, options),

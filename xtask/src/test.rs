@@ -19,13 +19,13 @@ use crate::setup::{self, Need};
 use crate::stages::{Count, Deadline, Stage, Table};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
-use crate::{client, comparison, csi_driver, debian, ebpf, kubernetes, lint, previous};
+use crate::{benches, client, comparison, csi_driver, debian, ebpf, kubernetes, lint, previous};
 
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
 const MINUTES: u64 = 85;
 /// Limit of a run with `--all`, which takes some hours.
-const MINUTES_OF_ALL: u64 = 360;
+const MINUTES_OF_ALL: u64 = 480;
 /// Build time on two cores, with all dependencies.
 const BUILD_TIME: Duration = Duration::from_secs(8 * 60);
 const IMAGES_TIME: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ const NEED_OPTIMISED: [&str; 7] = [
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, and stalls of softirqs
+    /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, stalls of softirqs, and a round of each bench
     #[arg(long)]
     all: bool,
     /// Also runs the slow tests that each commit must pass: the upgrade, the scenarios about second writers, and random faults
@@ -233,6 +233,7 @@ impl<'a> Tests<'a> {
         let is_everything = self.options.all && !self.options.vm && self.options.filter.is_none();
         if is_everything {
             table.add(self.run_comparison());
+            benches::run_rounds(workspace, self.deadline, &mut table);
         }
         println!("\n{}", self.times.render());
         Ok(table.print())
