@@ -11,15 +11,16 @@
 //!
 //! 1. Enter the Node in the [`ledger`], and set the taint. The API server refuses the entry if the ledger has changed.
 //! 2. Set the endpoints to not ready, and let agents refuse connections ([`node`]).
-//! 3. Hand the [`pods`] over to their Deployments, so that their ReplicaSets create replacements.
-//! 4. Mark the pods that get a replacement.
+//! 3. Mark the [`pods`] that get a replacement, so that their endpoints stay out.
+//! 4. Hand them over to their Deployments, so that their ReplicaSets create replacements.
 //! 5. After the confirmation, mark the others, and delete the pods that cannot be handed over.
 //! 6. List the pods again, as Kubernetes assigns some of them late.
 //!
 //! Until the confirmation, the silence may be a short gap, which must cost nothing. So the last ready endpoints of a
 //! Service are neither patched, marked nor refused before it.
 //!
-//! Steps 3 to 5 are done for each pod on its own. A write that fails is repeated with growing pauses, until each pod has
+//! Handovers wait only briefly for the marks, and otherwise each pod takes steps 3 to 5 on its own.
+//! A write that fails is repeated with growing pauses, until each pod has
 //! its result or a named reason. Meanwhile the steward renews its ledger entry, and reports [stalls](queue::stalls).
 //!
 //! Pods that must run only once stay, unless there is a proof that their host writes no more ([`force`]).

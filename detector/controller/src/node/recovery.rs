@@ -154,7 +154,7 @@ impl Recovery {
     /// Raises an alarm if pods are ready and their endpoints are not. Stewards cannot repair this: only the
     /// EndpointSlice controller may set an endpoint to ready.
     fn check_endpoints(&mut self, incident: &Incident, context: &mut Context) {
-        let unready = context.slices.unready_pods(&incident.node);
+        let unready = context.slices.pods_on(&incident.node, |endpoint| !endpoint.ready);
         self.check_endpoints_at.take_if(|_| unready.is_empty());
         let Some(list) = context.poll(
             &mut self.check_endpoints_at,

@@ -9,6 +9,7 @@
 pub(super) mod facts;
 mod handover_steps;
 pub(super) mod handovers;
+mod mark_wait;
 pub(super) mod rebalance;
 mod siblings;
 pub(super) mod stranded;
@@ -29,6 +30,7 @@ use crate::decide::{moves, policy};
 use crate::failure::FailedNode;
 use crate::incident::Step;
 use crate::pods::facts::{LIST_VALID, PodFacts};
+use crate::pods::mark_wait::MarkWait;
 use crate::pods::summary::Summary;
 use crate::pods::work::{Offer, PodWork, Write};
 use crate::queue::retry::End;
@@ -79,6 +81,7 @@ pub(crate) struct NodePods {
     started_at: Option<Instant>,
     /// When the node first had a place in the budget.
     placed_at: Option<Instant>,
+    mark_wait: MarkWait,
     /// When the API server last accepted a handover.
     handed_over_at: Instant,
     /// When each pod first had its result or only waited, and the number of [`LATE_PODS`] that were listed since.
@@ -176,6 +179,9 @@ impl NodePods {
         }
         self.take_in_list(node, context);
         self.decide(is_dead, node, context);
+        for work in &mut self.pods {
+            work.is_last_endpoint = last_endpoints.contains(&work.pod.id.uid);
+        }
         let is_replacing = (is_dead && self.has_replacements_due(node, context))
             || (node.is_leaving() && !self.due_handovers(node, context).is_empty());
         if is_replacing && !self.is_list_valid(context.now) {
@@ -183,7 +189,7 @@ impl NodePods {
         } else if is_replacing {
             self.hand_over(node, context);
         }
-        self.mark(is_dead, last_endpoints, node, context);
+        self.mark(is_dead, node, context);
         self.list_if_due(node, context);
         if is_dead {
             self.note_progress(node, context);
@@ -205,6 +211,7 @@ impl NodePods {
         };
         self.list = Some(list);
         let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
+        let endpoints = context.slices.pods_on(&node.incident.node, |_| true);
         let known = std::mem::take(&mut self.pods).into_iter();
         let mut known: BTreeMap<_, _> = known.map(|work| (work.pod.id.uid.clone(), work)).collect();
         for pod in self.facts.listed() {
@@ -213,7 +220,11 @@ impl NodePods {
                     work.handle_listed(pod, list, context.now);
                     work
                 }
-                None => PodWork::new(pod.clone(), backends.contains(&pod.id.uid), context.now),
+                None => PodWork {
+                    serves_webhook: backends.contains(&pod.id.uid),
+                    has_endpoint: endpoints.contains(&pod.id.uid),
+                    ..PodWork::new(pod.clone(), context.now)
+                },
             });
         }
         self.pods.sort_by_cached_key(|work| {
@@ -377,7 +388,18 @@ impl NodePods {
 
     /// Sends the handovers that are due. Without a place in the budget, they follow the pace of the cluster.
     fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
-        let (subject, due) = (node.incident.subject, self.due_handovers(node, context));
+        let (subject, mut due) = (node.incident.subject, self.due_handovers(node, context));
+        // A failed read is only repeated after a pause.
+        let expects_facts = !self.facts.survey.has_failed();
+        let missing = self
+            .pods
+            .iter()
+            .filter(|work| expects_facts || !work.is_undecided())
+            .map(|work| work.awaited_answers(node, context.now));
+        self.mark_wait.update(missing.sum(), context);
+        if self.mark_wait.holds(context) {
+            due.retain(|position| self.pods.get(*position).is_some_and(PodWork::skips_mark_wait));
+        }
         let has_place = context.ledger.has_death_budget(subject);
         if due.is_empty()
             || !(has_place || (context.are_all_stewards_current() && !is_rolling(node, context)))
@@ -428,13 +450,7 @@ impl NodePods {
     }
 
     /// Sends the marks that are due. Without them, Kubernetes would set the endpoints to ready again after a second.
-    fn mark(
-        &mut self,
-        is_dead: bool,
-        last_endpoints: &BTreeSet<String>,
-        node: &FailedNode,
-        context: &mut Context,
-    ) {
+    fn mark(&mut self, is_dead: bool, node: &FailedNode, context: &mut Context) {
         let required = if is_dead {
             RequiredVerdict::Dead
         } else {
@@ -449,8 +465,8 @@ impl NodePods {
                 // The forced move has marked the pod. By the end of the wait, its name may be that of its successor.
                 work.waive_mark();
             }
-            work.is_last_endpoint = last_endpoints.contains(&work.pod.id.uid);
-            if node.is_confirmed() {
+            // A second mark would only prolong the wait.
+            if node.is_confirmed() && !(work.needs_handover() && self.mark_wait.holds(context)) {
                 work.complete_mark();
             }
             if context.reached(work.mark_due(self.handed_over_at, node)) {

@@ -81,13 +81,14 @@ pub(super) struct PodWork {
     /// Whether the incident says that its delete waits.
     pub(super) is_wait_reported: bool,
     pub(super) serves_webhook: bool,
+    pub(super) has_endpoint: bool,
     /// Whether one of its Services has no ready endpoint on another node.
     pub(super) is_last_endpoint: bool,
 }
 
 impl PodWork {
     /// Starts the work on a pod that a list shows.
-    pub(super) fn new(pod: Pod, serves_webhook: bool, now: Instant) -> Self {
+    pub(super) fn new(pod: Pod, now: Instant) -> Self {
         let is_marked = pod.marked && !pod.ready;
         Self {
             containers: if is_marked && pod.containers_marked {
@@ -104,7 +105,8 @@ impl PodWork {
             has_own_mark: false,
             offer: Offer::NotSent,
             is_wait_reported: false,
-            serves_webhook,
+            serves_webhook: false,
+            has_endpoint: false,
             is_last_endpoint: false,
         }
     }
@@ -245,11 +247,26 @@ impl PodWork {
         }
     }
 
-    /// Whether its handover is the next write.
+    /// Whether its handover must still be sent.
     pub(super) fn needs_handover(&self) -> bool {
-        self.replace == Write::Due
-            && matches!(self.action, Some(PodAction::HandOver(_)))
-            && !matches!(self.mark, Write::Sent(_))
+        self.replace == Write::Due && matches!(self.action, Some(PodAction::HandOver(_)))
+    }
+
+    /// Number of answers about this pod for which the handovers [wait](super::mark_wait): its facts, and the mark that keeps
+    /// its endpoint out. Any mark in flight also changes the version that its own handover names.
+    pub(super) fn awaited_answers(&self, node: &FailedNode, now: Instant) -> usize {
+        let may_get_traffic = node.is_dead() && self.has_endpoint && self.marked_at.is_none();
+        match self.mark {
+            Write::Due if may_get_traffic && self.is_undecided() => 2,
+            Write::Due if may_get_traffic && self.mark_allowed_at(node) <= now => 1,
+            Write::Sent(_) if may_get_traffic || self.needs_handover() => 1,
+            _ => 0,
+        }
+    }
+
+    /// Whether its replacement is more urgent than the marks: other replacements need it, or its clients have no other pod.
+    pub(super) const fn skips_mark_wait(&self) -> bool {
+        (self.serves_webhook || self.is_last_endpoint) && !matches!(self.mark, Write::Sent(_))
     }
 
     /// Whether its delete is the next write. The API server deletes only marked pods.
@@ -288,7 +305,7 @@ impl PodWork {
     }
 
     /// When its mark is sent. A mark changes the pod's version, and its ReplicaSet then writes a status in place of
-    /// creating pods. So it follows the handover, unless that hangs. `answered_at`: when the API server last accepted a
+    /// creating pods. So it follows a handover in flight, unless that hangs. `answered_at`: when the API server last accepted a
     /// handover on this node. Until then, this one has probably waited in a queue.
     pub(super) fn mark_due(&self, answered_at: Instant, node: &FailedNode) -> Instant {
         const PATIENCE: Duration = Duration::from_millis(150);

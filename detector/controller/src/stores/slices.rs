@@ -187,11 +187,11 @@ impl SliceIndex {
             .collect()
     }
 
-    /// UIDs of the pods on this node that have an endpoint which is not ready.
-    pub(crate) fn unready_pods(&self, node: &str) -> BTreeSet<String> {
+    /// UIDs of the pods on this node that have an endpoint which `selects` chooses.
+    pub(crate) fn pods_on(&self, node: &str, selects: fn(&Endpoint) -> bool) -> BTreeSet<String> {
         self.on(node)
             .flat_map(|slice| slice.endpoints.iter().flatten())
-            .filter(|endpoint| endpoint.node == node && !endpoint.ready)
+            .filter(|endpoint| endpoint.node == node && selects(endpoint))
             .filter_map(|endpoint| endpoint.pod.clone())
             .collect()
     }
@@ -324,7 +324,10 @@ mod tests {
         index.insert(slice("s", &[("a", "p", true)]));
         index.insert(slice("s", &[("b", "p", true), ("a", "r", false)]));
         assert_eq!(ready(&index, "a", &[]), []);
-        assert_eq!(index.unready_pods("a"), ["r".to_owned()].into());
+        assert_eq!(
+            index.pods_on("a", |endpoint| !endpoint.ready),
+            ["r".to_owned()].into()
+        );
         index.remove("d", "s");
         assert!(index.slices.is_empty() && index.nodes.is_empty() && index.services.is_empty());
     }

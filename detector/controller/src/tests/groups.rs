@@ -259,7 +259,7 @@ fn handed_over_pods_of_a_group_are_deleted_within_the_budget() {
 
 /// The pods are listed at the suspicion, 60 ms before the verdict. Their owners are read after that list.
 #[test]
-fn taint_takes_one_round_trip_and_the_handover_follows_the_reads() {
+fn taint_takes_one_round_trip_and_mark_and_handover_follow_the_reads() {
     let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
     harness.set_deployment();
     let set = harness.replica_set().clone();
@@ -281,8 +281,8 @@ fn taint_takes_one_round_trip_and_the_handover_follows_the_reads() {
         write.map(|(at, ..)| *at + ms(50) - verdict)
     };
     assert_eq!(
-        ["taint", "hand over"].map(answered),
-        [Some(ms(100)), Some(ms(240))]
+        ["taint", "mark", "hand over"].map(answered),
+        [Some(ms(100)), Some(ms(240)), Some(ms(340))]
     );
 }
 

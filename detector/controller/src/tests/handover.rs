@@ -287,6 +287,8 @@ fn handover_without_an_answer_is_checked_and_never_turns_into_a_delete() {
 fn next_steward_marks_a_pod_that_was_only_handed_over() {
     let mut harness = RemediationHarness::new(9, 2, Mode::Enforce);
     harness.set_deployment();
+    // Only pods without an endpoint are handed over first.
+    harness.add_slice("", "web-n0", &[]);
     harness.run(ms(100));
     harness.kill_node("n0");
     while harness.count("hand over") == 0 {

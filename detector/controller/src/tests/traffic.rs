@@ -1,6 +1,6 @@
 //! Tests of the writes that proxies and load balancers read.
 
-use super::world::{RemediationHarness, ms};
+use super::world::{RemediationHarness, START, kind, ms};
 use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use detector_core::mode::Mode;
@@ -14,6 +14,69 @@ fn cluster() -> RemediationHarness {
     harness.set_deployment();
     harness.run(ms(100));
     harness
+}
+
+/// A pod of `n0` in each of these namespaces, behind a Service that has another pod.
+fn add_services(harness: &mut RemediationHarness, namespaces: &[&str]) {
+    for name in namespaces {
+        harness.add_workload(name, "n0", 1);
+        harness.add_slice(name, name, &[&format!("n0-{name}-0"), "n1-web-a"]);
+    }
+    harness.run(ms(10));
+}
+
+/// Kills `n0`. Returns the times of its marks and of its handovers within this time, in ms from the verdict.
+fn marks_and_handovers(harness: &mut RemediationHarness, within: u64) -> [Vec<u128>; 2] {
+    harness.kill_node("n0");
+    let verdict = harness.now - START;
+    harness.run(ms(within));
+    ["mark", "hand over"].map(|wanted| {
+        let writes = harness
+            .writes
+            .iter()
+            .filter(|(.., call)| kind(call) == Some(wanted));
+        writes.map(|(at, ..)| (*at - verdict).as_millis()).collect()
+    })
+}
+
+fn slow_marks(namespace: &str, time: u64) -> ApiFault {
+    ApiFault::new(Resource::PodStatus, Effect::Slow(ms(time))).in_namespace(namespace)
+}
+
+#[test]
+fn all_endpoints_of_a_node_are_marked_before_its_first_handover() {
+    let mut harness = cluster();
+    add_services(&mut harness, &["late", "slow"]);
+    let late_owner = ApiFault::new(Resource::ReplicaSets, Effect::Slow(ms(400))).on(Verb::Read);
+    harness.api.faults.add(late_owner.in_namespace("late"));
+    harness.api.faults.add(slow_marks("slow", 200));
+    let [marks, handovers] = marks_and_handovers(&mut harness, 900);
+    assert_eq!((marks.len(), handovers), (4, vec![marks[3] + 5; 4]));
+}
+
+#[test]
+fn mark_that_hangs_delays_the_handovers_only_briefly() {
+    let mut harness = cluster();
+    harness
+        .api
+        .faults
+        .add(ApiFault::new(Resource::PodStatus, Effect::Hang));
+    let [_, handovers] = marks_and_handovers(&mut harness, 900);
+    assert!(matches!(handovers[..], [300..330, 300..330]), "{handovers:?}");
+}
+
+#[test]
+fn last_endpoint_of_a_service_is_handed_over_before_the_marks_of_others() {
+    let mut harness = cluster();
+    harness.add_workload("single", "n0", 1);
+    harness.add_slice("single", "single", &["n0-single-0"]);
+    harness.api.faults.add(slow_marks("shop", 200));
+    let [marks, handovers] = marks_and_handovers(&mut harness, 900);
+    assert_eq!(marks.len(), 2, "it keeps its endpoint until the confirmation");
+    assert!(
+        matches!(handovers[..], [..30, 200..240, 200..240]),
+        "{handovers:?}"
+    );
 }
 
 #[test]

@@ -157,8 +157,8 @@ fn check_order(entries: &[IncidentRecord], victim: &str, pods: usize) -> Result<
     Ok(())
 }
 
-/// Checks the order of the writes to one pod that gets a replacement. No pod waits for another, and the confirmation
-/// waits for none. `confirmed` is its position.
+/// Checks the order of the writes to one pod that gets a replacement. The confirmation waits for no pod.
+/// `confirmed` is its position.
 fn check_order_of_pod(entries: &[&IncidentRecord], pod: &str, confirmed: usize) -> Result<()> {
     /// A mark waits at most 450 ms for the answer to the handover.
     const MARK_FOLLOWS_US: u64 = 600_000;
@@ -174,7 +174,8 @@ fn check_order_of_pod(entries: &[&IncidentRecord], pod: &str, confirmed: usize) 
         ensure!(mark < at(WriteKind::Delete)?, "not mark < delete");
         return Ok(());
     };
-    ensure!(handover < mark, "not handover < mark");
+    // Only the pods of nginx have endpoints, which a replacement would make ready again.
+    ensure!(mark < handover || !pod.contains("/nginx-"), "not mark < handover");
     let time = |position: usize| entries.get(position).map_or(0, |entry| entry.at_us);
     ensure!(
         mark < confirmed || time(confirmed) < time(handover) + MARK_FOLLOWS_US,
