@@ -284,7 +284,10 @@ impl Remediator {
         match event {
             ApiEvent::Node(node) => self.handle_node(node),
             ApiEvent::NodeGone { uid } => self.handle_deleted_node(MemberId::of_node(&uid)),
-            ApiEvent::Slice(slice) => self.remediations.handle_slice(slice, &mut self.context),
+            ApiEvent::Slice(slice) => {
+                self.handovers.handle_slice(&slice);
+                self.remediations.handle_slice(slice, &mut self.context);
+            }
             ApiEvent::SliceGone { namespace, name } => self.context.slices.remove(&namespace, &name),
             ApiEvent::Service {
                 name,

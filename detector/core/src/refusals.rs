@@ -6,7 +6,7 @@
 //!
 //! - A steward sends an empty list, as it hears the host again.
 //! - A packet from the address arrives. The packet filter then removes the address itself. Its new owner may only listen, so
-//!   the agent pings the addresses in turn.
+//!   the agent pings the addresses in turn. This does not hold for the scope `Surplus`, whose pods are alive.
 //! - No list has arrived for [`REFUSED_FOR`]. For a list that only asks for redraws, its first arrival counts.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -149,6 +149,8 @@ pub(crate) enum Expression<'a> {
     NotEqual(&'a [u8]),
     /// Continues if the loaded value is in this set.
     In(&'a str),
+    /// Continues if it is not.
+    NotIn(&'a str),
     /// Removes the loaded value from this set.
     RemoveFrom(&'a str),
     /// Answers the packet with a refusal, and drops it.
@@ -271,7 +273,7 @@ impl Expression<'_> {
             Self::Queue(QueueModule::Xtables, _) => "target",
             Self::Mask(_) => "bitwise",
             Self::Equal(_) | Self::NotEqual(_) => "cmp",
-            Self::In(_) => "lookup",
+            Self::In(_) | Self::NotIn(_) => "lookup",
             Self::RemoveFrom(_) => "dynset",
             Self::Refuse(_) => "reject",
         };
@@ -350,9 +352,11 @@ impl Expression<'_> {
                 push_number(data, 2, u32::from(matches!(self, Self::NotEqual(_))));
                 push_data(data, 3, value);
             }
-            Self::In(set) => {
+            Self::In(set) | Self::NotIn(set) => {
                 push_text(data, 1, set);
                 push_number(data, 2, REGISTER);
+                // NFT_LOOKUP_F_INV
+                push_number(data, 5, matches!(self, Self::NotIn(_)).into());
             }
             Self::RemoveFrom(set) => {
                 push_text(data, 1, set);

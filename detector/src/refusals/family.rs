@@ -37,6 +37,8 @@ pub(super) struct Family {
     pub(super) tracked_destination: Tracked,
     /// Set of the addresses for which this host redraws.
     pub(super) redrawn: &'static str,
+    /// Set of those of them whose pods are alive.
+    pub(super) surplus: &'static str,
     /// Set of all refused addresses.
     pub(super) refused: &'static str,
     /// Set of those whose existing connections end.
@@ -77,6 +79,7 @@ pub(super) static FAMILIES: [Family; 2] = [
         tracked_source: Tracked::SourceV4,
         tracked_destination: Tracked::DestinationV4,
         redrawn: "redrawn4",
+        surplus: "surplus4",
         refused: "refused4",
         ended: "ended4",
     },
@@ -90,6 +93,7 @@ pub(super) static FAMILIES: [Family; 2] = [
         tracked_source: Tracked::SourceV6,
         tracked_destination: Tracked::DestinationV6,
         redrawn: "redrawn6",
+        surplus: "surplus6",
         refused: "refused6",
         ended: "ended6",
     },

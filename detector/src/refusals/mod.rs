@@ -410,7 +410,10 @@ impl RefusalLoop {
             .redraws
             .send_if_modified(|status| std::mem::replace(&mut status.addresses, addresses) != addresses)
         {
-            tracing::info!(addresses, "addresses of dead pods for which this host redraws");
+            tracing::info!(
+                addresses,
+                "addresses of dead pods and surplus ones for which this host redraws"
+            );
         }
         let mut new = self.refusals.note_applied(wanted.clone(), now);
         // Redraws alone end no connection.

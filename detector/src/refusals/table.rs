@@ -122,16 +122,18 @@ impl RefusalTable {
 }
 
 fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses, redraws: bool) {
+    use RefusalScope::{All, New, Surplus};
     for family in &FAMILIES {
-        for (set, least) in [
-            (family.redrawn, RefusalScope::Redraw),
-            (family.refused, RefusalScope::New),
-            (family.ended, RefusalScope::All),
+        for (set, scopes) in [
+            (family.surplus, Surplus..=Surplus),
+            (family.redrawn, Surplus..=All),
+            (family.refused, New..=All),
+            (family.ended, All..=All),
         ] {
-            let is_used = redraws || least > RefusalScope::Redraw;
+            let is_used = redraws || *scopes.start() >= New;
             let addresses = refused
                 .iter()
-                .filter(|(address, scope)| is_used && family.has(**address) && **scope >= least);
+                .filter(|(address, scope)| is_used && family.has(**address) && scopes.contains(scope));
             let addresses: Vec<_> = addresses.map(|(address, _)| *address).collect();
             transaction.replace_elements(set, &addresses);
         }
@@ -142,7 +144,7 @@ fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses,
 fn write_rules(transaction: &mut Transaction<'_>) {
     transaction.add_table();
     for family in &FAMILIES {
-        for set in [family.redrawn, family.refused, family.ended] {
+        for set in [family.surplus, family.redrawn, family.refused, family.ended] {
             transaction.add_set(set, family.length, MAX_REFUSED, nanos(REFUSED_FOR) / 1_000_000);
         }
     }
@@ -158,6 +160,7 @@ fn write_rules(transaction: &mut Transaction<'_>) {
             Expression::Payload(Header::Network, family.signature, 2),
             Expression::NotEqual(&SIGNATURE),
             Expression::Payload(Header::Network, family.source, family.length),
+            Expression::NotIn(family.surplus),
             Expression::RemoveFrom(family.redrawn),
             Expression::RemoveFrom(family.refused),
             Expression::RemoveFrom(family.ended),

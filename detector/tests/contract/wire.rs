@@ -546,6 +546,19 @@ fn redraw_list_keeps_its_bytes() {
 }
 
 #[test]
+fn surplus_list_keeps_its_bytes() {
+    let surplus = RefusedAddress {
+        address: [10, 1, 2, 3].into(),
+        scope: RefusalScope::Surplus,
+    };
+    let list = RefusalList::split(ListKind::Surplus, MemberId(1), IncidentId(2), &[surplus]).remove(0);
+    check_message(
+        &Message::RefusalList(list),
+        "1c 0000000000000001 0000000000000002 00 01 01 08 0a010203",
+    );
+}
+
+#[test]
 fn tcp_ping_answer_keeps_its_bytes() {
     let answer = TcpPingAnswer {
         subject: MemberId(0x1111_1111_1111_1111),

@@ -21,6 +21,7 @@ use crate::pods::handover_steps::{
     last_outcome, next_after_recovery, preferred_boot, state_of,
 };
 use crate::pods::siblings::{LabelledPods, Siblings};
+use crate::pods::surplus::Surplus;
 use crate::pods::writes::{self, MarkForm};
 use crate::queue::retry::End;
 use crate::queue::{Event, Write};
@@ -31,7 +32,7 @@ use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
-use detector_k8s::objects::{EventObject, Owner, Pod};
+use detector_k8s::objects::{EndpointSlice, EventObject, Owner, Pod};
 
 /// Interval at which all these pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,6 +63,7 @@ struct NodeHandovers {
     /// The next step of each pod, and when it is due.
     next: BTreeMap<String, (NextStep, Instant)>,
     siblings: Siblings,
+    surplus: Surplus,
     confirmation: Option<Confirmation>,
     /// Since when no confirmation has found the node dead.
     unconfirmed_since: Option<Instant>,
@@ -114,6 +116,15 @@ impl Handovers {
         }
     }
 
+    /// Handles a new state of an EndpointSlice.
+    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) {
+        let nodes = self
+            .by_node
+            .iter()
+            .filter(|(_, node)| node.surplus.concerns(slice));
+        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
+    }
+
     /// Schedules the pods of this member to be checked.
     pub(crate) fn touch(&mut self, subject: MemberId) {
         let nodes = self
@@ -133,7 +144,11 @@ impl Handovers {
         self.deleting
             .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
         self.by_node.retain(|name, node| {
-            if checks_all || dirty.contains(name) || context.now >= node.timer {
+            if checks_all
+                || dirty.contains(name)
+                || node.surplus.must_end(context)
+                || context.now >= node.timer
+            {
                 let has_place = self.deleting.contains_key(name)
                     || self.deleting.len() < budget::limit(context.size.members);
                 if node.advance(name, &self.by_set, has_place, context) {
@@ -141,7 +156,7 @@ impl Handovers {
                 }
                 node.timer = context.take_timer();
             }
-            !node.pods.is_empty() || !node.returns.is_empty()
+            !node.pods.is_empty() || !node.returns.is_empty() || node.surplus.is_open()
         });
         for node in self.by_node.values() {
             context.wake_at(node.timer.min(self.check_at));
@@ -180,6 +195,7 @@ impl NodeHandovers {
             self.give_back(by_set, context);
             is_deleting = has_place && self.delete(context);
         }
+        self.surplus.update(context);
         self.report_returns(name, context);
         is_deleting
     }
@@ -366,7 +382,14 @@ impl NodeHandovers {
                 NextStep::GiveBackUnready | NextStep::EndKeeping => PodChange::undo(&pod),
                 NextStep::Delete => None,
             };
-            if let Some(change) = change {
+            let Some(change) = change else { continue };
+            let is_prepared = match (step, &change) {
+                (NextStep::GiveBack(_), PodChange::GiveBack { cost, .. }) => self
+                    .surplus
+                    .prepare_return(&pod, *cost, by_set, &incident, context),
+                _ => true,
+            };
+            if is_prepared {
                 self.change(pod, change, &incident, context);
             }
         }

@@ -15,6 +15,7 @@ mod siblings;
 pub(super) mod stranded;
 pub(super) mod stuck;
 mod summary;
+mod surplus;
 mod work;
 pub(super) mod writes;
 

@@ -68,6 +68,11 @@ impl LabelledPods {
         self.of(set).any(|pod| pod.is_handed_over)
     }
 
+    /// Number of such pods of this ReplicaSet (UID).
+    pub(super) fn count(&self, set: &str) -> usize {
+        self.of(set).count()
+    }
+
     fn of(&self, set: &str) -> impl Iterator<Item = &LabelledPod> {
         self.0.get(set).into_iter().flat_map(BTreeMap::values)
     }

@@ -16,7 +16,7 @@ use detector_k8s::objects::Handover;
 use detector_k8s::reply::Outcome;
 
 /// A cluster whose pods belong to a Deployment. The node `n0` has just died.
-fn dead_node(stewards: usize) -> RemediationHarness {
+pub(super) fn dead_node(stewards: usize) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, stewards, Mode::Enforce);
     harness.set_deployment();
     harness.run(ms(100));

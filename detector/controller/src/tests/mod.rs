@@ -31,6 +31,7 @@ mod scope;
 mod signs_of_life;
 mod slow_api;
 mod stuck;
+mod surplus;
 mod suspects;
 mod takeover;
 mod traffic;

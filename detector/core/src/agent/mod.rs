@@ -38,6 +38,7 @@ use crate::gate::GateHost;
 use crate::gossip::Gossip;
 use crate::identity::{BootId, MemberId};
 use crate::keys::PairSecret;
+use crate::message::refusal_list::ListKind;
 use crate::message::{Goodbye, GoodbyeReason, HeardSubject, MAX_HEARD_SUBJECTS, Message, TcpPingAnswer};
 use crate::observer::{Command, Observer};
 use crate::peer_states::PeerStates;
@@ -209,7 +210,8 @@ impl Agent {
             Message::PodPing(ping) if steward.is_some() => self.begin_pod_ping(*ping, now),
             Message::GateNotice(notice) if steward.is_some() => self.gate.handle_notice(*notice, now),
             // This host lives, so its own pods do too. It gets such a list in a drill and after a pause.
-            Message::RefusalList(list) if steward.is_some() && list.subject == self.own => {}
+            Message::RefusalList(list)
+                if steward.is_some() && list.subject == self.own && list.kind != ListKind::Surplus => {}
             Message::RefusalList(list) if steward.is_some() => {
                 self.commands.push_back(AgentCommand::RefuseConnections {
                     steward: from,

@@ -50,6 +50,7 @@ const LOSSES: u8 = 24;
 const POD_PING: u8 = 25;
 const POD_PING_RESULT: u8 = 26;
 const REDRAW_LIST: u8 = 27;
+const SURPLUS_LIST: u8 = 28;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -61,6 +62,7 @@ const OUTAGE: u8 = 5;
 const IS_IPV6: u8 = 1;
 const ALL_CONNECTIONS: u8 = 2;
 const ONLY_REDRAW: u8 = 4;
+const IS_SURPLUS: u8 = 8;
 
 /// The encoded age of something that never happened. As a duration, it would be 584 years.
 const NEVER: u64 = u64::MAX;
@@ -272,6 +274,7 @@ impl Message {
             }),
             REFUSAL_LIST => Self::RefusalList(decode_refusal_list(ListKind::Reject, &mut reader)?),
             REDRAW_LIST => Self::RefusalList(decode_refusal_list(ListKind::Redraw, &mut reader)?),
+            SURPLUS_LIST => Self::RefusalList(decode_refusal_list(ListKind::Surplus, &mut reader)?),
             AGENT_INFO => Self::AgentInfo(AgentInfo {
                 version: reader.text()?,
                 echo_mode: reader.text()?,
@@ -351,6 +354,7 @@ const fn type_of(kind: ListKind) -> u8 {
     match kind {
         ListKind::Reject => REFUSAL_LIST,
         ListKind::Redraw => REDRAW_LIST,
+        ListKind::Surplus => SURPLUS_LIST,
     }
 }
 
@@ -363,6 +367,7 @@ fn encode_refusal_list(list: &RefusalList, out: &mut Vec<u8>) {
     out.push(u8::try_from(addresses.len()).unwrap_or(u8::MAX));
     for refused in addresses {
         let scope = match refused.scope {
+            RefusalScope::Surplus => IS_SURPLUS,
             RefusalScope::Redraw => ONLY_REDRAW,
             RefusalScope::New => 0,
             RefusalScope::All => ALL_CONNECTIONS,
@@ -399,6 +404,7 @@ fn decode_refusal_list(kind: ListKind, reader: &mut Reader<'_>) -> Result<Refusa
 fn decode_refused_address(kind: ListKind, reader: &mut Reader<'_>) -> Result<RefusedAddress, DecodeError> {
     let bits = reader.u8()?;
     let scope = match (kind, bits & !IS_IPV6) {
+        (ListKind::Surplus, IS_SURPLUS) => RefusalScope::Surplus,
         (ListKind::Redraw, ONLY_REDRAW) => RefusalScope::Redraw,
         (ListKind::Reject, 0) => RefusalScope::New,
         (ListKind::Reject, ALL_CONNECTIONS) => RefusalScope::All,

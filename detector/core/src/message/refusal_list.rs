@@ -27,14 +27,16 @@ pub fn max_hosts(agents: usize) -> usize {
     (100_000 / agents.max(1)).max(1)
 }
 
-/// What a list asks for. Each kind is a message type of its own, and neither replaces or ends the other. Agents of 0.2.0 know
-/// only the first kind, which also goes first where there is no room for both.
+/// What a list asks for. Each kind is a message type of its own, and none replaces or ends another. Agents of 0.2.0 know
+/// only the first kind, which also goes first where there is no room for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListKind {
     /// The scopes `New` and `All`. It needs an entry in the ledger.
     Reject,
     /// Only the scope `Redraw`. It cannot be renewed, so it ends after [`REFUSED_FOR`].
     Redraw,
+    /// The same for the scope `Surplus`. Its subject is a host that is back, and its pods may be on any host.
+    Surplus,
 }
 
 impl ListKind {
@@ -43,7 +45,7 @@ impl ListKind {
     pub const fn cap(self) -> Cap {
         match self {
             Self::Reject => Cap::RejectedNodes,
-            Self::Redraw => Cap::RedrawnNodes,
+            Self::Redraw | Self::Surplus => Cap::RedrawnNodes,
         }
     }
 }
@@ -77,6 +79,8 @@ pub struct RefusedAddress {
 /// The connections that are refused. Each scope includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RefusalScope {
+    /// As `Redraw`, for a living pod that is about to be deleted. Its packets therefore end nothing.
+    Surplus,
     /// None. New ones through a Service get another of its pods.
     Redraw,
     /// New ones. Existing ones stay, as the host may return.

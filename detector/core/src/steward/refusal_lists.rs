@@ -50,7 +50,10 @@ impl RefusalListSender {
         refused.retain(|_, at| now.since(*at) < REFUSED_FOR);
         let is_end = parts.iter().all(RefusalList::is_end);
         if is_end {
-            refused.remove(&subject);
+            // When a zone returns, the cap has left out most of these lists.
+            if refused.remove(&subject).is_none() && kind == ListKind::Surplus {
+                return;
+            }
         } else if refused.len() >= max_hosts(agents.len()) && !refused.contains_key(&subject) {
             return self.caps.note(kind.cap());
         } else {

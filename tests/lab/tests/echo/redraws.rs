@@ -235,6 +235,16 @@ fn redraws_alone_refuse_nothing_and_end_with_a_packet_of_the_pod() -> Result<()>
 }
 
 #[test]
+fn surplus_pod_stays_reachable_and_its_packets_end_no_redraw() -> Result<()> {
+    let scene = Scene::new(&[LIVING])?;
+    scene.tell(LIVING, RefusalScope::Surplus)?;
+    for (from, to) in [scene.calls(LIVING, PORT)?, scene.calls(SERVICE, WEB)?].concat() {
+        call(from, to)??;
+    }
+    scene.await_status(|status| (status.redrawn, status.exhausted) == (2 * (28 + 56), 4))
+}
+
+#[test]
 fn connection_from_before_the_verdict_is_redrawn_with_its_next_syn() -> Result<()> {
     let scene = Scene::new(&[DEAD])?;
     scene.nft(

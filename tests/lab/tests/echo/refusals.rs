@@ -462,11 +462,10 @@ pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)
         Ok(RefusedAddress { address, scope })
     });
     let addresses = addresses.collect::<Result<Vec<_>>>()?;
-    let only_redraws = addresses.iter().any(|dead| dead.scope == RefusalScope::Redraw);
-    let kind = if only_redraws {
-        ListKind::Redraw
-    } else {
-        ListKind::Reject
+    let kind = match addresses.iter().map(|dead| dead.scope).min() {
+        Some(RefusalScope::Surplus) => ListKind::Surplus,
+        Some(RefusalScope::Redraw) => ListKind::Redraw,
+        _ => ListKind::Reject,
     };
     for list in RefusalList::split(kind, MemberId(2), IncidentId(1), &addresses) {
         agent.handle_list(MemberId(1), detector::clock::now(), list);

@@ -49,13 +49,14 @@ impl Cluster {
             .addresses
             .iter()
             .filter_map(|address| refused.get(address));
-        scopes.all(|scope| *scope == RefusalScope::Redraw)
+        scopes.all(|scope| *scope <= RefusalScope::Redraw)
     }
 
     /// A packet from this address arrives at all hosts.
     pub fn hear_address(&mut self, address: IpAddr) {
         for host in &mut self.refusals {
-            host.table.remove(&address);
+            host.table
+                .retain(|known, scope| *known != address || *scope == RefusalScope::Surplus);
         }
     }
 

@@ -473,9 +473,13 @@ fn agent_describes_its_links_for_operators() {
 #[test]
 fn host_refuses_no_connections_to_its_own_pods() {
     let mut harness = AgentHarness::new(3, &[2]);
-    for dead in [1, 3] {
+    for (kind, dead) in [
+        (ListKind::Reject, 1),
+        (ListKind::Reject, 3),
+        (ListKind::Surplus, 1),
+    ] {
         let list = RefusalList {
-            kind: ListKind::Reject,
+            kind,
             subject: member(dead),
             incident: IncidentId(1),
             part: 0,
@@ -485,8 +489,11 @@ fn host_refuses_no_connections_to_its_own_pods() {
         harness.send(steward(2).address, &Message::RefusalList(list));
     }
     let lists = harness.commands.iter().filter_map(|command| match command {
-        AgentCommand::RefuseConnections { list, .. } => Some(list.subject),
+        AgentCommand::RefuseConnections { list, .. } => Some((list.kind, list.subject)),
         _ => None,
     });
-    assert_eq!(lists.collect::<Vec<_>>(), [member(3)]);
+    assert_eq!(
+        lists.collect::<Vec<_>>(),
+        [(ListKind::Reject, member(3)), (ListKind::Surplus, member(1))]
+    );
 }
