@@ -6,7 +6,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use xtask_options::{Arch, Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Operation};
+use xtask_options::{
+    Arch, Bench, BenchOptions, ChaosOptions, ConnectionScene, DemoOptions, LabOptions, LabVerb, Network,
+    Operation,
+};
 
 use crate::build::{self, Profile};
 use crate::command::{interactive_tool, tool};
@@ -168,13 +171,26 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Failover(failover) if failover.addons.is_some() => {
             needs.extend([Need::AnyCluster, Need::AddOns]);
         }
+        Bench::Failover(failover) if failover.connections.is_some() => {
+            needs.push(Need::AnyCluster);
+            for scene in failover.scenes() {
+                needs.extend_from_slice(match scene {
+                    ConnectionScene::Flannel => &[Need::Network(Network::Flannel)],
+                    ConnectionScene::Dns => &[Need::PackagedAddOns],
+                    ConnectionScene::Guest => {
+                        &[Need::Kubeadm, Need::Release(xtask_options::DEFAULT_KUBERNETES)]
+                    }
+                    _ => &[],
+                });
+            }
+        }
         Bench::Failover(failover) if failover.sick.is_some() => needs.push(Need::AnyCluster),
         Bench::Failover(failover) if failover.networks.is_some() => {
             needs.push(Need::AnyCluster);
             needs.extend(Need::NETWORKS);
         }
         Bench::Chaos(chaos) if chaos.planned.maintenance => {
-            needs.extend([Need::AnyCluster, Need::Prometheus]);
+            needs.extend([Need::AnyCluster, Need::PackagedAddOns]);
         }
         Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),
@@ -188,11 +204,18 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     if let Bench::Chaos(ChaosOptions { planned, .. }) = &options.bench
         && (planned.previous || planned.plays(Operation::Upgrade))
         && planned.previous_detector.is_none()
-        && let Some(detector) = previous::build(workspace, &steps)?
+        && let Some(detector) = previous::build(workspace, &steps, Profile::Dev)?
     {
         released = planned.previous.then(|| detector.clone());
         defaults.push(("--previous-detector", detector));
         defaults.push(("--previous-deploy", previous::deploy(workspace)?));
+    }
+    if let Bench::Failover(failover) = &options.bench
+        && failover.connections.is_some()
+        && failover.previous_detector.is_none()
+        && let Some(detector) = previous::build(workspace, &steps, Profile::Release)?
+    {
+        defaults.push(("--previous-detector", detector));
     }
     if options.detector.is_none() {
         let build = || build::build_programs(workspace, &steps, &["detector"], Profile::Release);

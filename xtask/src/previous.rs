@@ -1,4 +1,4 @@
-//! Builds the detector of the last release into the cache, for the test of an upgrade and for `bench chaos --maintenance`.
+//! Builds the detector of the last release into the cache, for the test of an upgrade and for the benches that compare with it.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,8 +23,12 @@ const RELEASED: &str = "97000daa26480fcd953ee21c8879a1747468e7d4";
 const PROGRAM: &str = "detector";
 
 /// Builds the last release, unless the cache has it. None: this is a shallow clone that does not have its commit.
-pub(crate) fn build(workspace: &Workspace, steps: &Steps) -> Result<Option<PathBuf>> {
-    let entry = Entry::new(&workspace.cache, "release", &[RELEASED.as_bytes()]);
+pub(crate) fn build(workspace: &Workspace, steps: &Steps, profile: Profile) -> Result<Option<PathBuf>> {
+    let entry = Entry::new(
+        &workspace.cache,
+        "release",
+        &[RELEASED, profile.directory()].map(str::as_bytes),
+    );
     if entry.find().is_none() && !succeeds(git(workspace).args(["cat-file", "-e", RELEASED])) {
         let is_shallow = capture(git(workspace).args(["rev-parse", "--is-shallow-repository"]))?;
         ensure!(
@@ -36,7 +40,7 @@ pub(crate) fn build(workspace: &Workspace, steps: &Steps) -> Result<Option<PathB
     }
     let folder = entry.find_or_build(|folder| {
         steps.run(&format!("previous version ({RELEASED:.7})"), EXPECTED, |log| {
-            compile(workspace, folder, log)
+            compile(workspace, profile, folder, log)
         })
     })?;
     Ok(Some(folder.join(PROGRAM)))
@@ -71,7 +75,7 @@ fn git(workspace: &Workspace) -> Command {
 }
 
 /// Builds the release with its own xtask, and leaves only the detector in the folder.
-fn compile(workspace: &Workspace, folder: &Path, log: &Log) -> Result<()> {
+fn compile(workspace: &Workspace, profile: Profile, folder: &Path, log: &Log) -> Result<()> {
     let scratch = folder.join("build");
     let previous = Workspace {
         root: scratch.join("sources"),
@@ -79,7 +83,7 @@ fn compile(workspace: &Workspace, folder: &Path, log: &Log) -> Result<()> {
         cache: workspace.cache.clone(),
     };
     make_folder(&previous.root)?;
-    let programs = |workspace: &Workspace| workspace.programs(Arch::HOST, Profile::Dev);
+    let programs = |workspace: &Workspace| workspace.programs(Arch::HOST, profile);
     let macros = |workspace: &Workspace| workspace.target.join(Profile::Dev.directory());
     copy_dependencies(&macros(workspace), &macros(&previous), log)?;
     copy_dependencies(&programs(workspace), &programs(&previous), log)?;
@@ -100,6 +104,7 @@ fn compile(workspace: &Workspace, folder: &Path, log: &Log) -> Result<()> {
     let mut build = cargo();
     build
         .args(["run", "--locked", "--package=xtask", "--", "build"])
+        .args((profile == Profile::Release).then_some("--release"))
         .current_dir(&previous.root)
         .env("CARGO_TARGET_DIR", &previous.target)
         .env("CARGO_INCREMENTAL", "0");

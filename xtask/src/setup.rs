@@ -35,8 +35,8 @@ pub(crate) enum Need<'a> {
     Proxies,
     /// Real add-ons in clusters. Only slow tests need them, so `setup` leaves them out.
     AddOns,
-    /// Prometheus, without the add-ons that must be compiled.
-    Prometheus,
+    /// Only the add-ons that need not be compiled, such as Prometheus and CoreDNS.
+    PackagedAddOns,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
     Network(Network),
     /// The test of `deploy/Dockerfile`. It is slow, so `setup` leaves its tools out.
@@ -119,7 +119,7 @@ impl Need<'_> {
                 "qemu-utils",
             ],
             Self::Peers => &["corosync", "frr", "keepalived", "serf"],
-            Self::Helm | Self::AddOns | Self::Prometheus | Self::Network(_) | Self::Lint => &[],
+            Self::Helm | Self::AddOns | Self::PackagedAddOns | Self::Network(_) | Self::Lint => &[],
         }
     }
 }
@@ -168,7 +168,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
                 install_components(steps).and_then(|()| lint::find_or_build_deny(workspace, steps).map(drop))
             }
             Need::AddOns => add_ons::install(workspace, steps),
-            Need::Prometheus => add_ons::download(workspace, steps),
+            Need::PackagedAddOns => add_ons::download(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
             Need::Mesh | Need::Proxies | Need::Dockerfile | Need::Kubeadm | Need::Vagrant | Need::Guests => {

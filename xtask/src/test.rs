@@ -247,7 +247,7 @@ impl<'a> Tests<'a> {
         });
         if self.options.all || self.options.required {
             table.run_stage("previous version", || {
-                self.previous = previous::build(workspace, steps)?;
+                self.previous = previous::build(workspace, steps, Profile::Dev)?;
                 Ok(String::new())
             });
         }

@@ -31,6 +31,15 @@ const EXTENSIONS: &str = "/usr/lib/x86_64-linux-gnu/xtables";
 
 const LIMIT: Duration = Duration::from_secs(60);
 
+/// The mode of a guest's kube-proxy.
+#[derive(Clone, Copy, Debug)]
+pub enum GuestProxy {
+    /// The default of Kubernetes.
+    Iptables,
+    /// No host of a lab has this one.
+    Ipvs,
+}
+
 fn programs() -> Result<Programs> {
     Programs::find(Some(DEFAULT_KUBERNETES))
 }
@@ -111,15 +120,21 @@ fn copy_proxy_tools(layer: &mut Layer) -> Result<Vec<PathBuf>> {
     Ok(programs)
 }
 
-/// Gives a lab the objects that `kubeadm join` reads, and a kube-proxy with IPVS for this guest. Returns the archives of the
+/// Gives a lab the objects that `kubeadm join` reads, and a kube-proxy for this guest. Returns the archives of the
 /// lab's own images.
 ///
 /// # Errors
 /// Fails if kubeadm or kubectl fails.
-pub fn invite(lab: &Lab, guest: Host, cache: &Cache, progress: &mut Progress) -> Result<Vec<PathBuf>> {
+pub fn invite(
+    lab: &Lab,
+    guest: Host,
+    proxy: GuestProxy,
+    cache: &Cache,
+    progress: &mut Progress,
+) -> Result<Vec<PathBuf>> {
     let layout = lab.layout();
     let (config, kubeconfig) = (layout.root().join("kubeadm.yaml"), layout.kubeconfig("kubeadm"));
-    fs::write(&config, configuration())?;
+    fs::write(&config, configuration(proxy))?;
     // kubeadm publishes the server of its own kubeconfig.
     let local = fs::read_to_string(layout.kubeconfig("admin"))?;
     fs::write(&kubeconfig, local.replace("127.0.0.1", &HUB.to_string()))?;
@@ -144,7 +159,11 @@ pub fn invite(lab: &Lab, guest: Host, cache: &Cache, progress: &mut Progress) ->
 }
 
 /// The kubelet evicts no pod for lack of memory, so that a pod that moves was moved by the detector.
-fn configuration() -> String {
+fn configuration(proxy: GuestProxy) -> String {
+    let mode = match proxy {
+        GuestProxy::Iptables => "iptables",
+        GuestProxy::Ipvs => "ipvs",
+    };
     format!(
         "apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
@@ -163,7 +182,7 @@ evictionHard: {{memory.available: 0%}}
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: ipvs
+mode: {mode}
 "
     )
 }

@@ -13,10 +13,10 @@ mod lab;
 
 pub use self::arch::Arch;
 pub use self::bench::{
-    ApiServerOptions, Bench, BenchOptions, ChaosOptions, CostOptions, DetectionOptions, Echo, EchoOptions,
-    FailoverOptions, MaintenanceOptions, Mishap, Operation, OverheadOptions, PapersOptions, PeerName,
-    PeersOptions, PeersRow, Realtime, ScaleOptions, Setting, SignalsOptions, SoakOptions, SoftirqOptions,
-    StatefulOptions, StatefulPart, TradeoffOptions,
+    ApiServerOptions, Bench, BenchOptions, ChaosOptions, ConnectionScene, CostOptions, DetectionOptions,
+    Echo, EchoOptions, FailoverOptions, MaintenanceOptions, Mishap, Operation, OverheadOptions,
+    PapersOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions, Setting, SignalsOptions,
+    SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions,
 };
 pub use self::demo::DemoOptions;
 pub use self::guests::GuestOptions;
@@ -35,6 +35,14 @@ pub const GATE_KERNEL: &str = "6.12";
 pub const SCENES: [&str; 9] = [
     "echo", "lockdown", "key", "mesh", "softirq", "cluster", "systemd", "sick", "gate",
 ];
+
+/// The word for a value on the command line.
+fn word_of(value: &impl clap::ValueEnum) -> String {
+    value
+        .to_possible_value()
+        .map(|value| value.get_name().to_owned())
+        .unwrap_or_default()
+}
 
 /// Parser for the values of the detector's `--profile`: a name, or a window.
 pub const PROFILES: fn(&str) -> Result<String, String> = profile;

@@ -2,8 +2,6 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -15,6 +13,7 @@ use xtask_options::FailoverOptions;
 use super::cuts::{self, Cuts};
 use super::{gaps, groups, hang, returns, sick};
 use crate::client::Request;
+use crate::failover::connections::beside_changing_service;
 use crate::failover::round::{Goal, Round, RoundResults, await_alive, heal};
 use crate::failover::timeline::Timeline;
 use crate::lab::{Lab, Launcher};
@@ -33,20 +32,10 @@ const STOCK_ENDPOINTS_LIMIT: Duration = Duration::from_secs(90);
 const STOCK_WHOLE_LIMIT: Duration = Duration::from_secs(450);
 /// Number of cuts without the detector that are measured only until the endpoints are gone.
 const STOCK_ENDPOINTS_CUTS: usize = 5;
-/// Interval at which the other Service changes in the busy series.
-const BUSY_PERIOD: Duration = Duration::from_millis(400);
 /// Cuts in each busy series.
 const BUSY_CUTS: usize = 5;
 /// kube-proxy's `minSyncPeriod` by default, and in the series `busy100`, in ms.
 const MIN_SYNC: (u64, u64) = (1_000, 100);
-
-/// The Service that changes in the busy series.
-const OTHER: &str = r"
-apiVersion: v1
-kind: Service
-metadata: {name: other}
-spec: {selector: {app: other}, ports: [{port: 81}]}
-";
 
 /// Runs all measurements.
 pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode> {
@@ -256,43 +245,10 @@ impl FailoverLab<'_> {
 
     /// Runs rounds while another Service changes all the time.
     fn busy(&mut self, wanted: usize) -> Result<(Cuts, Vec<Timeline>)> {
-        self.lab.apply(OTHER)?;
-        let stop = Arc::new(AtomicBool::new(false));
-        let lab = self.lab;
-        std::thread::scope(|scope| {
-            let until = Arc::clone(&stop);
-            let changer = scope.spawn(move || change(lab, &until));
-            let (mut cuts, mut rounds) = (Cuts::wanted(wanted), Vec::new());
-            let outcome = self.rounds(&mut cuts, &mut rounds);
-            stop.store(true, Ordering::Relaxed);
-            changer
-                .join()
-                .map_err(|_| anyhow::anyhow!("the thread that changes a Service panicked"))??;
-            // The Service is deleted, because a later `apply` would add a second port to the changed one.
-            lab.kubectl(&["delete", "service", "other"])?;
-            outcome?;
-            Ok((cuts, rounds))
-        })
+        let (mut cuts, mut rounds) = (Cuts::wanted(wanted), Vec::new());
+        beside_changing_service(self.lab, || self.rounds(&mut cuts, &mut rounds))?;
+        Ok((cuts, rounds))
     }
-}
-
-/// Changes the port of the other Service until `stop` is set.
-fn change(lab: &Lab, stop: &AtomicBool) -> Result<()> {
-    lab.with_cluster(|cluster| {
-        let mut port = 1_000;
-        while !stop.load(Ordering::Relaxed) {
-            port = 1_000 + (port + 1) % 1_000;
-            let patch = json!({"spec": {"ports": [{"port": port}]}});
-            cluster.request(
-                "PATCH",
-                "/api/v1/namespaces/default/services/other",
-                "application/merge-patch+json",
-                &patch,
-            )?;
-            std::thread::sleep(BUSY_PERIOD);
-        }
-        Ok(())
-    })
 }
 
 /// Spreads the cuts over all phases of the periods of detector (20 to 160 ms), proxy (1 s) and node

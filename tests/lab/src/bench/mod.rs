@@ -3,6 +3,7 @@
 mod add_ons;
 mod api_server;
 mod chaos;
+pub mod connections;
 pub mod cost;
 pub mod cuts;
 mod detection;
@@ -27,6 +28,7 @@ use std::process::ExitCode;
 use anyhow::{Result, bail, ensure};
 use xtask_options::{Bench, BenchOptions, Echo};
 
+use crate::lab::Launcher;
 use crate::mesh::AgentView;
 use crate::options::required_detector;
 
@@ -41,6 +43,11 @@ pub fn run(options: &BenchOptions) -> Result<ExitCode> {
         Bench::Chaos(options) => chaos::run(options, detector()?),
         Bench::Detection(options) => detection::run(options, detector()?),
         Bench::Echo(options) => echo::run(options, detector()?),
+        Bench::Failover(options) if options.connections.is_some() => {
+            connections::run(options, detector()?, |part, report| {
+                part.measure(&Launcher::this(), report)
+            })
+        }
         Bench::Failover(options) => match &options.production {
             Some(series) => production::run(options, series, detector()?),
             None => failover::run(options, detector()?),

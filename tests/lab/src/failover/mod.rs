@@ -4,6 +4,7 @@
 
 pub mod add_ons;
 pub mod callers;
+pub mod connections;
 pub mod gap;
 pub mod gate;
 pub mod group;

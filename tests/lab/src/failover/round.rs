@@ -105,17 +105,7 @@ impl<'a> Round<'a> {
                     .any(|victim| knows_all(&round.watcher.changes(), victim)))
             },
         )?;
-        until("no endpoint changes", Duration::from_secs(60), || {
-            let changes = round.watcher.changes();
-            let slices = changes
-                .iter()
-                .filter(|change| matches!(change.object, ObjectState::Slice { .. }));
-            let last = slices.map(|change| change.at.monotonic_ns).max();
-            let idle = Moment::now()
-                .monotonic_ns
-                .saturating_sub(last.unwrap_or_default());
-            Ok(u128::from(idle) >= PROXY_IDLE.as_nanos())
-        })?;
+        await_idle_proxies(&round.watcher)?;
         Ok(round)
     }
 
@@ -179,6 +169,19 @@ impl<'a> Round<'a> {
     }
 }
 
+/// Waits until the watched slices have rested for so long that each kube-proxy has applied them.
+pub(super) fn await_idle_proxies(watcher: &Watcher) -> Result<()> {
+    until("no endpoint changes", Duration::from_secs(60), || {
+        let changes = watcher.changes();
+        let slices = changes
+            .iter()
+            .filter(|change| matches!(change.object, ObjectState::Slice { .. }));
+        let last = slices.map(|change| change.at.monotonic_ns).max();
+        let idle = last.map_or(0, |last| Moment::now().monotonic_ns.saturating_sub(last));
+        Ok(u128::from(idle) >= PROXY_IDLE.as_nanos())
+    })
+}
+
 /// Whether the slices have an endpoint on the victim, and a Ready pod was seen for each of their endpoints. A
 /// pod that is first seen after the cut would count as a new one.
 pub(super) fn knows_all(changes: &[Change], victim: &str) -> bool {
@@ -220,7 +223,8 @@ pub fn heal(lab: &Lab, victim: &str, limit: Duration) -> Result<f64> {
 /// # Errors
 /// Fails if this takes longer than the limit. The error shows both.
 pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
-    let ledger = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{LEDGER}");
+    // A list, because there is no ledger before the first write.
+    let ledger = format!("/api/v1/namespaces/{NAMESPACE}/configmaps?fieldSelector=metadata.name={LEDGER}");
     let (mut taints, mut entries) = (None, None);
     lab.with_cluster(|cluster| {
         let read = |path: &str, field| -> Result<_> {
@@ -229,7 +233,7 @@ pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
         };
         until(&format!("{node} has recovered"), limit, || {
             taints = read(&format!("/api/v1/nodes/{node}"), "/spec/taints")?;
-            entries = read(&ledger, "/data/ledger")?;
+            entries = read(&ledger, "/items/0/data/ledger")?;
             Ok(taints.is_none() && !entries.as_ref().is_some_and(|text| text.contains(node)))
         })
     })

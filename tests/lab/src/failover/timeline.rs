@@ -249,6 +249,19 @@ fn endpoints_gone(victim: &str, cut: Moment, changes: &[Change]) -> (Option<f64>
     (first, gone)
 }
 
+/// Counts how often an endpoint of these nodes became ready again after the cut.
+pub(super) fn endpoint_returns(victims: &[String], cut: Moment, changes: &[Change]) -> usize {
+    let (mut known, mut returns) = (BTreeMap::new(), 0);
+    for Change { at, object } in changes {
+        if let ObjectState::Slice { name, ready } = object {
+            let now: usize = victims.iter().filter_map(|victim| ready.get(victim)).sum();
+            let before = known.insert(name, now).filter(|_| at.ms_since(cut) > 0.0);
+            returns += now.saturating_sub(before.unwrap_or(now));
+        }
+    }
+    returns
+}
+
 #[cfg(test)]
 mod tests {
     use detector_controller::incident::SCHEMA;

@@ -81,12 +81,22 @@ impl Watcher {
     /// # Errors
     /// Fails if the lab has ended.
     pub fn in_namespace(lab: &Lab, namespace: &'static str, app: &str) -> Result<Self> {
+        Self::selecting(lab, namespace, format!("={app}"))
+    }
+
+    /// The same for all Services of a namespace, and its pods with any label `app`.
+    pub(super) fn of_all_apps(lab: &Lab, namespace: &'static str) -> Result<Self> {
+        Self::selecting(lab, namespace, String::new())
+    }
+
+    /// `condition` follows the name of the label in both selectors.
+    fn selecting(lab: &Lab, namespace: &'static str, condition: String) -> Result<Self> {
         let changes = Arc::default();
         let (stop, stopped) = oneshot::channel();
         let hub = lab.hub()?;
         let kubeconfig = lab.layout().kubeconfig("admin");
-        let (to, app) = (Arc::clone(&changes), app.to_owned());
-        let thread = std::thread::spawn(move || watch(&hub, kubeconfig, namespace, &app, &to, stopped));
+        let to = Arc::clone(&changes);
+        let thread = std::thread::spawn(move || watch(&hub, kubeconfig, namespace, &condition, &to, stopped));
         Ok(Self {
             changes,
             stop,
@@ -122,7 +132,7 @@ fn watch(
     hub: &Namespace,
     kubeconfig: PathBuf,
     namespace: &str,
-    app: &str,
+    condition: &str,
     changes: &Mutex<Vec<Change>>,
     stopped: oneshot::Receiver<()>,
 ) -> Result<()> {
@@ -136,8 +146,8 @@ fn watch(
             config.proxy_url = None;
             let client = Client::try_from(config)?;
             let all = WatchParams::default();
-            let pods = all.clone().labels(&format!("app={app}"));
-            let slices = all.clone().labels(&format!("kubernetes.io/service-name={app}"));
+            let pods = all.clone().labels(&format!("app{condition}"));
+            let slices = all.clone().labels(&format!("kubernetes.io/service-name{condition}"));
             let note = |object| {
                 let at = Moment::now();
                 changes.lock().unwrap_or_else(PoisonError::into_inner).push(Change { at, object });

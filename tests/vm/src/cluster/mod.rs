@@ -4,6 +4,7 @@
 //! In [`vagrant`], the whole cluster is emulated. That is too slow for many faults in a row, so in [`systemd`] and [`sick`], one
 //! guest joins a lab.
 
+pub(crate) mod connections;
 mod disk;
 mod ipvs;
 mod node;

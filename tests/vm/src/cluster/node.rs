@@ -8,6 +8,7 @@ use detector_controller::incident::Step;
 use detector_lab::cache::Cache;
 use detector_lab::failover::round::{all_alive, await_recovery};
 use detector_lab::failover::sickness::serving;
+use detector_lab::kubeadm::GuestProxy;
 use detector_lab::lab::{Lab, Launcher};
 use detector_lab::moment::Moment;
 use detector_lab::options::{DetectorOptions, Options};
@@ -56,6 +57,19 @@ impl GuestNode {
         folder: &Path,
         progress: &mut Progress,
     ) -> Result<Self> {
+        let guest = Self::join(detector, GuestProxy::Ipvs, programs, folder, progress)?;
+        progress.stage("two pods of nginx run on the guest", |_| guest.restore())?;
+        Ok(guest)
+    }
+
+    /// The same, but all pods of nginx stay on the other nodes.
+    pub(super) fn join(
+        detector: DetectorOptions,
+        proxy: GuestProxy,
+        programs: &Programs,
+        folder: &Path,
+        progress: &mut Progress,
+    ) -> Result<Self> {
         let cache = Cache::open()?;
         fs::create_dir_all(folder)?;
         let disk = Disk::create(folder.join("disk"), &cache, progress)?;
@@ -70,7 +84,7 @@ impl GuestNode {
         deploy_nginx(&lab, LIMIT)?;
         let name = GUEST.name();
         let mut images = kubeadm::node_images(&cache, progress)?;
-        images.extend(kubeadm::invite(&lab, GUEST, &cache, progress)?);
+        images.extend(kubeadm::invite(&lab, GUEST, proxy, &cache, progress)?);
         disk.add_images(&images, IMAGES)?;
         disk.add_file(Path::new(PROVISION), "/root/provision.sh")?;
         disk.add_file(&requirements::busybox()?, "/usr/local/bin/busybox")?;
@@ -101,7 +115,6 @@ impl GuestNode {
                 guest.run_script(&format!("/root/provision.sh {step} {arguments}"))
             })?;
         }
-        progress.stage("two pods of nginx run on the guest", |_| guest.restore())?;
         Ok(guest)
     }
 

@@ -17,12 +17,14 @@ use std::process::ExitCode;
 use std::str::FromStr as _;
 
 use anyhow::{Context, Result, bail};
+use detector_lab::bench::connections;
 use detector_lab::cache::Cache;
 use detector_lab::progress::Progress;
-use xtask_options::{Bench, BenchOptions};
+use xtask_options::{Bench, BenchOptions, ConnectionScene};
 
 use self::programs::BuiltPrograms;
 pub use self::test::TestOptions;
+use crate::cluster;
 use crate::kernel::{Kernel, Line};
 
 /// Runs a bench that needs guests. Consoles are kept below `folder`.
@@ -34,6 +36,17 @@ pub fn bench(options: &BenchOptions, folder: &Path) -> Result<ExitCode> {
     let folder = create_folder(folder)?;
     match &options.bench {
         Bench::Cost(options) => cost::bench(options, &programs, &folder),
+        Bench::Failover(options) => {
+            connections::run(options, programs.detector(), |part, report| match part.scene {
+                ConnectionScene::Guest => cluster::connections::measure(
+                    part,
+                    &test::lab_programs(&programs)?,
+                    &folder.join("connections"),
+                    report,
+                ),
+                _ => part.measure(&programs.launcher()?, report),
+            })
+        }
         Bench::Signals(options) => signals::bench(options, &programs, &folder),
         Bench::Softirq(options) => softirq::bench(options, &programs, &folder),
         _ => bail!("this bench boots no guests: the program `lab` runs it"),

@@ -220,7 +220,7 @@ fn check_gate(fault: gate::Fault, programs: &BuiltPrograms, folder: &Path) -> Re
     Ok(())
 }
 
-fn lab_programs(programs: &BuiltPrograms) -> Result<cluster::Programs> {
+pub(super) fn lab_programs(programs: &BuiltPrograms) -> Result<cluster::Programs> {
     Ok(cluster::Programs {
         init: programs.init()?,
         detector: programs.detector().to_owned(),

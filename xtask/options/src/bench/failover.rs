@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
-use crate::PROFILES;
+use crate::{PROFILES, absolute_path};
 
 /// Cuts the power of nodes in a real cluster, with and without the detector. The report has milliseconds from
 /// the cut.
@@ -46,12 +46,62 @@ pub struct FailoverOptions {
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "10", value_parser = clap::value_parser!(u16).range(1..),
         conflicts_with_all = ["production", "gaps", "groups", "sick", "addons"])]
     pub networks: Option<u16>,
+    /// Measures the series connections/* instead of the others: what a fault costs clients that wait for 3 s, this often in each
+    /// scene, and as often with the last release [default: 5]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u16).range(1..),
+        conflicts_with_all = ["production", "gaps", "groups", "sick", "addons", "networks"])]
+    pub connections: Option<u16>,
+    /// The scenes of --connections; default: all but guest
+    #[arg(
+        long = "scene",
+        value_name = "NAMES",
+        value_delimiter = ',',
+        requires = "connections"
+    )]
+    pub scenes: Vec<ConnectionScene>,
+    /// The optimised detector of the last release, for --connections; default: xtask builds it
+    #[arg(long, value_name = "FILE", value_parser = absolute_path, requires = "connections")]
+    pub previous_detector: Option<PathBuf>,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,
     /// Writes the report to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
+}
+
+/// A scene of `--connections`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub enum ConnectionScene {
+    /// One of three nodes dies with two of six pods
+    Quiet,
+    /// The same while another Service changes every 0.4 s
+    Busy,
+    /// As busy, with kube-proxy in mode iptables
+    Iptables,
+    /// As busy, with flannel
+    Flannel,
+    /// As busy, with queries to CoreDNS
+    Dns,
+    /// The node has a pod of each of 30 Services
+    Full,
+    /// The API server is stopped for 8 s
+    WithoutApi,
+    /// Two of five nodes die
+    TwoOfFive,
+    /// The network loses a node for 0.2 to 2 s; also in mode observe
+    Gaps,
+    /// As iptables, through an emulated node with Linux 6.1. Use it with --profile cloud
+    Guest,
+}
+
+impl ConnectionScene {
+    /// Its name on the command line and in its series.
+    #[must_use]
+    pub fn name(self) -> String {
+        crate::word_of(&self)
+    }
 }
 
 impl FailoverOptions {
@@ -67,4 +117,14 @@ impl FailoverOptions {
         "leaders",
         "leaders_released",
     ];
+
+    /// The scenes that `--connections` measures.
+    #[must_use]
+    pub fn scenes(&self) -> Vec<ConnectionScene> {
+        if !self.scenes.is_empty() {
+            return self.scenes.clone();
+        }
+        let all = ConnectionScene::value_variants().iter().copied();
+        all.filter(|scene| *scene != ConnectionScene::Guest).collect()
+    }
 }

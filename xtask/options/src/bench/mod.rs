@@ -27,7 +27,7 @@ pub use self::chaos::{ChaosOptions, MaintenanceOptions, Mishap, Operation};
 pub use self::cost::CostOptions;
 pub use self::detection::{DetectionOptions, Realtime};
 pub use self::echo::{Echo, EchoOptions};
-pub use self::failover::FailoverOptions;
+pub use self::failover::{ConnectionScene, FailoverOptions};
 pub use self::overhead::OverheadOptions;
 pub use self::papers::PapersOptions;
 pub use self::peers::{PeerName, PeersOptions, PeersRow, Setting};
@@ -97,7 +97,10 @@ impl Bench {
     /// Whether the program `guests` runs the bench.
     #[must_use]
     pub fn needs_guests(&self) -> bool {
-        matches!(self, Self::Cost(_) | Self::Signals(_) | Self::Softirq(_))
+        match self {
+            Self::Failover(failover) => failover.scenes.contains(&ConnectionScene::Guest),
+            other => matches!(other, Self::Cost(_) | Self::Signals(_) | Self::Softirq(_)),
+        }
     }
 
     /// Whether the bench runs other failure detectors.

@@ -55,8 +55,6 @@ impl StatefulPart {
     /// Its name on the command line, with which the names of its series start.
     #[must_use]
     pub fn name(self) -> String {
-        self.to_possible_value()
-            .map(|value| value.get_name().to_owned())
-            .unwrap_or_default()
+        crate::word_of(&self)
     }
 }
