@@ -35,6 +35,17 @@ const GIVE_UP_AFTER: Duration = Duration::from_mins(5);
 struct PodSet {
     namespace: String,
     owner: Owner,
+    template_hash: Option<String>,
+}
+
+impl PodSet {
+    /// The list that has these pods. It is repeated after each [`PAUSE`], so it leaves out the rest of the namespace.
+    fn list(&self) -> Read {
+        Read::PodsIn {
+            namespace: self.namespace.clone(),
+            hashes: self.template_hash.iter().cloned().collect(),
+        }
+    }
 }
 
 /// The set of pods that is balanced now.
@@ -68,6 +79,7 @@ impl Rebalancer {
             let set = PodSet {
                 namespace: pod.id.namespace.clone(),
                 owner: handover.owner.clone(),
+                template_hash: pod.template_hash().map(str::to_owned),
             };
             let (lost_at, lost) = self.lost.entry(pod.node.clone()).or_default();
             *lost_at = context.now;
@@ -83,12 +95,7 @@ impl Rebalancer {
         let Some(current) = &mut self.current else {
             return;
         };
-        let list = context.poll(
-            &mut current.listing,
-            &Read::pods_in(&current.set.namespace),
-            None,
-            &current.incident,
-        );
+        let list = context.poll(&mut current.listing, &current.set.list(), None, &current.incident);
         let evictions = context
             .queue
             .take_ended(context.task(&current.incident), &[WriteKind::Evict]);

@@ -13,6 +13,7 @@ use detector_core::verdict::Verdict;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
 use detector_k8s::objects::Handover;
+use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
 /// A cluster whose pods belong to a Deployment. The node `n0` has just died.
@@ -356,6 +357,7 @@ fn pods_are_evicted_back_after_a_long_outage_if_wanted() {
             .insert("shop/ReplicaSet".into(), min_available);
         harness.add_steward();
         harness.set_deployment();
+        harness.label_pods();
         harness.run(ms(100));
         harness.kill_node("n0");
         harness.run(ms(45_000));
@@ -367,11 +369,14 @@ fn pods_are_evicted_back_after_a_long_outage_if_wanted() {
         for name in ["new-a", "new-b"] {
             harness.add_pod("n1", name, "ReplicaSet");
         }
+        harness.label_pods();
         harness.verdict("n0", Verdict::Alive, None);
         harness.good("n0", 50);
         harness.run(ms(120_000));
         let back = harness.api.pods.values().filter(|pod| pod.node == "n0").count();
         assert_eq!(back, evicted);
+        let whole_namespace = Call::Read(Read::pods_in("shop"));
+        assert!(harness.tries.iter().all(|(.., call)| *call != whole_namespace));
         if min_available == 18 {
             assert!(harness.count("evict") > 1, "a refused eviction is tried again");
         } else {
