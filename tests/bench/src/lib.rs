@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-pub use self::report::{Report, list};
+pub use self::report::Report;
 pub use self::series::{NEVER, Series, Unit, median, percentile};
 pub use self::table::figure;
 

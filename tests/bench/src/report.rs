@@ -299,7 +299,7 @@ impl Report {
 
     /// Formats a document with the head of this report and these fields, whose values are JSON. Each field and
     /// each element of a [`list`] has a line of its own, so that a diff shows what has changed.
-    pub fn document_with(&self, fields: &[(&str, String)]) -> Result<String> {
+    fn document_with(&self, fields: &[(&str, String)]) -> Result<String> {
         let head = [
             ("bench", serde_json::to_string(&self.bench)?),
             ("commit", serde_json::to_string(&self.commit)?),
@@ -333,7 +333,7 @@ impl Report {
 }
 
 /// Formats a list for [`Report::document_with`].
-pub fn list<T: Serialize>(elements: &[T]) -> Result<String> {
+fn list<T: Serialize>(elements: &[T]) -> Result<String> {
     let lines: Vec<_> = elements
         .iter()
         .map(|one| Ok(format!("\n    {}", serde_json::to_string(one)?)))

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
-use serde_json::Value;
 
 use super::{Part, root, table};
 use crate::origin::UNKNOWN;
@@ -50,7 +49,7 @@ const STOCK: Source = Source("failover", "failover");
 const PRODUCTION: Source = Source("failover-production", "failover --production --kills 10");
 const PEERS: Source = Source("peers", "peers");
 
-/// The benches whose tables name their total of false verdicts.
+/// The benches whose tables name their total of false verdicts. The others have a column for them, or count none.
 const WITH_FALSE_VERDICTS: [&str; 6] = ["cost", "detection", "failover", "signals", "soak", "stateful"];
 
 type Statistic = fn(&Series) -> Option<f64>;
@@ -626,27 +625,19 @@ fn api_server() -> Result<String> {
         "api-server",
         "api-server --nodes 5000 --lease-seconds 30 --kills 3 --seconds 20",
     );
-    // This file has lists of its own instead of series.
-    let json: Value = serde_json::from_slice(&std::fs::read(source.path())?)?;
-    let text = |key| {
-        json.get(key)
-            .and_then(Value::as_str)
-            .unwrap_or(UNKNOWN)
-            .to_owned()
-    };
-    let mut report = Report::default();
-    (report.commit, report.machine) = (text("commit"), text("machine"));
-    let run = Run { source, report };
+    let run = Run::load(source)?;
     let rows = [
-        ("Power cut to verdict, ms", "deaths", "verdict_ms"),
-        ("Verdict to taint, ms", "deaths", "tainted_ms"),
-        ("Memory of a steward, MiB", "stewards", "now_mib"),
-        ("Its peak, MiB", "stewards", "peak_mib"),
+        ("Power cut to verdict, ms", "verdict"),
+        ("Verdict to taint, ms", "verdict_to_taint"),
+        ("Memory of a steward, MiB", "steward/memory"),
+        ("Its peak, MiB", "steward/peak_memory"),
     ];
-    let rows = rows.into_iter().map(|(label, list, key)| {
-        let list = json.get(list).and_then(Value::as_array).context(list)?;
-        let samples = Vec::from_iter(list.iter().filter_map(|sample| sample[key].as_f64().map(number)));
-        Ok(vec![label.to_owned(), samples.join(", ")])
+    let rows = rows.into_iter().map(|(label, series)| {
+        let samples = run.report.get(series).context(series)?.samples.iter().copied();
+        Ok(vec![
+            label.to_owned(),
+            Vec::from_iter(samples.map(number)).join(", "),
+        ])
     });
     Ok(table(&["Figure", "Samples"], rows.collect::<Result<Vec<_>>>()?) + &run.method())
 }

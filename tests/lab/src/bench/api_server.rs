@@ -8,15 +8,16 @@ mod kubelets;
 mod objects;
 mod processes;
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use detector_bench::{Report, Unit};
+use serde_json::json;
 use xtask_options::ApiServerOptions;
 
-use self::figures::{Death, Figures};
+use self::figures::{Death, check_first_writes};
 use self::kubelets::Kubelets;
 use self::processes::{CpuMeter, steward_memory, stewards};
 use crate::detector::NAMESPACE;
@@ -49,6 +50,14 @@ pub(super) fn run(options: &ApiServerOptions, detector: &Path) -> Result<ExitCod
         options.nodes
     );
     ensure!(options.kills > 0, "--kills 0: at least 1 is needed");
+    let config = json!({"nodes": options.nodes, "pods": options.nodes, "endpoint_slices": objects::slices(options.nodes),
+        "lease_seconds": options.lease_seconds, "kills": options.kills});
+    detector_bench::run("api-server", config, options.json.as_deref(), |report| {
+        measure(options, detector, report)
+    })
+}
+
+fn measure(options: &ApiServerOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let mut progress = Progress::terminal();
     let lab_options = Options {
         real: HOSTS,
@@ -59,36 +68,31 @@ pub(super) fn run(options: &ApiServerOptions, detector: &Path) -> Result<ExitCod
     // Without stewards, the objects are created faster: nobody writes the roster again for each group of new Nodes.
     scale_stewards(&lab, 0)?;
     let mut kubelets = Kubelets::start(&lab, options, &mut progress)?;
-    let mut figures = Figures::default();
     let window = Duration::from_secs(options.seconds);
     for _ in 0..WINDOWS {
-        progress.stage("API server without stewards", |_| {
-            scale_stewards(&lab, 0)?;
-            figures.without.push(measure_api_server(&lab, window)?);
-            kubelets.check()
-        })?;
-        progress.stage("API server with stewards", |_| {
-            scale_stewards(&lab, STEWARDS)?;
-            figures.with.push(measure_api_server(&lab, window)?);
-            kubelets.check()
-        })?;
+        for (word, stewards) in [("without", 0), ("with", STEWARDS)] {
+            progress.stage(&format!("API server {word} stewards"), |_| {
+                scale_stewards(&lab, stewards)?;
+                let percent = measure_api_server(&lab, window)? * 100.0;
+                report.push(format!("api_server/cpu/{word}_stewards"), Unit::Percent, percent);
+                kubelets.check()
+            })?;
+        }
     }
-    figures.memory = steward_memory(&lab.state()?)?;
+    for memory in steward_memory(&lab.state()?)? {
+        report.push("steward/memory", Unit::MiB, memory.now_mib);
+        report.push("steward/peak_memory", Unit::MiB, memory.peak_mib);
+    }
     for kill in 0..options.kills {
         let victim = format!("node-{}", kill % usize::from(HOSTS) + 1);
         progress.stage(&format!("{victim} lost its power and came back"), |_| {
-            figures.deaths.push(cut_power(&lab, &victim)?);
+            cut_power(&lab, &victim)?.add_to(report);
             kubelets.check()
         })?;
     }
     kubelets.stop()?;
-    if let Some(path) = &options.json {
-        figures.write(options, path)?;
-    }
-    write!(std::io::stdout(), "{}", figures.table()).context("writing to the terminal")?;
     lab.down()?;
-    figures.check()?;
-    Ok(ExitCode::SUCCESS)
+    check_first_writes(report)
 }
 
 /// Sets the number of stewards, and waits until they run and hear all hosts.

@@ -1,25 +1,20 @@
-//! Results of the bench: a document, a table, and the limit for the first write.
-
-use std::path::Path;
+//! The times of a death, and the limit for the first write.
 
 use anyhow::{Context, Result, ensure};
-use detector_bench::{Report, list, median};
+use detector_bench::{Report, Series, Unit};
 use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
-use serde::Serialize;
-use serde_json::json;
-use xtask_options::ApiServerOptions;
 
-use super::objects::slices;
-use super::processes::Memory;
 use crate::moment::Moment;
+
+const FIRST_WRITE: &str = "verdict_to_first_write";
 
 /// Longest time from a verdict to the first write, in ms.
 const FIRST_WRITE_LIMIT_MS: f64 = 40.0;
 
 /// Times of a death, in ms.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub(super) struct Death {
     /// From the power cut to the first verdict of any steward.
     pub(super) verdict_ms: f64,
@@ -50,79 +45,25 @@ impl Death {
             tainted_ms: tainted - verdict,
         })
     }
+
+    pub(super) fn add_to(&self, report: &mut Report) {
+        report.push("verdict", Unit::Ms, self.verdict_ms);
+        report.push(FIRST_WRITE, Unit::Ms, self.first_write_ms);
+        report.push("verdict_to_taint", Unit::Ms, self.tainted_ms);
+    }
 }
 
-/// All results.
-#[derive(Debug, Default)]
-pub(super) struct Figures {
-    /// Shares of one processor that the API server used without stewards.
-    pub(super) without: Vec<f64>,
-    /// The same with stewards.
-    pub(super) with: Vec<f64>,
-    /// Memory of each steward.
-    pub(super) memory: Vec<Memory>,
-    pub(super) deaths: Vec<Death>,
-}
-
-impl Figures {
-    /// Formats the table.
-    pub(super) fn table(&self) -> String {
-        let percent = |shares: &[f64]| shares.iter().sum::<f64>() / shares.len() as f64 * 100.0;
-        let memory = |of: fn(&Memory) -> f64| self.memory.iter().map(of).fold(0.0, f64::max);
-        let times = |of: fn(&Death) -> f64| {
-            let times: Vec<_> = self.deaths.iter().map(of).collect();
-            let longest = times.iter().copied().fold(0.0, f64::max);
-            format!(
-                "{:.1} ms (median), {longest:.1} ms (maximum)",
-                median(times).unwrap_or(f64::NAN)
-            )
-        };
-        format!(
-            "API server without stewards: {:.1} % of a processor\n\
-             API server with stewards:    {:.1} % of a processor\n\
-             largest steward:             {:.1} MiB; at its peak {:.1} MiB, with the program\n\
-             power cut to verdict:        {}\n\
-             verdict to first write:      {}\n\
-             verdict to taint:            {}\n",
-            percent(&self.without),
-            percent(&self.with),
-            memory(|memory| memory.now_mib),
-            memory(|memory| memory.peak_mib),
-            times(|death| death.verdict_ms),
-            times(|death| death.first_write_ms),
-            times(|death| death.tainted_ms),
-        )
-    }
-
-    /// Writes the document.
-    pub(super) fn write(&self, options: &ApiServerOptions, path: &Path) -> Result<()> {
-        let config = json!({"nodes": options.nodes, "pods": options.nodes, "endpoint_slices": slices(options.nodes), "lease_seconds": options.lease_seconds, "kills": options.kills});
-        let head = Report::new("api-server", config);
-        let text = head.document_with(&[
-            (
-                "api_server_cpu_without_stewards",
-                serde_json::to_string(&self.without)?,
-            ),
-            ("api_server_cpu_with_stewards", serde_json::to_string(&self.with)?),
-            ("stewards", list(&self.memory)?),
-            ("deaths", list(&self.deaths)?),
-        ])?;
-        std::fs::write(path, text).with_context(|| format!("writing {}", path.display()))
-    }
-
-    /// Fails if a first write came too late.
-    pub(super) fn check(&self) -> Result<()> {
-        let longest = self
-            .deaths
-            .iter()
-            .map(|death| death.first_write_ms)
-            .fold(0.0, f64::max);
-        ensure!(
-            longest <= FIRST_WRITE_LIMIT_MS,
-            "a first write came {longest:.1} ms after the verdict; allowed: {FIRST_WRITE_LIMIT_MS} ms"
-        );
-        Ok(())
-    }
+/// Fails if a first write came too late.
+pub(super) fn check_first_writes(report: &Report) -> Result<()> {
+    let longest = report
+        .get(FIRST_WRITE)
+        .and_then(Series::max)
+        .context("no death")?;
+    ensure!(
+        longest <= FIRST_WRITE_LIMIT_MS,
+        "a first write came {longest:.1} ms after the verdict; allowed: {FIRST_WRITE_LIMIT_MS} ms"
+    );
+    Ok(())
 }
 
 #[cfg(test)]
@@ -201,13 +142,12 @@ mod tests {
             first_write_ms,
             tainted_ms: 50.0,
         };
-        let mut figures = Figures {
-            deaths: vec![death(8.0), death(40.0)],
-            ..Figures::default()
-        };
-        figures.check().unwrap();
-        figures.deaths.push(death(40.1));
-        let error = figures.check().unwrap_err().to_string();
+        let mut report = Report::default();
+        death(8.0).add_to(&mut report);
+        death(40.0).add_to(&mut report);
+        check_first_writes(&report).unwrap();
+        death(40.1).add_to(&mut report);
+        let error = check_first_writes(&report).unwrap_err().to_string();
         assert!(error.starts_with("a first write came 40.1 ms after"), "{error}");
     }
 }

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result};
 use rustix::process::Pid;
-use serde::Serialize;
 
+use crate::components::API_SERVER;
 use crate::control::State;
 use crate::machine::Power;
 use crate::proc::Process;
-use crate::processes::find_role;
+use crate::processes::{find_child, find_role};
 
 /// Processor time of a process from a moment on.
 pub(super) struct CpuMeter {
@@ -24,11 +24,7 @@ impl CpuMeter {
     /// # Errors
     /// Fails if it does not run.
     pub(super) fn of_api_server(state: &State) -> Result<Self> {
-        let found = find_role(state.supervisor, "control-plane", "kube-apiserver")?;
-        let [process] = found.as_slice() else {
-            bail!("{} API servers run, and not one", found.len());
-        };
-        let process = Process::new(*process);
+        let process = Process::new(find_child(state.supervisor, API_SERVER)?.context("no API server runs")?);
         Ok(Self {
             started: Instant::now(),
             cpu: process.stat()?.cpu,
@@ -47,7 +43,7 @@ impl CpuMeter {
 }
 
 /// Memory of a steward, in MiB.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Memory {
     /// Memory that belongs to the process alone. Kubernetes compares it with the request of the pod.
     pub(super) now_mib: f64,
