@@ -100,7 +100,7 @@ impl Process {
     }
 
     /// Reads a number of the file `status`. Memory is in KiB.
-    pub(crate) fn status(&self, name: &str) -> Result<u64> {
+    pub fn status(&self, name: &str) -> Result<u64> {
         read(&self.folder.join("status"), |text| number(text, name)).with_context(|| name.to_owned())
     }
 
