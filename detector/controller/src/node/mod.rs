@@ -356,10 +356,8 @@ impl NodeRemediation {
     /// The ledger names this steward. It compares the node and its pods with their goal, and writes what is missing.
     fn work(&mut self, entry: &LedgerEntry, patches: &mut Patches, context: &mut Context) {
         let (node, pods) = (&mut self.node, &mut self.pods);
-        if self.work.is_none() && !pods.facts.has_fresh_list(context.now) {
-            pods.facts.list(&node.incident, context);
-        }
         let work = self.work.get_or_insert_with(|| {
+            pods.start_work(node, context);
             let mut work = Work::new(entry, node, context);
             work.observe(pods, node, context);
             work

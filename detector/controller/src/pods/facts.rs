@@ -22,7 +22,7 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// A survey reuses answers that arrived this long before its list. A user may opt out, or change a Deployment, at any time.
 pub(crate) const ANSWER_VALID: Duration = Duration::from_secs(5);
 
-/// Number of objects that a survey reads before a verdict needs them. With the Node and its pods, a hiccup costs three stewards
+/// Number of objects that a survey reads before they are needed. With the Node and its pods, a hiccup costs three stewards
 /// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
 const MAX_PREFETCHED: usize = 14;
 
@@ -36,8 +36,10 @@ pub(crate) struct PodFacts {
     listing: Option<Moment>,
     listed_as: Option<(Moment, Instant)>,
     pub(crate) survey: Survey,
-    /// Its reads before the verdict.
+    /// Its reads that were not needed yet.
     prefetched: BTreeSet<Read>,
+    /// Whether this steward works on the node. The others need only the namespaces, and their reads would delay its writes.
+    pub(super) needs_all: bool,
 }
 
 impl PodFacts {
@@ -97,8 +99,9 @@ impl PodFacts {
                 .iter()
                 .filter_map(owner::likely_reads)
                 .collect();
-            let is_needed = node.needs_remediation();
             let mut request = |read: &Read| {
+                let is_needed =
+                    self.needs_all || (node.needs_remediation() && matches!(read, Read::Namespace { .. }));
                 let may_read = is_needed
                     || self.prefetched.contains(read)
                     || (self.prefetched.len() < MAX_PREFETCHED && self.prefetched.insert(read.clone()));

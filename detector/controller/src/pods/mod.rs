@@ -627,14 +627,28 @@ impl NodePods {
             self.retry_later(context.now);
         }
         if is_listed == Some(true) || !self.facts.survey.is_over() {
-            let had_failed = self.facts.survey.has_failed();
-            self.facts.read(node, context);
-            if self.facts.survey.has_failed() && !had_failed {
-                self.retry_later(context.now);
-            }
-            self.opted_out.extend(self.facts.opted_out());
+            self.read_facts(node, context);
         }
         is_listed == Some(true)
+    }
+
+    /// Handles that the ledger names this steward.
+    pub(crate) fn start_work(&mut self, node: &FailedNode, context: &mut Context) {
+        self.facts.needs_all = true;
+        if self.facts.has_fresh_list(context.now) {
+            self.read_facts(node, context);
+        } else {
+            self.facts.list(&node.incident, context);
+        }
+    }
+
+    fn read_facts(&mut self, node: &FailedNode, context: &mut Context) {
+        let had_failed = self.facts.survey.has_failed();
+        self.facts.read(node, context);
+        if self.facts.survey.has_failed() && !had_failed {
+            self.retry_later(context.now);
+        }
+        self.opted_out.extend(self.facts.opted_out());
     }
 
     fn observe_write(&mut self, write: &Ended, node: &FailedNode, context: &mut Context) {

@@ -92,3 +92,33 @@ fn suspicion_of_a_full_node_costs_few_reads_and_namespaces_come_first() {
         "the next node would wait"
     );
 }
+
+#[test]
+fn only_the_working_steward_reads_all_owners_and_its_taint_comes_first() {
+    let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
+    for number in 0..40 {
+        harness.add_workload(&format!("team-{number}"), "n0", 1);
+    }
+    harness.run(ms(100));
+    harness.kill_node("n0");
+    harness.run(ms(100));
+    let is_owner = |call: &Call| {
+        matches!(
+            call,
+            Call::Read(Read::ReplicaSet { .. } | Read::Deployment { .. })
+        )
+    };
+    // All stewards follow the pods that are handed over.
+    let before_handovers = harness
+        .tries
+        .iter()
+        .take_while(|(.., call)| !matches!(call, Call::ChangePod { .. }));
+    let mut owners = before_handovers.filter(|(.., call)| is_owner(call));
+    let (tainted_at, ..) = harness
+        .writes
+        .iter()
+        .find(|(.., call)| matches!(call, Call::Taints { .. }))
+        .unwrap();
+    assert!(owners.all(|(at, steward, _)| *steward == 0 && at > tainted_at));
+    assert_eq!(harness.count("hand over"), 40);
+}
