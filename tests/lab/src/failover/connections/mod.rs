@@ -238,6 +238,15 @@ impl Scene {
             }
             self.await_return(lab)?;
         }
+        if self.workload == Workload::Dns {
+            // With one pod on each node, the ReplicaSet has kept the replacement.
+            let entry = self.entry.host().name();
+            while_cordoned(lab, &[&entry], || {
+                let on_entry = format!("--field-selector=spec.nodeName={entry}");
+                lab.kubectl(&["-n", self.workload.namespace(), "delete", "pods", &on_entry])?;
+                self.await_workload(lab)
+            })?;
+        }
         lab.restart_stewards()
     }
 
