@@ -1,10 +1,13 @@
 //! Tables of measured figures, from the JSON files in `tests/lab/measured`.
 
+mod new_connections;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 
+pub(super) use self::new_connections::headline;
 use super::{Part, root, table};
 use crate::origin::UNKNOWN;
 use crate::{Report, Series};
@@ -16,6 +19,10 @@ pub(super) const PARTS: &[Part] = &[
     ("scheduling", scheduling),
     ("requests", requests),
     ("failover", failover),
+    ("new-connections", new_connections::failures),
+    ("redraws", new_connections::redraws),
+    ("lookups", new_connections::lookups),
+    ("full-node", new_connections::full_node),
     ("production", production),
     ("groups", groups),
     ("simulated-zones", simulated_zones),
@@ -188,24 +195,6 @@ fn whole_number(value: f64) -> String {
 
 fn times(subject: &str, rows: Vec<Vec<String>>) -> String {
     table(&[subject, "p50", "max", "n"], rows)
-}
-
-pub(super) fn headline() -> Result<String> {
-    let run = Run::load(FAILOVER)?;
-    let rows = [
-        ("Node declared dead", "ours/verdict"),
-        ("No endpoint on it is ready", "ours/endpoints"),
-        ("Replacement pods Ready", "ours/ready"),
-        ("Open connections to it ended", "hang/learned"),
-    ];
-    let rows = rows.into_iter().map(|(label, series)| {
-        let seconds = run.figure(series, P50)? / 1000.0;
-        Ok(vec![label.to_owned(), format!("{} s", number(seconds))])
-    });
-    Ok(table(
-        &["From a power cut", "Median"],
-        rows.collect::<Result<Vec<_>>>()?,
-    ))
 }
 
 /// The parts of the time to a verdict, with one column for each profile.
