@@ -54,7 +54,7 @@ fn no_connection_fails_beside_a_changing_service() -> Result<()> {
     ] {
         eprintln!("{mode:?}, {network:?}");
         run(Scene::BUSY, |options| {
-            (options.proxy.mode, options.network) = (mode, network)
+            (options.proxy.mode, options.network) = (mode, network);
         })?;
     }
     Ok(())
