@@ -1,7 +1,7 @@
 # A test renders this file from deploy/chart/templates/crd.yaml.
 
 # Each object describes one incident of a node. `kubectl get nodeincidents` lists them. Without this resource,
-# stewards only log it. The fields are those of detector/controller/src/node_incident/mod.rs.
+# stewards only log it. The fields are those of detector/controller/src/report/node_incident/mod.rs.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: nodeincidents.node-failure-detector.io}

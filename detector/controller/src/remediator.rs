@@ -1,31 +1,31 @@
 //! The state machine of the remediation.
 
-use crate::api::{ApiEvent, Command, RequestId};
-use crate::cache::LONGEST_AGE;
 use crate::context::Context;
-use crate::evacuation::ping_targets::PingTargets;
-use crate::evacuation::sickness::Sickness;
-use crate::force;
-use crate::force::gate_notices::GateNotices;
-use crate::group::kubelets::Kubelets;
-use crate::group::pace::ReplacementCount;
-use crate::incident::Step;
-use crate::ledger::budget;
-use crate::ledger::history::Suspect;
-use crate::ledger::store::{LedgerCall, LedgerNews};
-use crate::node::remediations::Remediations;
-use crate::node::reported_members::ReportedMembers;
-use crate::planned;
-use crate::pods::handovers::Handovers;
-use crate::pods::rebalance::Rebalancer;
-use crate::pods::stranded::StrandedPods;
-use crate::pods::stuck::StuckPods;
-use crate::queue::stalls::CallEnd;
-use crate::queue::{Pending, Purpose};
-use crate::settings::Config;
-use crate::stores::sick::Sign;
-use crate::stores::verdicts::{self, Verdicts};
-use crate::task::{Incident, RuleId, Task};
+use crate::know::cache::LONGEST_AGE;
+use crate::know::ledger::budget;
+use crate::know::ledger::history::Suspect;
+use crate::know::ledger::store::{LedgerCall, LedgerNews};
+use crate::know::sick::Sign;
+use crate::know::verdicts::{self, Verdicts};
+use crate::model::api::{ApiEvent, Command, RequestId};
+use crate::model::incident::Step;
+use crate::model::settings::Config;
+use crate::model::sickness::Sickness;
+use crate::model::task::{Incident, RuleId, Task};
+use crate::report::judge::ReportedMembers;
+use crate::rules::alerts::overdue_deletes::OverdueDeletes;
+use crate::rules::alerts::unreplaced_pods::UnreplacedPods;
+use crate::rules::evacuation::ping_targets::PingTargets;
+use crate::rules::force;
+use crate::rules::force::gate_notices::GateNotices;
+use crate::rules::group::kubelets::Kubelets;
+use crate::rules::group::pace::ReplacementCount;
+use crate::rules::remediations::Remediations;
+use crate::rules::returns::handovers::Handovers;
+use crate::rules::returns::rebalance::Rebalancer;
+use crate::rules::shared::planned;
+use crate::write::queue::stalls::CallEnd;
+use crate::write::queue::{Pending, Purpose};
 use detector_core::agent::alive::Announcement;
 use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
@@ -50,8 +50,8 @@ pub struct Remediator {
     pub(crate) remediations: Remediations,
     handovers: Handovers,
     rebalancer: Rebalancer,
-    stuck_pods: StuckPods,
-    stranded_pods: StrandedPods,
+    stuck_pods: OverdueDeletes,
+    stranded_pods: UnreplacedPods,
     gate_notices: GateNotices,
     ping_targets: PingTargets,
     kubelets: Kubelets,
@@ -73,8 +73,8 @@ impl Remediator {
             remediations: Remediations::default(),
             handovers: Handovers::default(),
             rebalancer: Rebalancer::default(),
-            stuck_pods: StuckPods::default(),
-            stranded_pods: StrandedPods::default(),
+            stuck_pods: OverdueDeletes::default(),
+            stranded_pods: UnreplacedPods::default(),
             gate_notices: GateNotices::default(),
             ping_targets: PingTargets::default(),
             kubelets: Kubelets::default(),

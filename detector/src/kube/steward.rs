@@ -24,7 +24,7 @@ use crate::kube::writer::Writer;
 use detector_controller::api::{ApiEvent, Command};
 use detector_controller::incident::IncidentRecord;
 use detector_controller::ledger::history::Suspect;
-use detector_controller::stores::verdicts;
+use detector_controller::verdicts;
 use detector_controller::{Config, Remediator, Settings};
 use detector_core::caps::CapCounts;
 use detector_core::identity::MemberId;

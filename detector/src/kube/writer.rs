@@ -14,7 +14,7 @@ use tokio::task::AbortHandle;
 use crate::clock;
 use crate::kube::client::{Server, Servers, Turn};
 use detector_controller::api::{ApiEvent, Request, RequestId};
-use detector_controller::stores::verdicts::Verdicts;
+use detector_controller::verdicts::Verdicts;
 use detector_controller::writer::{self, Try, WriterCommand};
 use detector_core::caps::CapCounts;
 use detector_core::limit::Priority;

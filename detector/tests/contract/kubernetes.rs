@@ -13,7 +13,7 @@ use detector::kube::publisher::ConfigMapWrite;
 use detector_controller::api::{ApiEvent, Command, Request};
 use detector_controller::plan::PlannedForce;
 use detector_controller::rehearsal::report::{self, Report};
-use detector_controller::stores::verdicts;
+use detector_controller::verdicts;
 use detector_controller::{Config, Remediator, Settings};
 use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::identity::{BootId, IncidentId, MemberId};

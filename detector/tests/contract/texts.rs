@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use detector::disk::StateDir;
 use detector_controller::decide::action::StayReason;
 use detector_controller::incident::{IncidentRecord as IncidentEntry, SCHEMA as INCIDENT_SCHEMA, Step};
-use detector_controller::stores::verdicts;
+use detector_controller::verdicts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::keys::HostKey;
 use detector_core::keys::record::KeyRecord;

@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use detector_controller::api::ApiEvent;
-use detector_controller::stores::verdicts::Verdicts;
+use detector_controller::verdicts::Verdicts;
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeEvent;
 use detector_core::rings::Rings;

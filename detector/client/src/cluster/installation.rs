@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::api::ClusterApi;
 use detector_controller::Settings;
 use detector_controller::node_incident::PATH;
-use detector_controller::stores::verdicts;
+use detector_controller::verdicts;
 use detector_core::names;
 use detector_core::roster::shard;
 use detector_k8s::http::config_map;

@@ -1,7 +1,7 @@
 //! Whether the replacement of a pod can run on another Node of today.
 
-use crate::stores::nodes::Nodes;
-use crate::stores::verdicts::Verdicts;
+use crate::know::nodes::Nodes;
+use crate::know::verdicts::Verdicts;
 use detector_core::identity::MemberId;
 use detector_k8s::objects::placement::{HOSTNAME, Placement, admits, domain_keys};
 use detector_k8s::objects::selector::NodeSelector;

@@ -10,7 +10,7 @@ use crate::decide::candidates::Candidates;
 use crate::decide::policy::{self, NamespacePolicy, VolumeAccess};
 use crate::decide::release;
 use crate::decide::survey::{Survey, read_of_job};
-use crate::settings::Force;
+use crate::model::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::{

@@ -7,5 +7,6 @@ pub(crate) mod moves;
 pub(crate) mod owner;
 pub mod policy;
 pub(crate) mod release;
+pub(crate) mod release_request;
 pub(crate) mod survey;
 pub(crate) mod volumes;

@@ -104,8 +104,8 @@ fn volume_access(pod: &Pod, survey: &Survey) -> Option<VolumeAccess> {
 mod tests {
     use super::*;
     use crate::decide::action::DeleteReason;
-    use crate::stores::nodes::Nodes;
-    use crate::stores::verdicts::Verdicts;
+    use crate::know::nodes::Nodes;
+    use crate::know::verdicts::Verdicts;
     use detector_core::identity::MemberId;
     use detector_k8s::objects::{Deployment, Labels, Node, Owner, PodRef, Releases, ReplicaSet};
     use detector_k8s::read::Answer;

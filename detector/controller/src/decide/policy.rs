@@ -4,7 +4,7 @@
 use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
 use crate::decide::candidates::Fit;
 use crate::decide::owner::PodOwner;
-use crate::settings::Force;
+use crate::model::settings::Force;
 use detector_core::names;
 use detector_core::verdict::Hold;
 use detector_k8s::objects::{

@@ -5,17 +5,9 @@ use thiserror::Error;
 use crate::decide::action::StayReason;
 use crate::decide::candidates::Candidates;
 use crate::decide::policy;
+use crate::decide::release_request::Request;
 use crate::decide::survey::Survey;
-use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, Releases, placement};
-
-/// The annotation that asks for the release of a pod.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Request {
-    /// The annotation of the pod.
-    Pod,
-    /// That of its namespace. Its writer has not seen each pod.
-    Namespace,
-}
+use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, placement};
 
 /// Why a pod is not released in spite of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -30,20 +22,9 @@ pub(crate) enum Obstacle {
     WritableVolume,
 }
 
-/// The request for this pod. None: there is none, or the option is off.
-pub(crate) fn request(pod: &Pod, releases: Releases) -> Option<Request> {
-    match (releases, pod.release) {
-        (Releases::Off, _) | (_, Some(false)) | (Releases::AnnotatedPods, None) => None,
-        (_, Some(true)) => Some(Request::Pod),
-        // The owner of such a pod has said that it bears no twin.
-        (Releases::AllPods, None) if [pod.moves_early, pod.moves_with_volumes].contains(&Some(false)) => None,
-        (Releases::AllPods, None) => Some(Request::Namespace),
-    }
-}
-
 /// Whether a pod that may still run is released. The survey must be over.
 pub(crate) fn is_released(pod: &Pod, survey: &Survey, candidates: Candidates<'_>) -> bool {
-    let request = request(pod, survey.releases_in(&pod.id.namespace));
+    let request = Request::of(pod, survey.releases_in(&pod.id.namespace));
     request.is_some_and(|request| obstacle(pod, request, survey, candidates).is_none())
 }
 

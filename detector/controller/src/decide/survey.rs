@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::cache::is_answer;
 use crate::decide::owner::{self, PodOwner};
 use crate::decide::policy::{self, NamespacePolicy};
-use crate::decide::release;
+use crate::decide::release_request::Request;
+use crate::know::cache::is_answer;
 use detector_k8s::objects::fence::left_claim;
 use detector_k8s::objects::job::Job;
 use detector_k8s::objects::lease::Lease;
@@ -158,7 +158,7 @@ impl Survey {
             (Answer::Namespace { releases, .. }, _) => self
                 .pods()
                 .filter(|pod| {
-                    release::request(pod, *releases).is_some() && Read::namespace(&pod.id.namespace) == *read
+                    Request::of(pod, *releases).is_some() && Read::namespace(&pod.id.namespace) == *read
                 })
                 .flat_map(|pod| reads_of_claims(pod).chain(read_of_template(pod)))
                 .collect(),

@@ -3,7 +3,7 @@
 
 use crate::decide::coverage::{Cover, Coverage};
 use crate::decide::survey::Survey;
-use crate::settings::Force;
+use crate::model::settings::Force;
 
 #[derive(Clone, Debug)]
 struct LeftVolume {

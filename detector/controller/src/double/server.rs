@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::{ApiEvent, Watch};
 use crate::double::Faults;
+use crate::model::api::{ApiEvent, Watch};
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::verdict::Verdict;
@@ -258,7 +258,7 @@ impl ApiServer {
             Call::ReleaseLease {
                 lease,
                 resource_version,
-            } => self.release_lease(lease, resource_version),
+            } => self.vacate_lease(lease, resource_version),
             Call::Read(Read::Claim { namespace, name }) => {
                 let key = key(namespace, name);
                 let shared = get(&self.claims, &key)?;
@@ -359,7 +359,7 @@ impl ApiServer {
         Ok(Answer::Pod(Box::new(pod.clone())))
     }
 
-    fn release_lease(&mut self, name: &LeaseName, version: &str) -> Executed {
+    fn vacate_lease(&mut self, name: &LeaseName, version: &str) -> Executed {
         let next_version = self.next_version();
         let lease = self.leases.get_mut(name).ok_or(Rejection::Missing)?;
         require(lease.resource_version == version, Rejection::Conflict)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::world::{RemediationHarness, START, id, uid};
 use crate::double::{ApiServer, key};
-use crate::ledger::budget;
+use crate::know::ledger::budget;
 use detector_core::profile::{CONFIRMATION_VALID, LONGEST_TRY};
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;

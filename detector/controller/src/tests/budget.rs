@@ -2,7 +2,7 @@
 
 use super::limits::held;
 use super::world::{RemediationHarness, ms};
-use crate::api::ApiEvent;
+use crate::model::api::ApiEvent;
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};

@@ -1,7 +1,7 @@
 //! Tests of writes that find another version of their object, also after a restore of the API server from a backup.
 
 use super::world::{RemediationHarness, ms, steps};
-use crate::incident::Step;
+use crate::model::incident::Step;
 use detector_core::mode::Mode;
 use detector_core::verdict::Hold;
 use detector_k8s::call::{Call, WriteKind};

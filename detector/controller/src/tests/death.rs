@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::judge::{INCIDENT, changed};
 use super::world::{RemediationHarness, id, kind, ms, steps};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::judge::JudgeEvent;
 use detector_core::message::GoodbyeReason;
@@ -454,7 +454,7 @@ fn answers_without_a_request_are_ignored() {
     harness.run(ms(100));
     for id in [0, 7, u64::MAX] {
         harness.show(&ApiEvent::Answered {
-            id: crate::api::RequestId(id),
+            id: crate::model::api::RequestId(id),
             tries: 1,
             outcome: Outcome::Done(Answer::Nothing),
         });

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::judge::{BOOT, changed};
 use super::world::{Post, RemediationHarness, kind, ms, steps};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::mode::Mode;
 use detector_core::time::Instant;

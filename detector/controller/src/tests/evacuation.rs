@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::judge::{BOOT, changed};
 use super::world::{Post, RemediationHarness, START, WALL, id, kind, ms, steps, uid};
 use crate::double::{ApiFault, Effect, Resource, Verb, key};
-use crate::incident::Step;
+use crate::model::incident::Step;
 use crate::{Sickness, Stop};
 use detector_core::judge::JudgeEvent;
 use detector_core::message::LossCount;
@@ -632,7 +632,7 @@ fn mode_observe_records_each_write_once() {
 fn pause_switch_interrupts_the_evacuation() {
     let mut cluster = Cluster::new();
     cluster.sicken("n0", Cause::Storage, 100);
-    let pause = |value: &str| crate::api::ApiEvent::Paused(Some(value.into()));
+    let pause = |value: &str| crate::model::api::ApiEvent::Paused(Some(value.into()));
     cluster.harness.show(&pause("true"));
     cluster.replace_on(&["n2", "n3"]);
     cluster.run(30_000);

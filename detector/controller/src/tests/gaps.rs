@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::judge::{BOOT, changed};
-use super::refusals::told;
+use super::rejections::told;
 use super::world::{Post, RemediationHarness, id, kind, ms, uid};
 use crate::double::{ApiFault, Effect, Resource};
 use detector_core::identity::BootId;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::judge::BOOT;
 use super::world::{RemediationHarness, kind, ms, steps};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;

@@ -1,8 +1,8 @@
 //! Tests of the option `release-leases`.
 
 use super::world::{RemediationHarness, ms};
-use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource};
+use crate::model::api::ApiEvent;
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;

@@ -2,8 +2,8 @@
 
 use super::judge::INCIDENT;
 use super::world::{RemediationHarness, id, kind, ms, steps};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::judge::JudgeRequest;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};

@@ -2,8 +2,8 @@
 
 use super::judge::{BOOT, changed};
 use super::world::{Post, RemediationHarness, WALL, id, ms, steps};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::judge::JudgeEvent;
 use detector_core::mode::Mode;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::judge::{BOOT, changed};
 use super::world::{RemediationHarness, id, ms, steps, uid};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_common::gate::GuardId;
 use detector_core::gate::{Record, Terms};
 use detector_core::identity::BootId;

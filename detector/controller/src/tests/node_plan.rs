@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::world::{RemediationHarness, ms};
-use crate::cache::Cache;
-use crate::plan::{DecidingKind, NodePlan, PlannedAction};
+use crate::know::cache::Cache;
+use crate::report::plan::{DecidingKind, NodePlan, PlannedAction};
 use detector_core::mode::Mode;
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;

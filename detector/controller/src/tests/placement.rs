@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::world::{RemediationHarness, kind, ms, steps};
 use crate::decide::action::StayReason;
-use crate::incident::Step;
-use crate::ledger::budget::needs_budget;
+use crate::know::ledger::budget::needs_budget;
+use crate::model::incident::Step;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;

@@ -2,9 +2,9 @@
 
 use std::net::IpAddr;
 
-use super::refusals::told;
+use super::rejections::told;
 use super::world::{RemediationHarness, START, id, ms, uid};
-use crate::api::{ApiEvent, Watch};
+use crate::model::api::{ApiEvent, Watch};
 use detector_core::caps::Cap;
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};

@@ -2,8 +2,8 @@
 
 use super::judge::INCIDENT;
 use super::world::{RemediationHarness, kind, ms, uid};
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Hold, Verdict};
 use detector_k8s::call::Call;

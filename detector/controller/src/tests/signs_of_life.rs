@@ -2,9 +2,9 @@
 
 use super::judge::{BOOT, changed};
 use super::world::{RemediationHarness, id, ms, steps};
-use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource};
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::judge::JudgeEvent;
 use detector_core::mode::Mode;

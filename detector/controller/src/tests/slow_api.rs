@@ -2,9 +2,9 @@
 
 use super::world::{RemediationHarness, kind, ms, steps};
 use crate::double::{ApiFault, Effect, Resource, Verb};
-use crate::incident::Step;
-use crate::ledger::budget;
-use crate::schedule::{confirmation_timeout, next_step_due};
+use crate::know::ledger::budget;
+use crate::model::incident::Step;
+use crate::model::schedule::{confirmation_timeout, next_step_due};
 use detector_core::mode::Mode;
 use detector_core::profile::Profile;
 use detector_core::verdict::Verdict;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::handover::dead_node;
 use super::world::{RemediationHarness, ms, uid};
-use crate::api::ApiEvent;
+use crate::model::api::ApiEvent;
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::ListKind;
 use detector_core::verdict::Verdict;

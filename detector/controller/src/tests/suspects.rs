@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::judge::changed;
 use super::world::{RemediationHarness, WALL, ms, steps, uid};
-use crate::Sickness;
-use crate::api::ApiEvent;
-use crate::incident::Step;
+use crate::model::api::ApiEvent;
+use crate::model::incident::Step;
+use crate::model::sickness::Sickness;
 use detector_core::identity::BootId;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Cause, Causes, Verdict};

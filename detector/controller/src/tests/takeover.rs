@@ -1,7 +1,7 @@
 //! Tests of several stewards: their order, the takeover, and stewards that die after any single write.
 
 use super::world::{RemediationHarness, id, ms};
-use crate::api::ApiEvent;
+use crate::model::api::ApiEvent;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::OwnTaint;

@@ -1,8 +1,8 @@
 //! Tests of the writes that proxies and load balancers read.
 
 use super::world::{RemediationHarness, START, kind, ms};
-use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource, Verb};
+use crate::model::api::ApiEvent;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::webhook::ServiceName;

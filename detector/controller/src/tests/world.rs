@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::api::{ApiEvent, Command, Request, RequestId};
 use crate::double::{Access, ApiServer, Effect, Namespace, TryEnd, key};
-use crate::incident::{IncidentRecord, Step};
+use crate::model::api::{ApiEvent, Command, Request, RequestId};
+use crate::model::incident::{IncidentRecord, Step};
 use crate::{Config, Force, Remediator, Settings, Sickness};
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use detector_common::packet::health;
-use detector_controller::stores::verdicts::Verdicts;
+use detector_controller::verdicts::Verdicts;
 use detector_controller::{Config, Remediator, Settings, Sickness};
 use detector_core::agent::Agent;
 use detector_core::mode::Mode;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detector_controller::api::{ApiEvent, RequestId};
 use detector_controller::double::{Access, TryEnd};
-use detector_controller::stores::verdicts::Verdicts;
+use detector_controller::verdicts::Verdicts;
 use detector_controller::writer::{Try, Writer, WriterCommand};
 use detector_core::limit::{End, Flow, Limit, Limiter, Ticket};
 use detector_core::profile::WRITE_TIMEOUT;

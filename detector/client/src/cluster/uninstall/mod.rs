@@ -18,7 +18,7 @@ use super::fence::untaint_command;
 use super::installation::Component;
 use super::{confirm, print, print_error, yes};
 use crate::kube::give_back;
-use detector_controller::stores::verdicts::PAUSED;
+use detector_controller::verdicts::PAUSED;
 use detector_core::names;
 use detector_k8s::http::{MERGE, config_map, patch};
 use detector_k8s::view::NodeView;

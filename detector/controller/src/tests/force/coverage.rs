@@ -1,8 +1,8 @@
 //! Which pods wait, and which block the proof Storage.
 
 use super::{DISKS, SHARES, cluster, objects, options, out_of_service};
-use crate::cache::Cache;
-use crate::plan::NodePlan;
+use crate::know::cache::Cache;
+use crate::report::plan::NodePlan;
 use crate::tests::world::{RemediationHarness, ms, uid};
 use detector_core::mode::Mode;
 use detector_core::names;

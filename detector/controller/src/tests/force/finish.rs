@@ -1,8 +1,8 @@
 //! How a pod of a fenced Node ends: it fails first, and whoever finds it later deletes it.
 
 use super::{BOOT, DISKS, NEXT_BOOT, cluster};
-use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource};
+use crate::model::api::ApiEvent;
 use crate::tests::world::{RemediationHarness, kind, ms, uid};
 use detector_core::identity::MemberId;
 use detector_core::roster::StewardEntry;

@@ -7,8 +7,8 @@ use detector_common::gate::GuardId;
 
 use super::coverage::{add_helper, share_disk};
 use super::{BOOT, DISKS, NEXT_BOOT, SHARES, objects};
-use crate::api::ApiEvent;
 use crate::double::Namespace;
+use crate::model::api::ApiEvent;
 use crate::tests::world::{RemediationHarness, id, kind, ms, uid};
 use detector_core::gate::{GateNotice, Record, Terms};
 use detector_core::judge::JudgeRequest;

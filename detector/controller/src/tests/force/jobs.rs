@@ -1,8 +1,8 @@
 //! The pods of Jobs and gangs: with a proof, and without one on request.
 
 use super::{BOOT, DISKS, SHARES, objects, out_of_service};
-use crate::api::ApiEvent;
 use crate::double::key;
+use crate::model::api::ApiEvent;
 use crate::tests::world::{RemediationHarness, ms, uid};
 use detector_core::mode::Mode;
 use detector_k8s::call::{Call, WriteKind};
@@ -96,7 +96,7 @@ fn job_that_cannot_be_read_stalls_nothing_and_only_off_forces_its_pod() {
 
     let mut harness = kill(SHARES);
     let mut records = harness.stewards.iter().flat_map(|steward| &steward.records);
-    assert!(!records.any(|record| matches!(record.step, crate::incident::Step::Stalled { .. })));
+    assert!(!records.any(|record| matches!(record.step, crate::model::incident::Step::Stalled { .. })));
     harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
     harness.run(ms(10_000));
     assert_eq!(harness.endings_of("train"), ["fail", "force"]);
@@ -247,10 +247,10 @@ fn release_is_finished_after_failed_writes_and_finds_a_later_annotation() {
 fn mode_observe_records_the_release_once() {
     let mut harness = with_request(Mode::Observe).start();
     harness.kill_for(ms(100_000));
-    let is_ending = |step: &crate::incident::Step| {
+    let is_ending = |step: &crate::model::incident::Step| {
         matches!(
             step,
-            crate::incident::Step::Decided {
+            crate::model::incident::Step::Decided {
                 write: WriteKind::Force,
                 ..
             }
@@ -299,7 +299,9 @@ fn stall_ends_in_each_steward_when_one_has_made_the_write() {
     let open_stalls = |harness: &RemediationHarness| {
         let records = harness.stewards.iter().flat_map(|steward| &steward.records);
         let changes = records.filter_map(|record| match &record.step {
-            crate::incident::Step::Stalled { reason, .. } => Some(if reason.is_some() { 1 } else { -1 }),
+            crate::model::incident::Step::Stalled { reason, .. } => {
+                Some(if reason.is_some() { 1 } else { -1 })
+            }
             _ => None,
         });
         changes.sum::<i32>()

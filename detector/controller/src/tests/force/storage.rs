@@ -1,8 +1,8 @@
 //! The forced move on the proof Storage, and what delays or stops it.
 
 use super::{BOOT, DISKS, cluster, objects};
-use crate::api::ApiEvent;
 use crate::double::{ApiFault, Effect, Resource};
+use crate::model::api::ApiEvent;
 use crate::tests::world::{START, WALL, kind, ms, uid};
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;

@@ -8,7 +8,7 @@ use detector::kube::client::Servers;
 use detector::kube::writer::Writer;
 use detector_controller::api::{ApiEvent, Request, RequestId};
 use detector_controller::incident::Step;
-use detector_controller::stores::verdicts::Verdicts;
+use detector_controller::verdicts::Verdicts;
 use detector_core::identity::IncidentId;
 use detector_core::names::SETTINGS;
 use detector_k8s::call::{Call, WriteKind};

@@ -1,0 +1,81 @@
+//! The admission webhooks of the cluster. Their pods can die with a node, and the replacements of all other pods must
+//! pass them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::know::slices::SliceIndex;
+use detector_k8s::objects::gate_webhooks::blocking_webhooks;
+use detector_k8s::objects::webhook::{Phase, Webhook};
+use detector_k8s::objects::{Endpoint, EndpointSlice, Node};
+
+/// All webhooks, by the kind and the name of their configuration.
+#[derive(Debug, Default)]
+pub(crate) struct Webhooks(BTreeMap<(Phase, String), Vec<Webhook>>);
+
+impl Webhooks {
+    /// Stores the webhooks of one configuration. A configuration that was deleted has none.
+    pub(crate) fn set(&mut self, phase: Phase, name: String, webhooks: Vec<Webhook>) {
+        if webhooks.is_empty() {
+            self.0.remove(&(phase, name));
+        } else {
+            self.0.insert((phase, name), webhooks);
+        }
+    }
+
+    /// Whether a webhook could block the write by which this Node's gate opens.
+    pub(crate) fn could_keep_gate_shut(&self, node: &Node) -> bool {
+        !blocking_webhooks(self.0.values().flatten(), &node.labels.to_map()).is_empty()
+    }
+
+    /// Whether the endpoints of this EndpointSlice serve a webhook.
+    pub(crate) fn are_served_by(&self, slice: &EndpointSlice) -> bool {
+        let mut services = self.0.values().flatten().filter_map(Webhook::service);
+        services.any(|service| slice.belongs_to(service))
+    }
+
+    /// UIDs of the pods on this node that serve a webhook.
+    pub(crate) fn backends_on(&self, node: &str, slices: &SliceIndex) -> BTreeSet<String> {
+        slices
+            .on(node)
+            .filter(|slice| self.are_served_by(slice))
+            .flat_map(|slice| slice.endpoints.iter().flatten())
+            .filter(|endpoint| endpoint.node == node)
+            .filter_map(|endpoint| endpoint.pod.clone())
+            .collect()
+    }
+
+    /// The webhooks with a backend on this node for which new pods should wait. If such a webhook is not reached, the
+    /// API server either skips its mutation for good, or rejects the pod, and the ReplicaSet backs off for minutes.
+    /// Backends (UIDs) in `left_alone` do not count, as no wait changes their endpoints.
+    pub(crate) fn needed_on(
+        &self,
+        node: &str,
+        left_alone: &BTreeSet<String>,
+        slices: &SliceIndex,
+    ) -> Vec<NeededWebhook<'_>> {
+        let all = self.0.iter();
+        all.flat_map(|((phase, _), webhooks)| webhooks.iter().map(move |webhook| (*phase, webhook)))
+            .filter(|(phase, webhook)| *phase == Phase::Mutating || !webhook.is_optional())
+            .filter_map(|(_, webhook)| {
+                let service = webhook.service()?;
+                let endpoints = slices
+                    .of(service)
+                    .flat_map(|slice| slice.endpoints.iter().flatten())
+                    .filter(|endpoint| !endpoint.pod.as_ref().is_some_and(|pod| left_alone.contains(pod)));
+                let (dead, others): (Vec<&Endpoint>, Vec<_>) =
+                    endpoints.partition(|endpoint| endpoint.node == node);
+                let is_ready = |endpoint: &&Endpoint| endpoint.ready;
+                let is_up = others.iter().any(is_ready) && !dead.iter().any(is_ready);
+                (!dead.is_empty()).then_some(NeededWebhook { webhook, is_up })
+            })
+            .collect()
+    }
+}
+
+/// A webhook that has lost a backend.
+#[derive(Debug)]
+pub(crate) struct NeededWebhook<'a> {
+    pub(crate) webhook: &'a Webhook,
+    /// Whether it has ready endpoints, and none of them is on the dead node.
+    pub(crate) is_up: bool,
+}

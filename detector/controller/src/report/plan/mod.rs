@@ -1,0 +1,619 @@
+//! Predicts what stewards would do with the pods of a node if it died now. `detector plan` prints this.
+//!
+//! The plan needs the same reads as a remediation, and decides with the same functions. Answers may come from an API
+//! server or from saved lists.
+
+mod release;
+mod replacement;
+mod way_out;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
+use crate::decide::candidates::{Candidates, Fit};
+use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
+use crate::decide::release_request::Request;
+use crate::decide::survey::{Survey, read_of_job, reads_of_claims};
+use crate::decide::{moves, policy};
+use crate::know::cache::Cache;
+use crate::know::nodes::Nodes;
+use crate::know::verdicts::Verdicts;
+use crate::model::settings::Force;
+use detector_core::gate::Label;
+use detector_core::identity::MemberId;
+use detector_core::verdict::Hold;
+use detector_k8s::objects::fence::Proof;
+use detector_k8s::objects::selector::NodeSelector;
+use detector_k8s::objects::{Node, Pod, placement};
+use detector_k8s::read::Answer;
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
+pub use replacement::{Cause, Prospects, Replacement};
+pub use way_out::WayOut;
+
+/// The action of the stewards on a pod. Users read these words in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlannedAction {
+    /// Hand the pod over to its Deployment. Its ReplicaSet replaces it at once.
+    Move,
+    /// Delete the pod after a wait. Its controller then replaces it.
+    Delete,
+    /// Mark the pod, and leave it to Kubernetes.
+    Stay,
+    /// Do not touch the pod.
+    Ignore,
+}
+
+impl PlannedAction {
+    /// The word for users.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Move => "move",
+            Self::Delete => "delete",
+            Self::Stay => "stay",
+            Self::Ignore => "ignore",
+        }
+    }
+}
+
+/// The plan for one pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedPod {
+    /// Namespace and name.
+    pub pod: String,
+    /// What stewards would do.
+    pub action: PlannedAction,
+    /// The reason, for people.
+    pub why: String,
+    /// The same for programs. None: it is replaced, or its whole node is left alone.
+    #[serde(skip)]
+    pub stay_reason: Option<StayReason>,
+    /// What its delete waits for. None: it is not deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait: Option<DeleteWait>,
+    /// What the forced move would do. None: it is off, or has nothing to do with this pod.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub force: Option<PlannedForce>,
+    /// Why its replacement cannot start, for people. None: it gets none, or no obstacle is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cannot_start: Option<String>,
+}
+
+/// The plan of the forced move for one pod.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PlannedForce {
+    /// The first proof that would move it. Off also moves each pod that another one moves. None: no proof does.
+    pub proof: Option<Proof>,
+    /// Whether this pod keeps the proof Storage from holding for its node.
+    pub blocks_storage: bool,
+    /// The reason, or what is missing, for people.
+    pub why: String,
+    /// Why this pod keeps the proof Gate from holding for its node, for people. None: it does not, or no gate is wanted there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub blocks_gate: Option<String>,
+    /// Whether Kubernetes would start it without the data on its host, once somebody has fenced the Node.
+    #[serde(skip)]
+    pub starts_empty: bool,
+}
+
+impl PlannedForce {
+    fn of(assessed: &AssessedPod, proves_storage: bool, has_gate: bool, wants_gate: bool) -> Option<Self> {
+        let (proof, why) = match (&assessed.role, &assessed.cover) {
+            (Role::Job { hangs: true }, _) => (
+                Some(Proof::Off),
+                String::from("its Job hangs until the pod has ended"),
+            ),
+            (Role::Job { hangs: false }, _) => (
+                Some(Proof::Off),
+                String::from("its Job asks for no fence, as Kubernetes replaces the pod after 6 minutes"),
+            ),
+            (Role::Held(blocker), _)
+            | (Role::Replaced | Role::OnlyOff | Role::Other, Cover::Missing(blocker)) => {
+                (None, blocker.to_string())
+            }
+            (Role::Replaced | Role::OnlyOff | Role::Other, _) => return None,
+            (Role::Waits, _) if has_gate => {
+                (Some(Proof::Gate), String::from("its node has a gate that is on"))
+            }
+            (Role::Waits, Cover::Missing(blocker)) => (Some(Proof::Off), blocker.to_string()),
+            (Role::Waits, Cover::Harmless) => (Some(Proof::Off), Blocker::NoVolume.to_string()),
+            (Role::Waits, Cover::Revoked) if proves_storage => (
+                Some(Proof::Storage),
+                String::from("a detach takes away each volume that it can write to"),
+            ),
+            (Role::Waits, Cover::Allowed) if proves_storage => (
+                Some(Proof::Storage),
+                String::from("its annotation allows the force"),
+            ),
+            (Role::Waits, Cover::Revoked | Cover::Allowed) => (
+                Some(Proof::Off),
+                String::from("is covered, but the proof Storage does not hold for its node"),
+            ),
+        };
+        Some(Self {
+            proof,
+            blocks_storage: matches!(assessed.cover, Cover::Missing(_)),
+            why,
+            blocks_gate: assessed
+                .gate_blocker()
+                .filter(|_| wants_gate)
+                .map(|blocker| blocker.to_string()),
+            starts_empty: assessed.starts_empty,
+        })
+    }
+}
+
+/// A kind of object that decides about pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DecidingKind {
+    /// `v1/Node`.
+    Node,
+    /// `v1/Namespace`.
+    Namespace,
+    /// `v1/PersistentVolumeClaim`.
+    PersistentVolumeClaim,
+    /// `v1/PersistentVolume`.
+    PersistentVolume,
+    /// `v1/ReplicationController`.
+    ReplicationController,
+    /// `apps/v1/ReplicaSet`.
+    ReplicaSet,
+    /// `apps/v1/Deployment`.
+    Deployment,
+    /// `batch/v1/Job`.
+    Job,
+    /// `resource.k8s.io/v1/ResourceClaim`.
+    ResourceClaim,
+}
+
+/// The kind and name of the object of a read, if it decides about pods.
+fn deciding_object(read: &Read) -> Option<(DecidingKind, String)> {
+    let (kind, name) = match read {
+        Read::Namespace { name } => (DecidingKind::Namespace, name),
+        Read::Claim { name, .. } => (DecidingKind::PersistentVolumeClaim, name),
+        Read::Volume { name } => (DecidingKind::PersistentVolume, name),
+        Read::ReplicationController { name, .. } => (DecidingKind::ReplicationController, name),
+        Read::ReplicaSet { name, .. } => (DecidingKind::ReplicaSet, name),
+        Read::Deployment { name, .. } => (DecidingKind::Deployment, name),
+        Read::Job { name, .. } => (DecidingKind::Job, name),
+        _ => return None,
+    };
+    Some((kind, name.clone()))
+}
+
+/// The planned node among the Nodes. Saved Nodes may have no UID, so they are numbered.
+const HOST: MemberId = MemberId(0);
+
+/// The plan for one node.
+#[derive(Default)]
+pub struct NodePlan {
+    name: String,
+    force: Option<Force>,
+    nodes: Nodes,
+    /// There are none, as no judge runs.
+    verdicts: Verdicts,
+    is_node_refused: bool,
+    /// None: the pods could not be listed.
+    moves: Option<Survey>,
+    /// The survey of the forced move. It is empty if that is off.
+    proof: Survey,
+    /// Why stewards leave the whole node alone.
+    left_alone: Option<&'static str>,
+    /// Whether [`Self::set_nodes`] has given another Node.
+    has_other_nodes: bool,
+    /// The Nodes that can use each ResourceClaim, by its namespace and name. None: it could not be read.
+    resource_claims: BTreeMap<(String, String), Option<NodeSelector>>,
+    prospects: Prospects,
+}
+
+impl NodePlan {
+    /// Makes the plan for the node with this name. With options for the forced move, it plans that too.
+    ///
+    /// # Errors
+    /// The cache lacks these reads. Add their outcomes, and call this again.
+    pub fn new(node: &str, force: Option<&Force>, cache: &Cache) -> Result<Self, Vec<Read>> {
+        Self::from_outcomes(node, force.cloned(), |read| cache.last(read).cloned())
+    }
+
+    fn from_outcomes(
+        name: &str,
+        force: Option<Force>,
+        outcome_of: impl Fn(&Read) -> Option<Outcome>,
+    ) -> Result<Self, Vec<Read>> {
+        let required = |read: Read| outcome_of(&read).ok_or_else(|| vec![read]);
+        let mut plan = Self {
+            name: name.to_owned(),
+            ..Self::default()
+        };
+        match required(Read::node(name))? {
+            Outcome::Done(Answer::Node(node)) => {
+                plan.left_alone = why_left_alone(&node, force.as_ref());
+                plan.nodes.insert(HOST, *node);
+            }
+            other => {
+                plan.left_alone = Some("its Node could not be read");
+                plan.is_node_refused = matches!(other, Outcome::Refused(_));
+            }
+        }
+        if let Outcome::Done(Answer::Pods(pods)) = required(Read::pods_on(name))? {
+            plan.moves.insert(Survey::for_moves(pods)).advance(&outcome_of);
+        }
+        if let Some(force) = &force {
+            plan.proof = Survey::for_proof(name, &force.drivers, false);
+            plan.proof.advance(&outcome_of);
+        }
+        plan.force = force;
+        let missing: Vec<Read> = plan.surveys().flat_map(Survey::missing).cloned().collect();
+        if missing.is_empty() {
+            Ok(plan)
+        } else {
+            Err(missing)
+        }
+    }
+
+    fn surveys(&self) -> impl Iterator<Item = &Survey> {
+        self.moves.iter().chain([&self.proof])
+    }
+
+    /// The Node, if it could be read.
+    #[must_use]
+    pub fn node(&self) -> Option<&Node> {
+        self.nodes.get(HOST)
+    }
+
+    /// The pods on the node.
+    pub(crate) fn listed(&self) -> &[Pod] {
+        self.moves.as_ref().map_or(&[], Survey::all_pods)
+    }
+
+    fn candidates(&self) -> Option<Candidates<'_>> {
+        Candidates::new(HOST, &self.nodes, &self.verdicts)
+    }
+
+    /// Whether the plan for a pod may depend on the other Nodes. Listing them is expensive in a large cluster.
+    #[must_use]
+    pub fn needs_nodes(&self) -> bool {
+        let mut pods = self.listed().iter();
+        self.coverage()
+            .0
+            .iter()
+            .any(|assessed| matches!(assessed.role, Role::Held(_)))
+            || pods.any(|pod| {
+                matches!(
+                    self.action(pod),
+                    Some(
+                        PodAction::HandOver(_)
+                            | PodAction::Delete(_)
+                            | PodAction::Stay(StayReason::BoundToHost | StayReason::VolumeOnHost)
+                    )
+                )
+            })
+    }
+
+    /// Sets the Nodes of the cluster, which a steward knows from its watch. Without them, no other Node fits.
+    pub fn set_nodes(&mut self, nodes: Vec<Node>) {
+        let others = nodes.into_iter().filter(|node| node.name != self.name);
+        for (id, node) in (1..).map(MemberId).zip(others) {
+            self.nodes.insert(id, node);
+            self.has_other_nodes = true;
+        }
+    }
+
+    /// Namespace and name of the ResourceClaims that replacements would use. Stewards do not read them, as they change no
+    /// action, but one can keep a replacement from starting.
+    #[must_use]
+    pub fn needed_resource_claims(&self) -> BTreeSet<(String, String)> {
+        let pods = self.listed().iter().filter(|pod| self.is_replaced(pod));
+        pods.flat_map(|pod| (pod.resource_claims.iter()).map(|name| (pod.id.namespace.clone(), name.clone())))
+            .collect()
+    }
+
+    /// Sets the Nodes that can use the devices of a ResourceClaim. None: it could not be read.
+    pub fn set_resource_claim(&mut self, namespace: String, name: String, nodes: Option<NodeSelector>) {
+        self.resource_claims.insert((namespace, name), nodes);
+    }
+
+    fn is_replaced(&self, pod: &Pod) -> bool {
+        matches!(
+            self.action(pod),
+            Some(PodAction::HandOver(_) | PodAction::Delete(_))
+        )
+    }
+
+    /// The ResourceClaim that keeps the replacement of this pod from starting. Its devices are on the dead host, and
+    /// Kubernetes frees them only when the old pod is gone.
+    fn binding_resource_claim<'a>(&self, pod: &'a Pod) -> Option<&'a str> {
+        let candidates = self.candidates()?;
+        let is_on_host = |name: &&String| {
+            let nodes = self
+                .resource_claims
+                .get(&(pod.id.namespace.clone(), (*name).clone()));
+            nodes
+                .and_then(Option::as_ref)
+                .is_some_and(|nodes| candidates.selects_only_host(nodes))
+        };
+        let claim = pod.resource_claims.iter().find(is_on_host)?;
+        self.is_replaced(pod).then_some(claim)
+    }
+
+    /// Why stewards leave the whole node alone. None: they act if it dies.
+    #[must_use]
+    pub const fn left_alone(&self) -> Option<&'static str> {
+        self.left_alone
+    }
+
+    /// Whether the node has had an agent. Without one, stewards do not notice its death. The plan then shows what they
+    /// would do with an agent.
+    #[must_use]
+    pub fn has_agent(&self) -> bool {
+        self.node().is_some_and(|node| node.has_key)
+    }
+
+    /// Whether an option limits the remediation to other nodes.
+    #[must_use]
+    pub fn is_observed(&self) -> bool {
+        self.node().is_some_and(|node| node.is_observed)
+    }
+
+    /// The kinds of all objects that could not be read. Empty: none of them decides about a pod.
+    #[must_use]
+    pub fn unreadable_kinds(&self) -> BTreeSet<DecidingKind> {
+        let pods = self.listed();
+        let mut kinds = BTreeSet::new();
+        if pods.iter().any(|pod| self.unreadable_object(pod).is_some()) {
+            let refused = self
+                .surveys()
+                .flat_map(Survey::refused)
+                .filter_map(deciding_object);
+            kinds.extend(refused.map(|(kind, _)| kind));
+            kinds.extend(self.is_node_refused.then_some(DecidingKind::Node));
+            let lacks_claim = self.resource_claims.values().any(Option::is_none);
+            kinds.extend(lacks_claim.then_some(DecidingKind::ResourceClaim));
+        }
+        if pods.iter().any(|pod| self.misses_nodes(pod)) {
+            kinds.insert(DecidingKind::Node);
+        }
+        kinds
+    }
+
+    /// The plan for each pod, by namespace and name. None: a read has failed.
+    #[must_use]
+    pub fn pods(&self) -> Option<Vec<PlannedPod>> {
+        let pods = self.moves.as_ref()?.all_pods().iter();
+        let mut planned: Vec<PlannedPod> = pods.map(|pod| self.plan_pod(pod)).collect::<Option<_>>()?;
+        let coverage = self.coverage();
+        // Without a pod that waits, no proof is needed, and so no pod blocks one.
+        let is_needed = coverage.0.iter().any(AssessedPod::is_concerned);
+        let (has_gate, wants_gate) = (self.has_gate(&coverage), self.wants_gate());
+        for assessed in coverage
+            .0
+            .iter()
+            .filter(|assessed| is_needed || assessed.moves_by_force())
+        {
+            let name = assessed.pod.id.to_string();
+            if let Some(planned) = planned.iter_mut().find(|planned| planned.pod == name) {
+                planned.force = PlannedForce::of(assessed, coverage.proves_storage(), has_gate, wants_gate);
+                if let (Some(force), Some(obstacle)) = (&mut planned.force, &planned.cannot_start)
+                    && planned.stay_reason.is_some()
+                {
+                    force.why = format!("{}; its replacement cannot start: {obstacle}", force.why);
+                }
+            }
+        }
+        planned.sort_by(|a, b| a.pod.cmp(&b.pod));
+        Some(planned)
+    }
+
+    fn is_gate_armed(&self) -> bool {
+        let node = self.node();
+        node.is_some_and(|node| node.boot.and_then(|boot| node.armed_gate(boot)).is_some())
+    }
+
+    /// Whether the proof Gate holds for the node.
+    fn has_gate(&self, coverage: &Coverage) -> bool {
+        self.is_gate_armed() && coverage.allows_gate()
+    }
+
+    /// The label is enough, because a gate is switched off while a pod blocks it.
+    fn wants_gate(&self) -> bool {
+        let node = self.node();
+        self.is_gate_armed() || node.is_some_and(|node| node.gate_label() != Label::Off)
+    }
+
+    /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone.
+    fn coverage(&self) -> Coverage {
+        let force = self.force.as_ref().filter(|_| self.left_alone.is_none());
+        let known = force.zip(self.candidates());
+        known.map_or_else(Coverage::default, |(force, candidates)| {
+            Coverage::of(&self.proof, candidates, force)
+        })
+    }
+
+    /// The action of the stewards. None: they decide nothing about this pod, or a read has failed.
+    fn action(&self, pod: &Pod) -> Option<PodAction> {
+        if self.left_alone.is_some() || policy::has_replacement(pod) {
+            return None;
+        }
+        moves::action(pod, true, self.moves.as_ref()?, self.candidates()?)
+    }
+
+    fn plan_pod(&self, pod: &Pod) -> Option<PlannedPod> {
+        let (mut wait, mut stay_reason) = (None, None);
+        let cannot_start = self.cannot_start(pod);
+        let (action, mut why) = if let Some(reason) = self.left_alone {
+            let why = format!("the whole node is left alone: {reason}");
+            (PlannedAction::Ignore, why)
+        } else if policy::has_replacement(pod) {
+            let why = "was handed over at an earlier death, and has a replacement";
+            (PlannedAction::Stay, why.to_owned())
+        } else if self.is_released(pod) {
+            wait = Some(DeleteWait::ForceAfter);
+            (PlannedAction::Delete, self.why_released(pod))
+        } else {
+            match self.action(pod)? {
+                PodAction::HandOver(deployment) if cannot_start.is_some() => (
+                    PlannedAction::Move,
+                    format!("handed over to Deployment {}", deployment.name),
+                ),
+                PodAction::HandOver(deployment) => {
+                    let why = format!(
+                        "handed over to Deployment {}, {}",
+                        deployment.name,
+                        self.prospect(pod)?
+                    );
+                    (PlannedAction::Move, why)
+                }
+                PodAction::Delete(reason) => {
+                    wait = Some(reason.wait());
+                    (PlannedAction::Delete, why_deleted(pod, &reason))
+                }
+                PodAction::Stay(reason) => {
+                    stay_reason = Some(reason);
+                    let action = if reason.is_marked() {
+                        PlannedAction::Stay
+                    } else {
+                        PlannedAction::Ignore
+                    };
+                    let refusal = self
+                        .why_not_released(pod)
+                        .filter(|why| why != reason.text() && !reason.needs_no_replacement());
+                    let refusal = refusal.map(|why| format!("; not released: {why}"));
+                    let key = self.moves.as_ref()?.fixed_address(pod);
+                    let key = key
+                        .filter(|_| reason == StayReason::FixedAddress)
+                        .map(|key| format!(" ({key})"));
+                    (
+                        action,
+                        format!(
+                            "{}{}{}",
+                            reason.text(),
+                            key.unwrap_or_default(),
+                            refusal.unwrap_or_default()
+                        ),
+                    )
+                }
+            }
+        };
+        if let Some(obstacle) = cannot_start.as_ref().filter(|_| stay_reason.is_none()) {
+            why = format!("{why}, but its replacement cannot start: {obstacle}");
+        }
+        if let Some((kind, name)) = self.unreadable_object(pod) {
+            why = format!("{why} (not read: {kind:?} {name})");
+        } else if self.misses_nodes(pod) {
+            why = format!("{why} (not read: other Nodes)");
+        }
+        Some(PlannedPod {
+            pod: pod.id.to_string(),
+            action,
+            why,
+            stay_reason,
+            wait,
+            force: None,
+            cannot_start,
+        })
+    }
+
+    /// What becomes of the replacement of a pod that is handed over.
+    fn prospect(&self, pod: &Pod) -> Option<&'static str> {
+        let candidates = self.candidates()?;
+        Some(match moves::fit(pod, self.moves.as_ref()?, candidates) {
+            _ if self.prospects.nothing_moves => "but only if stewards could act",
+            Fit::Nowhere if self.has_other_nodes => "but no other Node fits: its replacement waits for one",
+            Fit::OtherDomain => "and replaced at once, in another domain of its spread if that allows it",
+            Fit::OtherNode | Fit::Nowhere | Fit::Unknown => "and replaced at once",
+        })
+    }
+
+    /// Whether the other Nodes decide about this pod, and none is known.
+    fn misses_nodes(&self, pod: &Pod) -> bool {
+        !self.has_other_nodes
+            && match self.action(pod) {
+                Some(PodAction::HandOver(_)) => placement::has_hard_spread(pod),
+                Some(PodAction::Delete(reason)) => reason == DeleteReason::NoOtherNode,
+                Some(PodAction::Stay(_)) | None => false,
+            }
+    }
+
+    /// The first object that decides about this pod and could not be read: its kind and name.
+    fn unreadable_object(&self, pod: &Pod) -> Option<(DecidingKind, String)> {
+        if self.left_alone.is_some() {
+            return self
+                .is_node_refused
+                .then(|| (DecidingKind::Node, self.name.clone()));
+        }
+        if policy::has_replacement(pod) || pod.opted_out {
+            return None;
+        }
+        let (survey, namespace) = (self.moves.as_ref()?, &pod.id.namespace);
+        let mut reads = vec![Read::namespace(namespace)];
+        if policy::needs_claims(pod, survey.policy_of(namespace)?) {
+            reads.extend(reads_of_claims(pod));
+        }
+        if Request::of(pod, survey.releases_in(namespace)).is_some() {
+            let volumes = pod
+                .claims
+                .iter()
+                .filter_map(|claim| survey.volume_name(pod, claim));
+            reads.extend(reads_of_claims(pod).chain(volumes.map(Read::volume)));
+        }
+        reads.extend(read_of_job(pod));
+        // The rest only decides about pods that may be deleted otherwise.
+        let may_move = matches!(moves::reason_without_owner(pod, survey), Some((None, _)));
+        if may_move {
+            let volumes = pod
+                .claims
+                .iter()
+                .filter_map(|claim| survey.volume_name(pod, claim));
+            reads.extend(survey.reads_of_owners(pod).chain(volumes.map(Read::volume)));
+        }
+        if let Some(read) = reads.iter().find(|read| survey.is_refused(read)) {
+            return deciding_object(read);
+        }
+        let is_unreadable = |claim: &&String| {
+            may_move && self.resource_claims.get(&(namespace.clone(), (*claim).clone())) == Some(&None)
+        };
+        let claim = pod.resource_claims.iter().find(is_unreadable)?;
+        Some((DecidingKind::ResourceClaim, claim.clone()))
+    }
+}
+
+fn why_deleted(pod: &Pod, reason: &DeleteReason) -> String {
+    let when = match reason.wait() {
+        DeleteWait::Confirmation => "after a confirmation",
+        DeleteWait::ForceAfter => "after force-after",
+        DeleteWait::TenSeconds => "after 10 s",
+        DeleteWait::Kubernetes => "when Kubernetes has noticed the death",
+    };
+    let owner = pod.owner.clone().unwrap_or_default();
+    let why = match reason {
+        DeleteReason::NoSurge(name) if owner.is_replication_controller() => {
+            &format!("DeploymentConfig {name} allows no new pod beside the old one")
+        }
+        DeleteReason::NoSurge(name) => &format!("Deployment {name} allows no new pod beside the old one"),
+        DeleteReason::NoDeployment => &format!("{} {} belongs to no Deployment", owner.kind, owner.name),
+        DeleteReason::HandoverRefused => "the API server refuses the handover",
+        DeleteReason::OwnerGone => "its controller or Deployment does not exist any more",
+        DeleteReason::OwnerUnreadable => "its controller or Deployment could not be read",
+        DeleteReason::MovesEarly => "its owner allows no handover, and it has the annotation move-early",
+        DeleteReason::KeepsSpread => "a handover could skew its topology spread",
+        DeleteReason::NoOtherNode => "its owner allows no handover, and no other Node fits",
+        DeleteReason::NoNodeInDomain => {
+            "its owner allows no handover, and no other Node fits in the domain of its spread"
+        }
+        DeleteReason::VolumeUnreadable => {
+            "its owner allows no handover, and one of its volumes could not be read"
+        }
+    };
+    format!("deleted {when}, and not handed over: {why}")
+}
+
+fn why_left_alone(node: &Node, force: Option<&Force>) -> Option<&'static str> {
+    match policy::hold_of_node(node, force)? {
+        Hold::OptedOut => policy::why_spared(node, force),
+        hold => Some(policy::describe_hold(hold)),
+    }
+}

@@ -1,0 +1,132 @@
+//! Counts the pods that a dead node still keeps from running elsewhere, for an alert. Stewards watch no such pods, and anybody
+//! may free one. So the first steward lists them, one node after the other, until none is left.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::decide::policy;
+use crate::decide::survey::Survey;
+use crate::know::cache::Fresh;
+use crate::model::task::Moment;
+use crate::rules::shared::planned;
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::time::Instant;
+use detector_core::verdict::Verdict;
+use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::read::Read;
+
+/// The time from the verdict to the first list of a node, and between its further ones.
+const INTERVAL: Duration = Duration::from_secs(30);
+
+/// The shortest time between two lists, however many nodes are dead.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// The count of one dead node.
+#[derive(Clone, Copy, Debug)]
+struct Count {
+    pods: usize,
+    due_at: Instant,
+}
+
+/// The counts of all dead nodes.
+#[derive(Debug, Default)]
+pub(crate) struct UnreplacedPods {
+    nodes: BTreeMap<MemberId, Count>,
+    /// The node whose reads are in flight, and their start. The survey follows the list.
+    counting: Option<(MemberId, Moment, Option<Survey>)>,
+    counted_at: Instant,
+}
+
+impl UnreplacedPods {
+    pub(crate) fn total(&self) -> usize {
+        self.nodes.values().map(|count| count.pods).sum()
+    }
+
+    pub(crate) fn step(&mut self, context: &mut Context) {
+        let is_counted = |member: MemberId| {
+            context.rank == 0
+                && context.is_known(member)
+                && matches!(context.verdicts.get(member), Some((_, Verdict::Dead)))
+        };
+        self.nodes.retain(|member, _| is_counted(*member));
+        for (member, since) in context.suspected.iter().filter(|(member, _)| is_counted(*member)) {
+            self.nodes.entry(*member).or_insert_with(|| Count {
+                pods: 0,
+                due_at: (*since + INTERVAL).max(planned::of(*member, context).grace_end(context)),
+            });
+        }
+        self.read(context);
+        let next = self.nodes.iter().min_by_key(|(_, count)| count.due_at);
+        if let Some((member, count)) = next.filter(|_| self.counting.is_none())
+            && context.reached(count.due_at.max(self.counted_at + PAUSE))
+        {
+            self.counting = Some((*member, context.moment(), None));
+            self.read(context);
+        }
+    }
+
+    /// Continues the reads about one node.
+    fn read(&mut self, context: &mut Context) {
+        let Some((member, started, survey)) = &mut self.counting else {
+            return;
+        };
+        let (incident, fresh) = (
+            context.incident(IncidentId(0), *member, BootId(0)),
+            Fresh::After(*started),
+        );
+        if survey.is_none() {
+            let Some(list) = context.read(&Read::pods_on(&incident.node), fresh, None, &incident) else {
+                return;
+            };
+            *survey = list.pods().map(|pods| Survey::for_jobs(pods.to_vec()));
+        }
+        if let Some(survey) = survey {
+            survey.advance(|read| Some(context.read(read, fresh, None, &incident)?.outcome.clone()));
+            if !survey.is_over() {
+                return;
+            }
+        }
+        if let Some(count) = self.nodes.get_mut(member) {
+            let survey = survey.as_ref().filter(|survey| !survey.has_failed());
+            // A Job that upgrades its own host could run nowhere else.
+            let is_host_job = |pod: &Pod| {
+                pod.owner.as_ref().is_some_and(Owner::is_job)
+                    && context
+                        .candidates(*member)
+                        .is_some_and(|candidates| candidates.is_bound(&pod.placement))
+            };
+            let pods = survey.map(|survey| {
+                survey
+                    .pods()
+                    .filter(|pod| is_unreplaced(pod, survey) && !is_host_job(pod))
+                    .count()
+            });
+            count.pods = pods.unwrap_or(count.pods);
+            count.due_at = if pods == Some(0) {
+                Instant::NEVER
+            } else {
+                context.now + INTERVAL
+            };
+        }
+        (self.counting, self.counted_at) = (None, context.now);
+    }
+}
+
+/// Whether the controller of this pod creates no replacement while it exists.
+fn is_unreplaced(pod: &Pod, survey: &Survey) -> bool {
+    let Some(owner) = pod
+        .owner
+        .as_ref()
+        .filter(|_| !policy::belongs_to_node(pod) && pod.handover.is_none())
+    else {
+        return false;
+    };
+    let awaits_end = if owner.is_job() {
+        survey.job(pod).is_some_and(|job| job.awaits_pod_end)
+    } else {
+        !policy::replaces_at_once(owner)
+    };
+    // Kubernetes attaches a volume for one node to no other while the old pod exists. Others are not told apart here.
+    !pod.terminating || awaits_end || (policy::replaces_at_once(owner) && !pod.claims.is_empty())
+}

@@ -1,0 +1,412 @@
+//! The remediation of one node. The taint and the endpoints come first, as they are easy to undo. The pods
+//! follow when the node is `Dead`.
+
+pub(super) mod endpoints;
+mod leases;
+mod ownership;
+mod pods;
+pub(crate) mod recovery;
+mod redraws;
+mod rejections;
+mod work;
+
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::know::cache::Fresh;
+use crate::know::group_wait::{GroupWait, HANDOVERS_WAIT, PATCHES_WAIT};
+use crate::model::incident::Step;
+use crate::model::task::Incident;
+use crate::rules::force;
+use crate::rules::remediation::endpoints::Patches;
+use crate::rules::remediation::ownership::{Activity, Ownership};
+use crate::rules::remediation::pods::NodePods;
+use crate::rules::remediation::recovery::Recovery;
+use crate::rules::remediation::redraws::NodeRedraws;
+use crate::rules::remediation::rejections::NodeRejections;
+use crate::rules::remediation::work::Work;
+use crate::rules::shared::failure::{FailedNode, Phase};
+use crate::rules::shared::suspects;
+use crate::rules::shared::taints::{self, TaintChange};
+use detector_core::judge::JudgeEvent;
+use detector_core::time::Instant;
+use detector_core::verdict::{Hold, Verdict};
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::OwnTaint;
+use detector_k8s::objects::ledger::{LedgerEntry, Progress};
+use detector_k8s::read::Read;
+
+/// A suspicion that led to nothing is forgotten after this time.
+const SUSPICION_MEMORY: Duration = Duration::from_secs(10);
+
+/// One node that is suspected, in remediation or in recovery, and this steward's work on it.
+#[derive(Clone, Debug)]
+pub(crate) struct NodeRemediation {
+    pub(crate) node: FailedNode,
+    ownership: Ownership,
+    /// None: another steward works on the node, or none does.
+    work: Option<Work>,
+    pods: NodePods,
+    pub(crate) rejections: NodeRejections,
+    pub(crate) redraws: NodeRedraws,
+    recovery: Recovery,
+}
+
+impl NodeRemediation {
+    /// Creates the remediation for a suspicion, or for a node that was found in the ledger or by its taint.
+    pub(crate) fn new(incident: Incident, at: Instant, context: &Context) -> Self {
+        Self {
+            node: FailedNode::new(incident, at, context),
+            ownership: Ownership::default(),
+            work: None,
+            pods: NodePods::default(),
+            rejections: NodeRejections::default(),
+            redraws: NodeRedraws::default(),
+            recovery: Recovery::default(),
+        }
+    }
+
+    /// Continues the remediation of an earlier boot.
+    pub(crate) fn continue_from(&mut self, mut old: Self, context: &mut Context) {
+        old.stop_work(context);
+        if old.node.is_judged() {
+            self.node.follow_healthy_verdict();
+        }
+        self.ownership = old.ownership.for_next_boot();
+        self.node.heard_again_at = old.node.heard_again_at;
+        self.rejections = old.rejections.for_next_boot();
+        self.redraws = old.redraws.for_next_boot();
+        self.node.off_taint = old.node.off_taint.for_next_boot();
+    }
+
+    /// Cancels all calls, and forgets what was read and done.
+    fn stop_work(&mut self, context: &mut Context) {
+        context.stop(&self.node.incident);
+        context.queue.stalls.forget(self.node.incident.subject, |_| true);
+        self.node.has_restarted = true;
+        self.work = None;
+        self.pods = NodePods::default();
+    }
+
+    /// Starts again from the beginning.
+    pub(crate) fn restart(&mut self, at: Instant, context: &mut Context) {
+        self.stop_work(context);
+        self.node.restart(at);
+        self.ownership.is_own = false;
+        self.recovery = Recovery::default();
+    }
+
+    /// Repeats the writes that have failed or hang, without a pause: a webhook has a new ready endpoint.
+    pub(crate) fn try_again(&mut self, context: &mut Context) {
+        let (task, name) = (context.task(&self.node.incident), &self.node.incident.node);
+        context
+            .queue
+            .cancel_hanging(task, WriteKind::Taint, name, context.now);
+        context.queue.take_ended(task, &taints::kinds(OwnTaint::Dead));
+        self.pods.try_again(&self.node, context);
+    }
+
+    /// Reads the Node and its pods, so that no read delays the first write after the verdict.
+    pub(crate) fn prefetch(&mut self, context: &mut Context) {
+        if !self.pods.facts.has_fresh_list(context.now) {
+            let (incident, fresh) = (&self.node.incident, Fresh::After(context.moment()));
+            context.read(&Read::node(&incident.node), fresh, None, incident);
+            self.pods.facts.list(&self.node.incident, context);
+        }
+    }
+
+    /// Whether a request for a list of the pods is in flight.
+    pub(crate) const fn is_listing_pods(&self) -> bool {
+        self.pods.facts.is_listing()
+    }
+
+    /// Handles a new verdict, which has replaced `before`.
+    pub(crate) fn handle_verdict(
+        &mut self,
+        event: &JudgeEvent,
+        before: Option<Verdict>,
+        context: &mut Context,
+    ) {
+        let JudgeEvent::Changed {
+            incident,
+            verdict,
+            farewell,
+            longest_silence,
+            at,
+            ..
+        } = event
+        else {
+            return;
+        };
+        let needed_remediation = before.is_some_and(Verdict::needs_remediation);
+        if !verdict.needs_remediation() {
+            if needed_remediation {
+                self.stop_work(context);
+            }
+            if needed_remediation || before.is_none() {
+                self.node.heard_again_at = *at;
+            }
+            self.node.hear();
+            self.recovery.start();
+            self.node.goodbye = None;
+            return;
+        }
+        if !needed_remediation && self.node.was_in_remediation() {
+            // This is a new death. Everything that was done and read for the last one is old.
+            self.restart(*at, context);
+        }
+        let (was_dead, is_dead) = (before == Some(Verdict::Dead), *verdict == Verdict::Dead);
+        if was_dead != is_dead
+            && let Some(work) = &mut self.work
+        {
+            // A node that is heard may lose its clients but no pod. If it dies after all, everything is read again.
+            work.leases.restart(&self.node.incident, context);
+            self.pods.reconsider(context.now);
+        }
+        let node = &mut self.node;
+        if !needed_remediation || (is_dead && !was_dead) {
+            (node.failed_at, node.failed_ms) = (*at, context.wall_ms(*at));
+            node.unconfirmed_since = None;
+        }
+        // A host that was leaving or deaf has no gap.
+        let has_lasted = needed_remediation && (node.phase == Phase::Confirmed || !was_dead);
+        node.phase = if has_lasted {
+            Phase::Confirmed
+        } else {
+            Phase::Unconfirmed
+        };
+        node.incident.id = incident.unwrap_or(node.incident.id);
+        node.longest_silence = *longest_silence;
+        node.goodbye = node.goodbye.or(farewell.map(|farewell| (farewell, *at)));
+    }
+
+    /// Handles that a sign of life through the API server has ended a verdict that needed remediation.
+    pub(crate) fn handle_alive(&mut self, context: &mut Context) {
+        if self.node.is_judged() {
+            self.stop_work(context);
+            self.node.hear();
+            self.node.heard_again_at = context.now;
+            self.recovery.start();
+            context.record(&self.node.incident, Step::Revoked);
+        }
+    }
+
+    /// Handles so many healthy rounds that a recovery may begin.
+    pub(crate) fn handle_healthy_rounds(&mut self, at: Instant) {
+        if !self.node.needs_remediation() {
+            self.recovery.handle_healthy_rounds(at);
+        }
+    }
+
+    /// Handles that the ledger has this entry, which this steward has written.
+    pub(crate) fn handle_written_entry(&mut self, entry: &LedgerEntry, context: &Context) {
+        if entry.boot == self.node.incident.boot && entry.steward == context.config.own {
+            self.ownership.is_own = true;
+        }
+    }
+
+    /// Handles that the budget has no place for this node.
+    pub(crate) fn handle_full_budget(&mut self, context: &mut Context) {
+        self.ownership.set_hold(Some(Hold::Budget), &self.node, context);
+    }
+
+    /// Whether the node is dead, and a steward is about to work on it.
+    fn is_expected(&self, context: &Context) -> bool {
+        self.node.is_dead() && context.hold_of(self.node.incident.subject).is_none()
+    }
+
+    /// Until when other nodes that have died with this one wait for it.
+    pub(crate) fn awaited_until(&self, context: &Context) -> GroupWait {
+        let (node, subject) = (&self.node, self.node.incident.subject);
+        if !self.is_expected(context) {
+            let until = if node.needs_remediation() {
+                Instant(0)
+            } else {
+                context.verdict_expected_until(subject)
+            };
+            return GroupWait {
+                patches: until,
+                handovers: until,
+            };
+        }
+        let entry = context.ledger.get(subject);
+        let is_foreign = entry
+            .is_some_and(|entry| entry.steward != context.config.own && entry.progress != Progress::Revoked);
+        let can_patch = is_foreign || (self.work.is_some() && self.pods.facts.knows_opt_outs());
+        let until = |is_there: bool, wait| {
+            if is_there {
+                Instant(0)
+            } else {
+                node.group_wait_end(wait, context)
+            }
+        };
+        GroupWait {
+            patches: until(can_patch, PATCHES_WAIT),
+            handovers: until(context.nodes.has_taint(subject, OwnTaint::Dead), HANDOVERS_WAIT),
+        }
+    }
+
+    /// Takes in what has ended, and does all that is due. The patches of EndpointSlices are only added to `patches`.
+    pub(crate) fn step(&mut self, patches: &mut Patches, context: &mut Context) {
+        if self.pods.observe(&self.node, context) {
+            self.rejections.handle_list(self.pods.facts.listed(), context);
+        }
+        if let Some(work) = &mut self.work {
+            work.observe(&mut self.pods, &mut self.node, context);
+        }
+        self.recovery.observe(&self.node, context);
+        self.remediate(patches, context);
+        self.redraws.update(&self.node, context);
+        self.note_off_taint(context);
+    }
+
+    /// Follows the taints that say that the host is off. A sign of life must never go unnoticed here.
+    pub(crate) fn note_off_taint(&mut self, context: &Context) {
+        if context.config.settings.force.is_some() {
+            self.node.off_taint = self.node.off_taint.next(&self.node, context);
+        }
+    }
+
+    fn remediate(&mut self, patches: &mut Patches, context: &mut Context) {
+        let (subject, boot) = (self.node.incident.subject, self.node.incident.boot);
+        self.ownership.note_entry(&mut self.node, context);
+        self.node.note_taint(context);
+        let is_gone = context.is_gone(subject);
+        if self.node.verdict().is_none() && !is_gone {
+            self.ownership.give_up_place(&self.node, context);
+            return;
+        }
+        if !self.node.needs_remediation() || is_gone {
+            self.rejections.end(&self.node.incident, context);
+            suspects::note_return(&self.node, context);
+            if !self.ownership.revoke(&self.node, context) {
+                self.recovery.step(&self.node, context);
+            }
+            return;
+        }
+        let hold = context.hold_of(subject);
+        if hold.is_some() || context.nodes.get(subject).is_none() {
+            if self.work.is_some() {
+                self.stop_work(context);
+            }
+            self.ownership.set_hold(hold, &self.node, context);
+            self.rejections.end(&self.node.incident, context);
+            // These reasons apply to all stewards, not only to this one.
+            if matches!(hold, Some(Hold::OptedOut | Hold::ControlPlane)) {
+                self.ownership.give_up_place(&self.node, context);
+            }
+            return;
+        }
+        let entry = context.ledger.get(subject);
+        let entry = entry.filter(|entry| entry.boot == boot && entry.progress != Progress::Revoked);
+        let entry = entry.cloned();
+        let has_entry = entry.is_some();
+        // If the taint has gone, this steward may have been paused. So the ledger must allow the work anew.
+        let has_lost_taint = self.work.as_ref().is_some_and(|work| work.is_taint_written)
+            && !context.nodes.has_taint(subject, OwnTaint::Dead)
+            && self.node.progress < Progress::Done;
+        match entry {
+            Some(entry)
+                if entry.steward == context.config.own && self.ownership.is_own && !has_lost_taint =>
+            {
+                self.work(&entry, patches, context);
+            }
+            entry => {
+                if self.work.is_some() {
+                    // Another steward may have taken over, or revoked the entry.
+                    self.restart(self.node.failed_at, context);
+                }
+                match entry.filter(|entry| entry.steward != context.config.own) {
+                    Some(entry) => {
+                        if self.ownership.take_over(&entry, &self.node, context) {
+                            // The list from the time of the suspicion may be old by now.
+                            self.pods.facts.forget_list();
+                        }
+                    }
+                    None => {
+                        self.ownership.enter(&self.node, context);
+                        self.taint_beside_entry(context);
+                    }
+                }
+            }
+        }
+        if has_entry {
+            self.rejections.update(&self.node, &self.pods, context);
+        }
+    }
+
+    /// Sends the taint while the first entry is on its way, which saves a round trip. The taint needs no place in the
+    /// budget, and any steward removes one that has no entry.
+    fn taint_beside_entry(&self, context: &mut Context) {
+        let (node, subject) = (&self.node, self.node.incident.subject);
+        let is_first_entry = context.ledger.get(subject).is_none() && context.ledger.is_writing(subject);
+        // After a pause of this steward, the verdict may be old.
+        let is_sure = node.is_dead() && context.now >= context.stale_until && node.tainted_at.is_none();
+        if is_first_entry
+            && is_sure
+            && context.rank == 0
+            && context.are_all_stewards_current()
+            && !context.nodes.has_taint(subject, OwnTaint::Dead)
+        {
+            taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);
+        }
+    }
+
+    /// The ledger names this steward. It compares the node and its pods with their goal, and writes what is missing.
+    fn work(&mut self, entry: &LedgerEntry, patches: &mut Patches, context: &mut Context) {
+        let (node, pods) = (&mut self.node, &mut self.pods);
+        let work = self.work.get_or_insert_with(|| {
+            pods.start_work(node, context);
+            let mut work = Work::new(entry, node, context);
+            work.observe(pods, node, context);
+            work
+        });
+        let activity = work.step(pods, patches, node, context);
+        let needs_place = if entry.waits {
+            pods.needs_place(node, context)
+        } else {
+            activity != Activity::Waiting
+        };
+        let is_queued =
+            entry.waits && needs_place && node.is_confirmed() && node.progress >= Progress::Marked;
+        let is_in_reboot_grace = work.is_taint_written && node.is_in_reboot_grace(context);
+        if (activity == Activity::Waiting || is_queued)
+            && !is_in_reboot_grace
+            && !pods.has_deferred_marks(node, context)
+        {
+            // From this step on, a renewal every few seconds is enough.
+            node.progress = node.progress.max(Progress::Deleted);
+        }
+        self.ownership.update(entry, activity, needs_place, node, context);
+    }
+
+    /// Whether nothing is left to do for this node. The end of an incident is recorded.
+    pub(crate) fn is_over(&self, context: &mut Context) -> bool {
+        let node = &self.node;
+        let subject = node.incident.subject;
+        let is_forgotten = match node.verdict() {
+            None => self.is_suspicion_over(context),
+            // Between suspicion and `Dead`, some observers may hear the node. The facts about its pods are
+            // kept.
+            Some(Verdict::Partial) if !node.was_in_remediation() => self.is_suspicion_over(context),
+            Some(_) => !node.needs_remediation() || context.is_gone(subject),
+        };
+        let is_over = is_forgotten
+            && context.ledger.get(subject).is_none()
+            && !context.ledger.is_busy(subject)
+            && !context.nodes.has_taint(subject, OwnTaint::Dead)
+            && !force::has_records(subject, context)
+            && !taints::is_busy(OwnTaint::Dead, &node.incident, context)
+            && self.recovery.is_over();
+        if is_over && node.is_judged() {
+            context.record(&node.incident, Step::Closed);
+        }
+        is_over
+    }
+
+    fn is_suspicion_over(&self, context: &Context) -> bool {
+        // A storm may hold its verdict, and a steward on it must stay last in the takeover order.
+        !context.outage.members.contains_key(&self.node.incident.subject)
+            && context.reached(self.node.failed_at + SUSPICION_MEMORY)
+    }
+}

@@ -1,0 +1,156 @@
+//! The list of a failed node's pods, and the survey of what else decides about them. Each list starts a new survey.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::decide::owner;
+use crate::decide::policy::NamespacePolicy;
+use crate::decide::survey::Survey;
+use crate::know::cache::Fresh;
+use crate::model::schedule::ANSWER_VALID;
+use crate::model::task::{Incident, Moment};
+use crate::rules::shared::failure::FailedNode;
+use detector_core::time::Instant;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::Pod;
+use detector_k8s::read::Read;
+
+/// An older list starts no work. A list from the time of the suspicion gets old if the node waits for the
+/// budget or for the API server.
+pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
+
+/// Number of objects that a survey reads before they are needed. With the Node and its pods, a hiccup costs three stewards
+/// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
+const MAX_PREFETCHED: usize = 14;
+
+/// The kind of write that stalls while these reads fail.
+const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
+
+/// Answers of the API server about the pods of one node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PodFacts {
+    /// When the list that is in flight was requested.
+    listing: Option<Moment>,
+    listed_as: Option<(Moment, Instant)>,
+    pub(crate) survey: Survey,
+    /// Its reads that were not needed yet.
+    prefetched: BTreeSet<Read>,
+    /// Whether this steward works on the node. The others need only the namespaces, and their reads would delay its writes.
+    pub(super) needs_all: bool,
+}
+
+impl PodFacts {
+    /// Whether a request for a list is in flight.
+    pub(crate) const fn is_listing(&self) -> bool {
+        self.listing.is_some()
+    }
+
+    /// Whether there is a list that can start the work, or will be one.
+    pub(crate) fn has_fresh_list(&self, now: Instant) -> bool {
+        self.is_listing() || self.listed_as.is_some_and(|(_, at)| now.since(at) < LIST_VALID)
+    }
+
+    /// The request of the newest list, and when its answer arrived.
+    pub(crate) const fn listed_as(&self) -> Option<(Moment, Instant)> {
+        self.listed_as
+    }
+
+    /// Lists the pods, if no request for a list is in flight.
+    pub(crate) fn list(&mut self, incident: &Incident, context: &mut Context) {
+        if !self.is_listing() {
+            self.listing = Some(context.moment());
+            self.poll_list(incident, context);
+        }
+    }
+
+    /// Continues the list. If it has just ended, this returns whether it has succeeded.
+    pub(super) fn poll_list(&mut self, incident: &Incident, context: &mut Context) -> Option<bool> {
+        let list = context.poll(
+            &mut self.listing,
+            &Read::pods_on(&incident.node),
+            BLOCKS,
+            incident,
+        )?;
+        let Some(pods) = list.pods() else {
+            return Some(false);
+        };
+        (self.listed_as, self.survey) = (
+            Some((list.sent, list.arrived_at)),
+            Survey::for_moves(pods.to_vec()),
+        );
+        self.prefetched.clear();
+        Some(true)
+    }
+
+    /// Continues the survey.
+    pub(super) fn read(&mut self, node: &FailedNode, context: &mut Context) {
+        if let Some((_, of)) = self.listed_as.filter(|_| !self.survey.is_over()) {
+            let fresh = Fresh::Within {
+                age: ANSWER_VALID,
+                of,
+            };
+            // The Deployment's name follows from that of its ReplicaSet. So both are read at once, which saves a round trip.
+            let deployments: BTreeMap<Read, Read> = self
+                .survey
+                .all_pods()
+                .iter()
+                .filter_map(owner::likely_reads)
+                .collect();
+            let mut request = |read: &Read| {
+                let is_needed =
+                    self.needs_all || (node.needs_remediation() && matches!(read, Read::Namespace { .. }));
+                let may_read = is_needed
+                    || self.prefetched.contains(read)
+                    || (self.prefetched.len() < MAX_PREFETCHED && self.prefetched.insert(read.clone()));
+                may_read.then(|| context.read(read, fresh, BLOCKS, &node.incident))?
+            };
+            self.survey.advance(|read| {
+                if let Some(deployment) = deployments.get(read) {
+                    request(deployment);
+                }
+                request(read).map(|reading| reading.outcome.clone())
+            });
+        }
+    }
+
+    /// The newest list.
+    pub(crate) fn listed(&self) -> &[Pod] {
+        self.listed_as.map_or(&[], |_| self.survey.all_pods())
+    }
+
+    /// Forgets the newest list. The next step then needs another one.
+    pub(crate) const fn forget_list(&mut self) {
+        self.listed_as = None;
+    }
+
+    /// Whether there is a list, and an answer about the namespace of each of its pods.
+    pub(crate) fn knows_opt_outs(&self) -> bool {
+        self.listed_as.is_some() && self.listed().iter().all(|pod| self.policy_of(pod).is_some())
+    }
+
+    /// UIDs of the pods that are known to allow remediation.
+    pub(crate) fn open_pods(&self) -> impl Iterator<Item = String> {
+        self.uids(|pod| !pod.opted_out && self.survey.is_open(&pod.id.namespace))
+    }
+
+    /// UIDs of the pods that are known to have opted out, or whose namespaces are only observed.
+    pub(super) fn opted_out(&self) -> impl Iterator<Item = String> {
+        self.uids(|pod| {
+            pod.opted_out
+                || matches!(
+                    self.policy_of(pod),
+                    Some(NamespacePolicy::OptedOut | NamespacePolicy::Observed)
+                )
+        })
+    }
+
+    fn uids(&self, selects: impl Fn(&Pod) -> bool) -> impl Iterator<Item = String> {
+        let pods = self.listed().iter().filter(move |pod| selects(pod));
+        pods.map(|pod| pod.id.uid.clone())
+    }
+
+    fn policy_of(&self, pod: &Pod) -> Option<NamespacePolicy> {
+        self.survey.policy_of(&pod.id.namespace)
+    }
+}

@@ -1,0 +1,188 @@
+//! The endpoints of a silent node for which agents only redraw: a new connection through a Service gets another pod.
+//!
+//! A mistake here only shifts load, and ends with the pod's next packet. Redraws therefore need no entry in the ledger, and no
+//! request at all: they rest on the watches. They also bridge the wait for the Leases of a group of nodes.
+//! [Rejections](super::rejections) include them, and take over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::know::cache::Fresh;
+use crate::know::slices::reused_in;
+use crate::model::schedule::ANSWER_VALID;
+use crate::model::task::Incident;
+use crate::rules::group::kubelets::may_end_hold;
+use crate::rules::shared::failure::FailedNode;
+use detector_core::caps::Cap;
+use detector_core::judge::JudgeRequest;
+use detector_core::message::refusal_list::{ListKind, REFUSED_FOR, RefusalScope, RefusedAddress, max_hosts};
+use detector_core::time::Instant;
+use detector_k8s::objects::EndpointSlice;
+use detector_k8s::read::Read;
+
+/// Time between the pod lists of two nodes that are silent together. The API server is busy then.
+const LIST_SPACING: Duration = Duration::from_millis(50);
+
+/// Pause after a failed list.
+const LIST_RETRY: Duration = Duration::from_secs(1);
+
+/// The redraws for one node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NodeRedraws {
+    silence: Option<Silence>,
+    /// What the agents were told last.
+    told: Vec<RefusedAddress>,
+}
+
+/// The endpoints that had traffic when a silence began. kube-proxy may use them for long after they have left their slices.
+#[derive(Clone, Debug, Default)]
+struct Silence {
+    began_at: Instant,
+    /// UID of the pod of each address.
+    pods: BTreeMap<IpAddr, String>,
+    /// Namespace of the pod of each address.
+    namespaces: BTreeMap<IpAddr, String>,
+    /// When to list the pods for their opt-outs. None: these are known.
+    list_at: Option<Instant>,
+}
+
+impl NodeRedraws {
+    /// Keeps only what the agents must be told when the host is back.
+    pub(crate) fn for_next_boot(self) -> Self {
+        Self {
+            silence: None,
+            ..self
+        }
+    }
+
+    /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now.
+    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
+        self.silence.as_mut().is_some_and(|silence| {
+            let reused = reused_in(slice, &silence.pods);
+            silence.pods.retain(|address, _| !reused.contains(address));
+            !reused.is_empty()
+        })
+    }
+
+    /// Tells the agents for which addresses they redraw, if this has changed.
+    pub(crate) fn update(&mut self, node: &FailedNode, context: &mut Context) {
+        let wanted = self.wanted(node, context);
+        // After a pause of this steward, its verdicts may be old. An end would also take back the lists of the others.
+        if wanted != self.told && (wanted.is_empty() || context.reached(context.stale_until)) {
+            self.told.clone_from(&wanted);
+            context.ask(JudgeRequest::SendRefusalList {
+                kind: ListKind::Redraw,
+                subject: node.incident.subject,
+                incident: node.incident.id,
+                addresses: wanted,
+            });
+        }
+    }
+
+    fn wanted(&mut self, node: &FailedNode, context: &mut Context) -> Vec<RefusedAddress> {
+        let (incident, subject) = (&node.incident, node.incident.subject);
+        let is_silent = node.is_dead() || context.outage.holds(subject);
+        if !context.config.settings.redraws || !is_silent || !context.is_known(subject) {
+            self.silence = None;
+            return Vec::new();
+        }
+        let silence = self
+            .silence
+            .get_or_insert_with(|| Silence::begin(incident, context));
+        if silence.pods.is_empty() || context.reached(silence.began_at + REFUSED_FOR) {
+            silence.pods.clear();
+            return Vec::new();
+        }
+        if !is_allowed(node, context) {
+            return Vec::new();
+        }
+        silence.remove_opt_outs(incident, context);
+        let is_open = |address: &&IpAddr| {
+            let namespace = silence.namespaces.get(address);
+            namespace.is_some_and(|name| context.watches.is_open(name))
+        };
+        let scope = RefusalScope::Redraw;
+        let open = silence.pods.keys().filter(is_open);
+        open.map(|&address| RefusedAddress { address, scope }).collect()
+    }
+}
+
+/// Whether this steward may shift the traffic of this silent node.
+fn is_allowed(node: &FailedNode, context: &Context) -> bool {
+    let subject = node.incident.subject;
+    let awaits_leases =
+        may_end_hold(context) && !context.outage.has_living_kubelet && !context.is_vouched(subject);
+    (node.is_dead() || awaits_leases)
+        && context.hold_of(subject).is_none()
+        && !context.is_dry_run_on(subject)
+        && !context.is_cut_off()
+}
+
+impl Silence {
+    /// It has no pods if the watches may have missed a change, or if too many nodes are silent for all to get a list.
+    fn begin(incident: &Incident, context: &mut Context) -> Self {
+        let places = max_hosts(context.members.len());
+        let before = context.outage.members.range(..incident.subject);
+        let before =
+            before.filter(|(member, _)| context.nodes.get(**member).is_some_and(|node| !node.is_lost));
+        let place = before.take(places).count();
+        let mut silence = Self {
+            began_at: context.now,
+            list_at: Some(context.now + LIST_SPACING.saturating_mul(place.try_into().unwrap_or(u32::MAX))),
+            ..Self::default()
+        };
+        if place == places {
+            context.caps.note(Cap::RedrawnNodes);
+            return silence;
+        }
+        if !context.watches.are_current(context.now) {
+            return silence;
+        }
+        let is_of_pod = |address: &&IpAddr| {
+            context.config.settings.pod_ranges.covers(**address) && !context.node_addresses.contains(address)
+        };
+        // Their clients would only use up the agents' budget.
+        let last = context.slices.last_on(&incident.node, &BTreeSet::new()).slices;
+        let slices = context.slices.on(&incident.node);
+        for slice in slices.filter(|slice| !last.contains(&(slice.namespace.clone(), slice.name.clone()))) {
+            let endpoints = slice.endpoints.iter().flatten();
+            for endpoint in endpoints.filter(|endpoint| endpoint.node == incident.node && endpoint.serving) {
+                let Some(pod) = &endpoint.pod else { continue };
+                for &address in endpoint.addresses.iter().filter(is_of_pod) {
+                    silence.pods.insert(address, pod.clone());
+                    silence.namespaces.insert(address, slice.namespace.clone());
+                }
+            }
+        }
+        silence
+    }
+
+    /// Removes the pods that have opted out, as soon as there is a list. That of the suspicion has usually arrived.
+    fn remove_opt_outs(&mut self, incident: &Incident, context: &mut Context) {
+        let Some(list_at) = self.list_at else {
+            return;
+        };
+        let read = Read::pods_on(&incident.node);
+        let fresh = Fresh::Within {
+            age: ANSWER_VALID + list_at.since(self.began_at),
+            of: list_at,
+        };
+        let reading = if context.reached(list_at) {
+            context.read(&read, fresh, None, incident)
+        } else {
+            context.cache.get(&read, fresh).cloned()
+        };
+        match reading.as_deref().map(|reading| reading.pods()) {
+            Some(Some(pods)) => {
+                let opted_out = pods.iter().filter(|pod| pod.opted_out);
+                let opted_out: BTreeSet<_> = opted_out.map(|pod| &pod.id.uid).collect();
+                self.pods.retain(|_, uid| !opted_out.contains(uid));
+                self.list_at = None;
+            }
+            Some(None) => self.list_at = Some(context.after(LIST_RETRY).at),
+            None => {}
+        }
+    }
+}

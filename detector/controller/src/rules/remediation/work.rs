@@ -1,0 +1,213 @@
+//! The writes of the steward that the ledger names, in their order: endpoints and taint, pods, and after a confirmation deletes
+//! and Leases.
+
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::know::group_wait::PATCHES_WAIT;
+use crate::know::slices::LastEndpoints;
+use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP};
+use crate::rules::remediation::endpoints::{EndpointPatches, Patches};
+use crate::rules::remediation::leases::NodeLeases;
+use crate::rules::remediation::ownership::Activity;
+use crate::rules::remediation::pods::NodePods;
+use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::failure::{FailedNode, Phase};
+use crate::rules::shared::taints::{self, TaintChange};
+use crate::write::queue::retry::End;
+use detector_core::profile::CONFIRMATION_WAIT_MAX;
+use detector_core::time::Instant;
+use detector_k8s::call::WriteKind;
+use detector_k8s::objects::OwnTaint;
+use detector_k8s::objects::ledger::{LedgerEntry, Progress};
+
+/// Longest wait of a repeated patch before the start of the first confirmation, and after it.
+const PATCH_PAUSE: Duration = Duration::from_millis(20);
+
+/// This steward's work on a node since the ledger names it.
+#[derive(Clone, Debug)]
+pub(super) struct Work {
+    since: Instant,
+    /// Whether the taint was written for this death. One from an earlier death does not count, as its removal may
+    /// still be on its way.
+    pub(super) is_taint_written: bool,
+    endpoints: EndpointPatches,
+    pub(super) leases: NodeLeases,
+    /// The confirmation, while one is due or valid.
+    confirmation: Option<Confirmation>,
+}
+
+impl Work {
+    pub(super) fn new(entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Self {
+        Self {
+            since: context.now,
+            // After a takeover, the entry says whether the other steward has got past the taint.
+            is_taint_written: entry.progress >= Progress::Tainted
+                && node.tainted_at.is_some()
+                && context.nodes.has_taint(entry.subject, OwnTaint::Dead),
+            endpoints: EndpointPatches::new(context.now),
+            leases: NodeLeases::Unread(None),
+            confirmation: None,
+        }
+    }
+
+    /// Takes in the end of the taint's write, and the result of a confirmation.
+    pub(super) fn observe(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) {
+        let (incident, now) = (&node.incident, context.now);
+        let taint = context
+            .queue
+            .last(context.task(incident), WriteKind::Taint, &incident.node);
+        if let Some(taint) = taint.filter(|taint| taint.end == End::Done && !self.is_taint_written) {
+            (self.is_taint_written, node.tainted_at) = (true, Some(taint.moment.at));
+        }
+        // The first steward may have set the taint, and lost the race for the ledger.
+        self.is_taint_written |=
+            node.has_new_taint(context) && !taints::is_busy(OwnTaint::Dead, incident, context);
+        let confirmation = self.confirmation.as_mut().filter(|_| node.is_dead());
+        match confirmation.and_then(|confirmation| confirmation.observe(incident, context)) {
+            Some(true) => node.unconfirmed_since = None,
+            Some(false) if now.since(*node.unconfirmed_since.get_or_insert(now)) >= CONFIRMATION_GIVEN_UP => {
+                // The verdict has stood for so long that marks are right, although no delete is.
+                node.phase = Phase::Confirmed;
+                self.leases.give_up();
+                pods.leave_to_kubernetes(node, context);
+            }
+            Some(false) | None => {}
+        }
+    }
+
+    /// Writes what is missing, and returns what this steward is doing then.
+    pub(super) fn step(
+        &mut self,
+        pods: &mut NodePods,
+        patches: &mut Patches,
+        node: &mut FailedNode,
+        context: &mut Context,
+    ) -> Activity {
+        if node.is_dead() && context.outage.gone.contains_key(&node.incident.subject) {
+            // A silence that has outlasted the wait for the kubelet is no gap.
+            node.phase = Phase::Confirmed;
+            if !context.outage.is_small() {
+                node.unconfirmed_since = None;
+            }
+        }
+        self.write(pods, patches, node, context);
+        if node.is_dead() {
+            self.leases.read(&node.incident, context);
+        }
+        let was_confirmed = node.is_confirmed();
+        self.confirm(pods, node, context);
+        if node.is_confirmed() && !was_confirmed {
+            self.write(pods, patches, node, context);
+        }
+        self.activity(pods, node, context)
+    }
+
+    fn activity(&self, pods: &NodePods, node: &FailedNode, context: &Context) -> Activity {
+        let is_waiting = if self.is_taint_written {
+            pods.is_waiting(node, context)
+        } else {
+            context.reached(self.since + BUDGET_KEPT)
+        };
+        if self.confirmation.is_some() && node.unconfirmed_since.is_some() {
+            Activity::Failing
+        } else if is_waiting {
+            Activity::Waiting
+        } else {
+            Activity::Working
+        }
+    }
+
+    /// Sends the patches, the taint, the handovers and the marks that are due.
+    fn write(
+        &mut self,
+        pods: &mut NodePods,
+        patches: &mut Patches,
+        node: &mut FailedNode,
+        context: &mut Context,
+    ) {
+        let spared = if node.is_confirmed() && !node.is_leaving() {
+            LastEndpoints::default()
+        } else {
+            context.last_endpoints(&node.incident.node)
+        };
+        let is_lost = context
+            .nodes
+            .get(node.incident.subject)
+            .is_some_and(|object| object.is_lost);
+        // The kubelet of a leaving node may undo our marks. The pods of a lost one have the marks of Kubernetes.
+        if !is_lost && (node.is_leaving() || !pods.are_marked()) {
+            self.endpoints.prolong(context.now);
+        }
+        // The work on the pods repeats failed reads, but it starts only after the taint.
+        let must_list = !self.is_taint_written;
+        self.endpoints
+            .note_facts(&mut pods.facts, must_list, &node.incident, context);
+        let may_repeat = node.is_confirmed() || !self.are_patches_paused(node, context);
+        if context.reached(
+            context
+                .group_wait
+                .patches
+                .min(node.group_wait_end(PATCHES_WAIT, context)),
+        ) {
+            patches.add(
+                self.endpoints
+                    .due(&spared.slices, pods, may_repeat, &node.incident, context),
+                &node.incident,
+            );
+        }
+        if self.is_taint_written {
+            pods.step(&spared.pods, node, context);
+        } else {
+            // Without the taint, Kubernetes would assign replacement pods to the dead node.
+            taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);
+        }
+    }
+
+    /// When the confirmation starts that ends a gap. Its wait counts from the taint, unless that keeps failing.
+    fn first_confirmation_due(&self, node: &FailedNode, context: &Context) -> Instant {
+        if self.is_taint_written {
+            node.confirmation_due(&context.config.profile)
+        } else {
+            self.since + CONFIRMATION_WAIT_MAX
+        }
+    }
+
+    /// Whether repeated patches wait for the result of the first confirmation. In `lan`, Kubernetes undoes the first
+    /// patches at that very moment, and new ones would cost a host that is just back another second.
+    fn are_patches_paused(&self, node: &FailedNode, context: &Context) -> bool {
+        let due = self.first_confirmation_due(node, context);
+        context.now >= due.before(PATCH_PAUSE) && !context.reached(due + PATCH_PAUSE)
+    }
+
+    /// Runs a confirmation if marks, deletes or Leases wait for one. After it, deletes the pods and releases the Leases.
+    fn confirm(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) {
+        let now = context.now;
+        let may_delete = self.is_taint_written && pods.may_delete(node, context);
+        let may_vacate = self.leases.may_vacate(node, context);
+        let is_first = !node.is_confirmed() && context.reached(self.first_confirmation_due(node, context));
+        if !node.is_dead() || !(is_first || may_delete || may_vacate) {
+            // The deletes follow the marks, and can use the same confirmation.
+            let is_useless = |confirmation: &mut Confirmation| !node.is_dead() || !confirmation.is_valid(now);
+            if self.confirmation.take_if(is_useless).is_some() {
+                context.stop_reading(&node.incident, |_, write| write == Some(WriteKind::Delete));
+            }
+            return;
+        }
+        let confirmation = self
+            .confirmation
+            .get_or_insert_with(|| Confirmation::new(WriteKind::Delete));
+        if confirmation.has_found_dead() {
+            // The answer of a slow API server is too old for a delete, but not for a mark.
+            node.phase = Phase::Confirmed;
+        }
+        if let Some(not_after) = confirmation.step(true, &node.incident, context) {
+            if may_vacate {
+                self.leases.vacate(not_after, &node.incident, context);
+            }
+            if may_delete {
+                pods.delete(not_after, node, context);
+            }
+        }
+    }
+}

@@ -1,0 +1,498 @@
+//! The end of each handover. A pod that was handed over returns to its ReplicaSet when its node has recovered. The
+//! ReplicaSet then has too many pods and deletes some. If the node stays dead, this steward deletes the pod, but not
+//! before Kubernetes itself has noticed the death. Until then, the node may only be paused. Only two kinds of pods go
+//! after 10 s: those with old code, and those that a cloud load balancer keeps until they are deleted.
+//!
+//! This needs no ledger entry. All stewards see these pods by a watch, and act one after the other. Each only does
+//! what those before it have not done. So pods also return if the steward that handed them over is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::context::Context;
+use crate::decide::owner::PodOwner;
+use crate::know::cache::Fresh;
+use crate::know::ledger::budget;
+use crate::model::api::RequiredVerdict;
+use crate::model::schedule::ANSWER_VALID;
+use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
+use crate::model::task::Incident;
+use crate::rules::returns::handover_steps::{
+    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_starting_again,
+    last_outcome, next_after_recovery, preferred_boot, state_of,
+};
+use crate::rules::returns::siblings::{LabelledPods, Siblings};
+use crate::rules::returns::surplus::Surplus;
+use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::pod_writes::{self, MarkForm};
+use crate::write::queue::retry::End;
+use crate::write::queue::{Event, Write};
+use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
+use detector_core::time::Instant;
+use detector_k8s::call::{Call, WriteKind};
+use detector_k8s::change::{CostChange, PodChange};
+use detector_k8s::objects::{EndpointSlice, EventObject, Owner, Pod};
+
+/// Interval at which all these pods are checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A ReplicaSet has noticed its surplus after this time.
+const SURPLUS_AFTER: Duration = Duration::from_secs(10);
+
+/// A steward that writes nothing reports pods that have waited for this time. Before, another steward may give them
+/// back.
+const ALARM_AFTER: Duration = Duration::from_secs(60);
+
+/// The kinds of the writes to these pods. One pod gets one at a time.
+const KINDS: [WriteKind; 3] = [WriteKind::GiveBack, WriteKind::Mark, WriteKind::Delete];
+
+/// Delay from one steward to the next for deletes. Each one marks the pods anew, which would stop the deletes of
+/// another.
+const DELETE_TURN: Duration = Duration::from_secs(10);
+
+/// The pods of one node with our label.
+#[derive(Debug, Default)]
+struct NodeHandovers {
+    subject: Option<MemberId>,
+    pods: BTreeMap<String, Pod>,
+    /// The state of the node, and since when this steward sees it.
+    state: (NodeState, Instant),
+    /// When this steward last saw the node fail, or first saw these pods.
+    back_at: Instant,
+    /// The next step of each pod, and when it is due.
+    next: BTreeMap<String, (NextStep, Instant)>,
+    siblings: Siblings,
+    surplus: Surplus,
+    confirmation: Option<Confirmation>,
+    /// Since when no confirmation has found the node dead.
+    unconfirmed_since: Option<Instant>,
+    /// The returns that no Event about their Deployment has told yet: UID of the pod, and its incident.
+    returns: BTreeMap<EventObject, Vec<(String, Incident)>>,
+    has_alarm: bool,
+    /// When its next step is due.
+    timer: Instant,
+}
+
+/// All pods with our label, by the name of their node.
+#[derive(Debug, Default)]
+pub(crate) struct Handovers {
+    by_node: BTreeMap<String, NodeHandovers>,
+    by_set: LabelledPods,
+    /// The nodes to check again.
+    dirty: BTreeSet<String>,
+    /// The nodes whose pods are being deleted, and since when. They share a budget, like those in the ledger.
+    deleting: BTreeMap<String, Instant>,
+    /// When all nodes are checked.
+    check_at: Instant,
+}
+
+impl Handovers {
+    /// Handles a new state of a pod.
+    pub(crate) fn handle_pod(&mut self, pod: Pod) {
+        if pod.handover.is_none() && !pod.is_kept() {
+            // Somebody else has set the label.
+            self.handle_pod_gone(&pod.node, &pod.id.uid);
+            return;
+        }
+        self.dirty.insert(pod.node.clone());
+        let node = self.by_node.entry(pod.node.clone()).or_default();
+        if let Some(old) = node.pods.get(&pod.id.uid) {
+            self.by_set.remove(old);
+        }
+        self.by_set.insert(&pod);
+        node.pods.insert(pod.id.uid.clone(), pod);
+    }
+
+    /// Handles that a pod was deleted or has lost our label.
+    pub(crate) fn handle_pod_gone(&mut self, name: &str, uid: &str) {
+        if let Some(node) = self.by_node.get_mut(name) {
+            if let Some(old) = node.pods.remove(uid) {
+                self.by_set.remove(&old);
+            }
+            if node.pods.is_empty() {
+                self.dirty.insert(name.to_owned());
+            }
+        }
+    }
+
+    /// Handles a new state of an EndpointSlice.
+    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) {
+        let nodes = self
+            .by_node
+            .iter()
+            .filter(|(_, node)| node.surplus.concerns(slice));
+        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
+    }
+
+    /// Schedules the pods of this member to be checked.
+    pub(crate) fn touch(&mut self, subject: MemberId) {
+        let nodes = self
+            .by_node
+            .iter()
+            .filter(|(_, node)| node.subject.unwrap_or_default() == subject);
+        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
+    }
+
+    /// Does what is due.
+    pub(crate) fn advance(&mut self, context: &mut Context) {
+        let dirty = std::mem::take(&mut self.dirty);
+        let checks_all = !self.by_node.is_empty() && context.now >= self.check_at;
+        if checks_all {
+            self.check_at = context.now + CHECK_INTERVAL;
+        }
+        self.deleting
+            .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
+        self.by_node.retain(|name, node| {
+            if checks_all
+                || dirty.contains(name)
+                || node.surplus.must_end(context)
+                || context.now >= node.timer
+            {
+                let has_place = self.deleting.contains_key(name)
+                    || self.deleting.len() < budget::limit(context.size.members);
+                if node.advance(name, &self.by_set, has_place, context) {
+                    self.deleting.entry(name.clone()).or_insert(context.now);
+                }
+                node.timer = context.take_timer();
+            }
+            !node.pods.is_empty() || !node.returns.is_empty() || node.surplus.is_open()
+        });
+        for node in self.by_node.values() {
+            context.wake_at(node.timer.min(self.check_at));
+        }
+    }
+}
+
+impl NodeHandovers {
+    /// Does what is due, but deletes pods only with `has_place`. Returns whether it uses that place.
+    fn advance(&mut self, name: &str, by_set: &LabelledPods, has_place: bool, context: &mut Context) -> bool {
+        if self
+            .subject
+            .is_none_or(|subject| context.nodes.get(subject).is_none())
+        {
+            self.subject = context.nodes.find(name);
+        }
+        let subject = self.subject.unwrap_or_default();
+        if self.back_at == Instant(0) || is_failing(subject, context) {
+            self.back_at = context.now;
+        }
+        let handovers = self.pods.values().filter_map(|pod| pod.handover.as_ref());
+        let state = state_of(subject, handovers, self.back_at, context);
+        if self.state.0 != state {
+            self.state = (state, context.now);
+            (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);
+            self.siblings = Siblings::default();
+            self.next.clear();
+        }
+        self.observe_confirmation(context);
+        self.read_owners(subject, context);
+        self.update_next_steps(subject, by_set, context);
+        let mut is_deleting = false;
+        if context.is_dry_run() {
+            self.report_waiting_pods(name, context);
+        } else {
+            self.give_back(by_set, context);
+            is_deleting = has_place && self.delete(context);
+        }
+        self.surplus.update(context);
+        self.report_returns(name, context);
+        is_deleting
+    }
+
+    fn observe_confirmation(&mut self, context: &mut Context) {
+        let incident = self.pods.values().next().map(|pod| self.incident(pod, context));
+        if let (Some(confirmation), Some(incident)) = (&mut self.confirmation, incident)
+            && let Some(is_dead) = confirmation.observe(&incident, context)
+        {
+            self.unconfirmed_since = (!is_dead).then(|| self.unconfirmed_since.unwrap_or(context.now));
+        }
+    }
+
+    /// Creates an Event about each Deployment whose pods have returned, when no other pod of the node is about to.
+    fn report_returns(&mut self, name: &str, context: &mut Context) {
+        let mut all = self.returns.values().flatten();
+        if all.any(|(uid, incident)| {
+            context
+                .queue
+                .is_in_flight(context.task(incident), WriteKind::GiveBack, uid)
+        }) {
+            return;
+        }
+        for (deployment, mut returns) in std::mem::take(&mut self.returns) {
+            returns.retain(|(uid, incident)| {
+                let last = context
+                    .queue
+                    .last(context.task(incident), WriteKind::GiveBack, uid);
+                last.is_some_and(|last| last.end == End::Done)
+            });
+            if let Some((_, incident)) = returns.first() {
+                let note = format!(
+                    "{name} is back, and {} of its pods belong to their ReplicaSet again",
+                    returns.len()
+                );
+                context.create_event(incident, Event::normal("PodsGivenBack", note).about(deployment));
+            }
+        }
+    }
+
+    /// The incident of the handover, with the present boot of the node.
+    fn incident(&self, pod: &Pod, context: &Context) -> Incident {
+        let handover = pod.handover.as_ref();
+        let id = handover.map_or(IncidentId(0), |handover| handover.incident);
+        let boot = match self.state.0 {
+            NodeState::Dead(boot) | NodeState::Recovered(boot) => boot,
+            NodeState::Other => BootId(0),
+        };
+        let mut incident = context.incident(id, self.subject.unwrap_or_default(), boot);
+        incident.node.clone_from(&pod.node);
+        incident
+    }
+
+    /// Reads the ReplicaSets that decide about these pods, as users may change them at any time.
+    fn read_owners(&self, subject: MemberId, context: &mut Context) {
+        for pod in self.pods.values() {
+            if (self.state.0 != NodeState::Other || is_starting_again(pod, subject, context))
+                && let Some(owner) = pod.own_controller()
+            {
+                let incident = self.incident(pod, context);
+                let fresh = Fresh::Within {
+                    age: ANSWER_VALID,
+                    of: context.now,
+                };
+                PodOwner::of(&pod.id.namespace, owner, |read| {
+                    context.read(read, fresh, Some(WriteKind::HandOver), &incident);
+                    last_outcome(read, context)
+                });
+            }
+        }
+    }
+
+    fn update_next_steps(&mut self, subject: MemberId, by_set: &LabelledPods, context: &Context) {
+        let is_lost = context.nodes.get(subject).is_some_and(|node| node.is_lost);
+        let dead_for = context.now.since(self.state.1);
+        // Without an entry, this steward does not know yet whether the host announced a reboot.
+        let entry = context.ledger.get(subject);
+        let has_time = |reboots| {
+            dead_for
+                < if reboots {
+                    REBOOT_GRACE
+                } else {
+                    KUBERNETES_NOTICES_AFTER
+                }
+        };
+        let is_given_up = is_lost && entry.is_some_and(|entry| !has_time(entry.reboot));
+        let state = self.state.0;
+        let (preferred, back_for) = (preferred_boot(subject, context), context.now.since(self.back_at));
+        // The recovery of a flapping node takes minutes itself.
+        let is_overdue = context.now.since(self.back_at.max(self.state.1)) >= LONGEST_WAIT;
+        // None: the owner is not known now, so the last step stays.
+        let next = |pod: &Pod| -> Option<Option<(NextStep, Duration)>> {
+            let owner =
+                |owner: &Owner| PodOwner::of(&pod.id.namespace, owner, |read| last_outcome(read, context));
+            let Some(handover) = &pod.handover else {
+                // It has returned, and is only kept.
+                let set = pod.owner.as_ref()?;
+                let is_over = is_overdue
+                    || (!by_set.is_surplus_to_come(&set.uid)
+                        && matches!(owner(set)?, PodOwner::Known(set, _) if !set.has_surplus));
+                return Some(is_over.then_some((NextStep::EndKeeping, SURPLUS_AFTER)));
+            };
+            if pod.terminating {
+                // Otherwise the ReplicaSet could wait for its deletion for five minutes, and create nothing.
+                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+            }
+            if is_starting_again(pod, subject, context)
+                && owner(&handover.owner).is_some_and(|known| has_its_only_pod(&known))
+            {
+                // Its ReplicaSet deletes the pod that is not ready, so the two do not run side by side until the recovery.
+                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+            }
+            if state == NodeState::Other {
+                return Some(None);
+            }
+            if is_overdue {
+                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+            }
+            let known = owner(&handover.owner).filter(|known| *known != PodOwner::Unreadable)?;
+            Some(match state {
+                NodeState::Dead(_) => {
+                    let is_harmful = is_outdated(&known) || pod.has_balancer_gate;
+                    let is_doomed = is_given_up || (dead_for >= CONFIRMATION_WAIT_MAX && is_harmful);
+                    is_doomed.then_some((NextStep::Delete, Duration::ZERO))
+                }
+                NodeState::Recovered(_) => next_after_recovery(pod, handover, &known, preferred, back_for),
+                NodeState::Other => None,
+            })
+        };
+        let mut old = std::mem::take(&mut self.next);
+        for (uid, pod) in &self.pods {
+            let old = old.remove(uid);
+            let next = match next(pod) {
+                None => old,
+                Some(next) => next.map(|(step, wait)| {
+                    let same = old.filter(|(old, _)| *old == step);
+                    (
+                        step,
+                        same.map_or(Instant::NEVER, |(_, at)| at).min(context.now + wait),
+                    )
+                }),
+            };
+            if let Some(next) = next {
+                self.next.insert(uid.clone(), next);
+            }
+        }
+    }
+
+    /// The pods whose next step is due for this steward, and whose last write has ended and had its pause.
+    fn due(&self, context: &Context) -> Vec<(Pod, NextStep)> {
+        let due = self.next.iter().filter(|(_, (step, due_at))| {
+            let turn = if *step == NextStep::Delete {
+                DELETE_TURN
+            } else {
+                SLOW_TURN
+            };
+            context.now >= *due_at + turn * context.rank
+        });
+        let due = due.filter_map(|(uid, (step, _))| Some((self.pods.get(uid)?.clone(), *step)));
+        due.filter(|(pod, _)| {
+            let incident = self.incident(pod, context);
+            KINDS
+                .iter()
+                .all(|&kind| context.is_due(&incident, kind, &pod.id.uid))
+        })
+        .collect()
+    }
+
+    fn give_back(&mut self, by_set: &LabelledPods, context: &mut Context) {
+        for (pod, step) in self.due(context) {
+            let incident = self.incident(&pod, context);
+            // The ReplicaSet would delete the replacements while the node falls silent again.
+            if matches!(step, NextStep::GiveBack(_))
+                && !context.reached(context.verdict_expected_until(incident.subject))
+            {
+                continue;
+            }
+            let change = match step {
+                NextStep::GiveBack(CostChange::Keep) => self
+                    .siblings
+                    .prepare_return(&pod, self.pods.values(), by_set, &incident, context)
+                    .and_then(|cost| PodChange::give_back(&pod, cost)),
+                NextStep::GiveBack(cost) => PodChange::give_back(&pod, cost),
+                NextStep::GiveBackUnready | NextStep::EndKeeping => PodChange::undo(&pod),
+                NextStep::Delete => None,
+            };
+            let Some(change) = change else { continue };
+            let is_prepared = match (step, &change) {
+                (NextStep::GiveBack(_), PodChange::GiveBack { cost, .. }) => self
+                    .surplus
+                    .prepare_return(&pod, *cost, by_set, &incident, context),
+                _ => true,
+            };
+            if is_prepared {
+                self.change(pod, change, &incident, context);
+            }
+        }
+    }
+
+    fn change(&mut self, pod: Pod, change: PodChange, incident: &Incident, context: &mut Context) {
+        // A pod that is being deleted returns in any case.
+        let is_return = !pod.terminating && pod.handover.is_some();
+        // The write may be repeated for seconds. Meanwhile nobody may reach the node any more.
+        let verdict = context.verdicts.get(incident.subject);
+        let unchanged =
+            verdict.map(|(_, verdict)| incident.requires(RequiredVerdict::Exactly(verdict), Instant::NEVER));
+        let call = Call::ChangePod {
+            pod: pod.id.clone(),
+            resource_version: pod.resource_version,
+            change,
+        };
+        let mut write = Write::new(WriteKind::GiveBack, call);
+        if is_return {
+            if let Some(deployment) = pod.owner.filter(Owner::is_deployment) {
+                let deployment = EventObject::controller(pod.id.namespace.clone(), deployment);
+                let returns = self.returns.entry(deployment).or_default();
+                returns.retain(|(uid, _)| *uid != pod.id.uid);
+                returns.push((pod.id.uid.clone(), incident.clone()));
+            }
+            let note = format!(
+                "{} is back: this pod belongs to its ReplicaSet again",
+                incident.node
+            );
+            write = write
+                .only_if(unchanged)
+                .then(Event::normal("GivenBack", note).about(EventObject::pod(pod.id)));
+        }
+        context.ensure(incident, write);
+    }
+
+    /// A pod as this steward's mark has left it, unless a delete has used that mark or the node's state has changed since.
+    fn marked(&self, uid: &str, incident: &Incident, context: &Context) -> Option<Pod> {
+        let last = |kind| context.queue.last(context.task(incident), kind, uid);
+        let mark = last(WriteKind::Mark).filter(|mark| mark.moment.at >= self.state.1)?;
+        let is_used = last(WriteKind::Delete).is_some_and(|delete| delete.moment > mark.moment);
+        mark.written_pod().filter(|_| !is_used).cloned()
+    }
+
+    /// Marks the pods once more, waits for a confirmation, and deletes them. Returns whether it is at work.
+    fn delete(&mut self, context: &mut Context) -> bool {
+        let mut doomed = self.due(context);
+        doomed.retain(|(_, step)| *step == NextStep::Delete);
+        let Some((first, _)) = doomed.first() else {
+            self.confirmation = None;
+            return false;
+        };
+        let incident = self.incident(first, context);
+        let is_given_up = |since: Instant| context.now.since(since) >= CONFIRMATION_GIVEN_UP;
+        let is_left_alone =
+            context.hold_of(incident.subject).is_some() || context.is_dry_run_on(incident.subject);
+        if is_left_alone || self.unconfirmed_since.is_some_and(is_given_up) {
+            // Kubernetes deletes these pods later.
+            return false;
+        }
+        if !context.may_delete(incident.subject) {
+            self.confirmation = None;
+            return false;
+        }
+        let mut marked = Vec::new();
+        for (pod, _) in &doomed {
+            match self.marked(&pod.id.uid, &incident, context) {
+                Some(pod) => marked.push(pod),
+                None => pod_writes::mark(pod, MarkForm::Undoable, RequiredVerdict::Dead, &incident, context),
+            }
+        }
+        if context.queue.is_writing(context.task(&incident), &KINDS) {
+            return true;
+        }
+        let confirmation = self
+            .confirmation
+            .get_or_insert(Confirmation::new(WriteKind::Delete));
+        let Some(not_after) = confirmation.step(true, &incident, context) else {
+            return true;
+        };
+        self.confirmation = None;
+        let may_be_late = context.has_kubernetes_noticed(incident.subject, self.state.1);
+        for pod in marked {
+            pod_writes::delete(&pod, may_be_late, not_after, &incident, context);
+        }
+        true
+    }
+
+    /// Raises an alarm about pods that wait for a steward that may write.
+    fn report_waiting_pods(&mut self, name: &str, context: &mut Context) {
+        if !matches!(self.state.0, NodeState::Recovered(_)) {
+            return;
+        }
+        let is_late = |due_at: Instant| context.now >= due_at + ALARM_AFTER;
+        let waiting = self
+            .next
+            .values()
+            .filter(|(step, due_at)| *step != NextStep::EndKeeping && is_late(*due_at));
+        let pods = waiting.count();
+        if pods > 0 && !std::mem::replace(&mut self.has_alarm, true) {
+            context.alarm(format!(
+                "{name} is back, and {pods} of its pods still have a replacement; this steward writes nothing, so run in its pod: detector give-back"
+            ));
+        }
+    }
+}
