@@ -13,17 +13,11 @@ use crate::model::settings::Config;
 use crate::model::sickness::Sickness;
 use crate::model::task::{Incident, RuleId, Task};
 use crate::report::judge::ReportedMembers;
-use crate::rules::alerts::overdue_deletes::OverdueDeletes;
-use crate::rules::alerts::unreplaced_pods::UnreplacedPods;
-use crate::rules::evacuation::ping_targets::PingTargets;
 use crate::rules::force;
-use crate::rules::force::gate_notices::GateNotices;
-use crate::rules::group::kubelets::Kubelets;
-use crate::rules::group::pace::ReplacementCount;
 use crate::rules::remediations::Remediations;
-use crate::rules::returns::handovers::Handovers;
-use crate::rules::returns::rebalance::Rebalancer;
+use crate::rules::rule::Change;
 use crate::rules::shared::planned;
+use crate::rules::table::ClusterRules;
 use crate::write::queue::stalls::CallEnd;
 use crate::write::queue::{Pending, Purpose};
 use detector_core::agent::alive::Announcement;
@@ -48,14 +42,7 @@ const MAX_TURNS: usize = 32;
 pub struct Remediator {
     context: Context,
     pub(crate) remediations: Remediations,
-    handovers: Handovers,
-    rebalancer: Rebalancer,
-    stuck_pods: OverdueDeletes,
-    stranded_pods: UnreplacedPods,
-    gate_notices: GateNotices,
-    ping_targets: PingTargets,
-    kubelets: Kubelets,
-    replacements: ReplacementCount,
+    cluster_rules: ClusterRules,
     reported_members: ReportedMembers,
     /// When the rules about the whole cluster must run again.
     timer: Instant,
@@ -71,14 +58,7 @@ impl Remediator {
         Self {
             context: Context::new(config, wall),
             remediations: Remediations::default(),
-            handovers: Handovers::default(),
-            rebalancer: Rebalancer::default(),
-            stuck_pods: OverdueDeletes::default(),
-            stranded_pods: UnreplacedPods::default(),
-            gate_notices: GateNotices::default(),
-            ping_targets: PingTargets::default(),
-            kubelets: Kubelets::default(),
-            replacements: ReplacementCount::default(),
+            cluster_rules: ClusterRules::new(),
             reported_members: ReportedMembers::default(),
             timer: Instant(0),
             swept_at: wall.at,
@@ -100,7 +80,7 @@ impl Remediator {
     /// Whether this steward is the first in the takeover order.
     #[must_use]
     pub const fn is_first(&self) -> bool {
-        self.context.rank == 0
+        self.context.mesh.rank == 0
     }
 
     /// Whether a firewall may keep this steward from the others, so that it must not contradict them.
@@ -142,14 +122,14 @@ impl Remediator {
 
     /// Number of pods that dead nodes keep from running elsewhere. Only the first steward counts them.
     #[must_use]
-    pub fn stranded_pods(&self) -> usize {
-        self.stranded_pods.total()
+    pub const fn stranded_pods(&self) -> usize {
+        self.context.counts.unreplaced_pods
     }
 
     /// How often the caps of the remediation have left something out.
     #[must_use]
     pub fn caps(&self) -> CapCounts {
-        self.context.caps.clone().and(&self.context.ledger.caps)
+        self.context.counts.caps.clone().and(&self.context.ledger.caps)
     }
 
     /// Whether this member is shutting down, or tainted for removal.
@@ -176,7 +156,10 @@ impl Remediator {
     /// Handles a change of members or stewards.
     pub fn set_roster(&mut self, roster: &Roster, now: Instant) {
         self.set_now(now);
-        self.context.set_roster(roster);
+        self.context.mesh.set_roster(roster);
+        self.context
+            .verdicts
+            .keep(|subject| roster.members.contains_key(&subject));
         self.remediations
             .keep_deaths(|subject| roster.members.contains_key(&subject));
         for subject in self.context.nodes.members() {
@@ -222,7 +205,7 @@ impl Remediator {
                 }
             }
             JudgeEvent::CutOff(is_cut_off) => {
-                self.context.deaf_until = if *is_cut_off {
+                self.context.mesh.deaf_until = if *is_cut_off {
                     now + AGENT_STALE
                 } else {
                     Instant(0)
@@ -251,7 +234,7 @@ impl Remediator {
                     evidence: evidence.clone(),
                 };
                 self.context.queue.record(&self.incident_of(*subject), step, *at);
-                self.handovers.touch(*subject);
+                self.cluster_rules.note(Change::Answered(*subject), &self.context);
                 self.remediations.touch(*subject);
             }
             JudgeEvent::GateProven { subject, .. } => drop(self.remediations.touch(*subject)),
@@ -259,9 +242,9 @@ impl Remediator {
                 subject, rounds, at, ..
             } => self.remediations.handle_healthy_rounds(*subject, *rounds, *at),
         }
-        self.context.judge_event = Some(event.clone());
+        self.context.turn.judge_event = Some(event.clone());
         self.run_until_idle();
-        self.context.judge_event = None;
+        self.context.turn.judge_event = None;
     }
 
     /// Handles that an operator asks to treat a member as sick until then. The option `evacuate` must list the cause.
@@ -285,7 +268,7 @@ impl Remediator {
             ApiEvent::Node(node) => self.handle_node(node),
             ApiEvent::NodeGone { uid } => self.handle_deleted_node(MemberId::of_node(&uid)),
             ApiEvent::Slice(slice) => {
-                self.handovers.handle_slice(&slice);
+                self.cluster_rules.note(Change::Slice(&slice), &self.context);
                 self.remediations.handle_slice(slice, &mut self.context);
             }
             ApiEvent::SliceGone { namespace, name } => self.context.slices.remove(&namespace, &name),
@@ -302,11 +285,15 @@ impl Remediator {
                 self.context.watches.set_running(watch, is_running, now);
             }
             ApiEvent::HandedOverPod(pod) => {
-                self.rebalancer.note(&pod, &self.context);
                 self.remediations.note_handover(&pod);
-                self.handovers.handle_pod(*pod);
+                self.cluster_rules
+                    .note(Change::HandedOverPod(&pod), &self.context);
             }
-            ApiEvent::HandedOverPodGone { node, uid } => self.handovers.handle_pod_gone(&node, &uid),
+            ApiEvent::HandedOverPodGone { node, uid } => {
+                let (node, uid) = (&node, &uid);
+                self.cluster_rules
+                    .note(Change::HandedOverPodGone { node, uid }, &self.context);
+            }
             ApiEvent::Webhooks {
                 phase,
                 name,
@@ -358,16 +345,19 @@ impl Remediator {
     /// Takes the time of an input. A timer that is long overdue shows that this steward was paused.
     fn set_now(&mut self, now: Instant) {
         if now > self.context.now + WRITE_TIMEOUT && now > self.poll_timeout() + WRITE_TIMEOUT {
-            self.context.stale_until = now + HEARTBEAT_INTERVAL * 2;
+            self.context.mesh.stale_until = now + HEARTBEAT_INTERVAL * 2;
         }
         self.context.now = now;
     }
 
     /// Continues all work until nothing more can happen without new input.
     fn run_until_idle(&mut self) {
-        let rank = self.context.rank;
-        self.context.set_suspected(self.remediations.suspected());
-        if self.context.rank != rank {
+        let rank = self.context.mesh.rank;
+        let vouched = self.context.verdicts.vouched(self.context.now);
+        self.context
+            .mesh
+            .set_doubts(self.remediations.suspected().collect(), vouched);
+        if self.context.mesh.rank != rank {
             self.remediations.touch_rules();
         }
         let is_cut_off = self.context.is_cut_off();
@@ -379,26 +369,17 @@ impl Remediator {
             self.touch_all();
         }
         for _ in 0..MAX_TURNS {
-            self.context.degraded = None;
+            self.context.turn.degraded = None;
             self.read_ledger();
             self.remediations.advance(is_cut_off, &mut self.context);
-            for (subject, announcement) in std::mem::take(&mut self.context.announced) {
+            for (subject, announcement) in std::mem::take(&mut self.context.turn.announced) {
                 self.handle_announcement(subject, announcement);
             }
-            self.context
-                .run(RuleId::Handovers, |context| self.handovers.advance(context));
-            self.context.run(RuleId::Cluster, |context| {
-                if !is_cut_off {
-                    self.rebalancer.step(context);
-                }
-                self.stuck_pods.step(context);
-                self.stranded_pods.step(context);
-                self.gate_notices.step(context);
-                self.ping_targets.step(context);
-                if self.kubelets.step(context) | self.replacements.step(context) {
-                    self.remediations.touch_all();
-                }
-            });
+            self.cluster_rules.step(is_cut_off, &mut self.context);
+            if std::mem::take(&mut self.context.turn.has_news) {
+                self.remediations.touch_all();
+            }
+            self.context.take_back_lists();
             self.write_ledger();
             self.context.report_stalls();
             self.timer = self.context.take_timer().min(cut_off_until);
@@ -442,7 +423,8 @@ impl Remediator {
         }
         let is_observed = node.is_observed;
         let was_dry_run = self.context.is_dry_run_on(subject);
-        self.gate_notices.handle_node(subject, &node, self.context.now);
+        self.cluster_rules
+            .note(Change::Node(subject, &node), &self.context);
         self.context.nodes.insert(subject, node);
         self.context.nodes.note_readiness(subject, self.context.now);
         self.reported_members.check_departure(subject, &self.context);
@@ -463,7 +445,7 @@ impl Remediator {
     /// Drops the results of a dry run about this node, and starts its remediation again from the beginning.
     fn start_again(&mut self, subject: MemberId) {
         self.context.forget_dry_run_on(subject);
-        self.remediations.restart(subject, &mut self.context);
+        self.remediations.start_again(subject, &mut self.context);
     }
 
     /// Handles that the API server hears a host. Its observers may miss it, but it is not dead.
@@ -488,7 +470,7 @@ impl Remediator {
             // removed from the real ledger, again and again.
             self.context.forget_dry_run_on(subject);
         }
-        self.gate_notices.remove(subject);
+        self.cluster_rules.note(Change::NodeGone(subject), &self.context);
         self.remediations.touch(subject);
         self.reported_members.check_again();
     }
@@ -515,14 +497,14 @@ impl Remediator {
             return;
         }
         self.touch_all();
-        self.gate_notices.send_all_soon(self.context.now);
+        self.cluster_rules.note(Change::Settings, &self.context);
         if self.context.is_dry_run() {
             return;
         }
         // The pause has ended. All writes that were only recorded are now done, from the beginning and with
         // new timers.
         self.context.forget_dry_run();
-        self.remediations.restart_all(&mut self.context);
+        self.remediations.start_all_again(&mut self.context);
         for subject in self.context.nodes.members() {
             self.check_node(subject);
         }
@@ -540,7 +522,10 @@ impl Remediator {
             && !matches!(outcome, Outcome::Stale | Outcome::GaveUp(_))
         {
             let now = self.context.now;
-            self.context.latency.note(now.since(sent_at) / tries.max(1), now);
+            self.context
+                .queue
+                .latency
+                .note(now.since(sent_at) / tries.max(1), now);
         }
         if let Outcome::Done(Answer::Node(node)) = &outcome {
             self.context.nodes.end_reading(incident.subject);
@@ -577,9 +562,8 @@ impl Remediator {
 
     fn wake(&mut self, Task { subject, rule }: Task) {
         match rule {
-            RuleId::Remediation | RuleId::InTable(_) => drop(self.remediations.touch(subject)),
-            RuleId::Handovers => self.handovers.touch(subject),
-            RuleId::Cluster => {}
+            RuleId::Remediation | RuleId::Node(_) => drop(self.remediations.touch(subject)),
+            RuleId::Cluster(row) => self.cluster_rules.wake(row, subject, &self.context),
         }
     }
 
@@ -597,7 +581,7 @@ impl Remediator {
         let is_dry_run = context.is_dry_run();
         let (call, refused) = context
             .ledger
-            .start_writing(&context.size, is_dry_run, context.now);
+            .start_writing(&context.mesh.size, is_dry_run, context.now);
         for subject in refused {
             self.remediations.handle_full_budget(subject, &mut self.context);
         }
@@ -683,13 +667,10 @@ impl Remediator {
             self.reported_members.check_again();
         }
         for (id, call) in writes {
-            let outcome = Outcome::Done(Answer::Nothing);
+            let outcome = Outcome::Done(self.context.apply_dry_run(id, &call));
             let Some(pending) = self.context.queue.end(id, &outcome, self.context.now) else {
                 continue;
             };
-            if let Purpose::Write { task, kind, .. } = pending.purpose {
-                self.context.apply_dry_run(task.subject, kind, &call);
-            }
             if let Purpose::Ledger(_) = pending.purpose {
                 let news = self.context.ledger.handle_dry_run();
                 self.handle_ledger_news(news);

@@ -3,6 +3,7 @@
 pub mod cache;
 pub(crate) mod group_wait;
 pub mod ledger;
+pub(crate) mod mesh;
 pub(crate) mod nodes;
 pub(crate) mod outage;
 pub(crate) mod pace;

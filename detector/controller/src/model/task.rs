@@ -32,16 +32,15 @@ impl Incident {
 }
 
 /// Tells the rules apart, so that each one sees and cancels only its own calls.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum RuleId {
     /// The remediation of a node, from its ledger entry to its recovery.
+    #[default]
     Remediation,
-    /// The rule in this row of the [table](crate::rules::table).
-    InTable(usize),
-    /// The end of handovers.
-    Handovers,
-    /// The rules about the whole cluster. They run after each input.
-    Cluster,
+    /// The rule about one node in this row of the [table](crate::rules::table).
+    Node(usize),
+    /// The same for a rule about the whole cluster.
+    Cluster(usize),
 }
 
 /// One rule's work on one member. It runs again when one of its calls has ended.

@@ -155,6 +155,7 @@ impl Remediations {
         if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
             self.by_member.remove(&member);
             context.stop(&incident);
+            context.forget_lists(member);
             // Another steward may have removed the taint, at which this one failed.
             context
                 .queue
@@ -176,14 +177,14 @@ impl Remediations {
         let recent = self.by_member.values().filter(is_recent);
         let mut group_wait = GroupWait::default();
         // With an older steward, a node without a place in the budget gets no taint.
-        if recent.clone().nth(1).is_some() && context.are_all_stewards_current() {
+        if recent.clone().nth(1).is_some() && context.mesh.are_all_stewards_current() {
             for until in recent.map(|remediation| remediation.awaited_until(context)) {
                 group_wait.patches = group_wait.patches.max(until.patches);
                 group_wait.handovers = group_wait.handovers.max(until.handovers);
             }
         }
         if group_wait.end_before(
-            std::mem::replace(&mut context.group_wait, group_wait),
+            std::mem::replace(&mut context.turn.group_wait, group_wait),
             context.now,
         ) {
             self.touch_all();
@@ -230,17 +231,18 @@ impl Remediations {
         self.deaths.keep(is_known);
     }
 
-    /// Starts the remediation of a member again from the beginning.
-    pub(crate) fn restart(&mut self, subject: MemberId, context: &mut Context) {
+    /// Starts the remediation and the rules of a member again.
+    pub(crate) fn start_again(&mut self, subject: MemberId, context: &mut Context) {
         if let Some(remediation) = self.touch(subject) {
-            remediation.restart(context.now, context);
+            remediation.start_again(context);
         }
+        self.rules.start_again(subject, context);
     }
 
-    /// Starts all remediations again from the beginning.
-    pub(crate) fn restart_all(&mut self, context: &mut Context) {
-        for remediation in self.by_member.values_mut() {
-            remediation.restart(context.now, context);
+    /// The same for all members.
+    pub(crate) fn start_all_again(&mut self, context: &mut Context) {
+        for subject in BTreeSet::from_iter(self.members().chain(self.rules.members())) {
+            self.start_again(subject, context);
         }
     }
 
@@ -285,17 +287,17 @@ impl Remediations {
         context: &mut Context,
     ) {
         self.dirty.insert(subject);
-        if !context.members.contains_key(&subject) {
+        if !context.mesh.members.contains_key(&subject) {
             return;
         }
-        context.suspected_at.insert(subject, at);
+        context.mesh.suspected_at.insert(subject, at);
         let old = self.by_member.get(&subject);
         if old.is_none_or(|old| old.node.incident.boot != boot) {
             self.start(id, subject, boot, at, context);
         }
         // The API server is busy in a storm, and no verdict follows soon.
         let may_read =
-            self.count_open_lists() < (context.size.members / STORM_DIVISOR).clamp(1, MAX_OPEN_LISTS);
+            self.count_open_lists() < (context.mesh.size.members / STORM_DIVISOR).clamp(1, MAX_OPEN_LISTS);
         if let Some(remediation) = self.by_member.get_mut(&subject) {
             context
                 .queue
@@ -334,7 +336,7 @@ impl Remediations {
             return;
         };
         self.dirty.insert(*subject);
-        if !context.members.contains_key(subject) {
+        if !context.mesh.members.contains_key(subject) {
             return;
         }
         let needs_remediation = verdict.needs_remediation();
@@ -346,7 +348,7 @@ impl Remediations {
             self.start(incident.unwrap_or_default(), *subject, *boot, *at, context);
             before = None;
         }
-        let observer = heard_by.and_then(|observer| context.members.get(&observer));
+        let observer = heard_by.and_then(|observer| context.mesh.members.get(&observer));
         let step = Step::Verdict {
             verdict: *verdict,
             causes: *causes,
@@ -409,7 +411,7 @@ impl Remediations {
 fn votes(reports: &[ObserverReport], context: &Context) -> Vec<ObserverVote> {
     let votes = reports.iter().filter_map(|report| {
         Some(ObserverVote {
-            observer: context.members.get(&report.observer)?.name.clone(),
+            observer: context.mesh.members.get(&report.observer)?.name.clone(),
             ability: report.ability,
             losses: report.losses,
             heard_ms: report.heard.map(|age| nanos(age) / 1_000_000),

@@ -1,15 +1,23 @@
-//! The table of the rules that run beside the [remediation](crate::rules::remediation) of a member. They need no ledger entry: each steward
+//! The table of the rules that run beside the [remediations](crate::rules::remediation). They need no ledger entry: each steward
 //! runs them in its turn, and writes only what those before it have not written.
 
 use std::collections::BTreeMap;
 
 use crate::context::Context;
 use crate::model::task::{Incident, RuleId};
+use crate::rules::alerts::overdue_deletes::OverdueDeletes;
+use crate::rules::alerts::unreplaced_pods::UnreplacedPods;
+use crate::rules::evacuation::ping_targets::PingTargets;
 use crate::rules::evacuation::{self, Evacuation};
+use crate::rules::force::gate_notices::GateNotices;
 use crate::rules::force::{self, ForcedMove, PodRelease, Unfence};
+use crate::rules::group::kubelets::Kubelets;
+use crate::rules::group::pace::ReplacementCount;
 use crate::rules::health::{condition, degraded, living_kubelet, ready_node, retire, shutdown, unheard};
+use crate::rules::returns::handovers::Handovers;
+use crate::rules::returns::rebalance::Rebalancer;
 use crate::rules::returns::restore;
-use crate::rules::rule::{Rule, Subject};
+use crate::rules::rule::{Change, ClusterRule, Rule, Subject};
 use crate::rules::shared::failure::FailedNode;
 use detector_core::identity::MemberId;
 
@@ -26,8 +34,8 @@ enum When {
 /// Creates a rule in its first state.
 type Start = fn() -> Box<dyn Rule>;
 
-/// All rules, in the order in which they run.
-const TABLE: &[(When, Start)] = &[
+/// The rules about one node, in the order in which they run.
+const NODE_RULES: &[(When, Start)] = &[
     (
         When::EvenCutOff(living_kubelet::is_needed),
         start::<living_kubelet::LivingKubelet>,
@@ -63,6 +71,28 @@ const TABLE: &[(When, Start)] = &[
     (When::Member(retire::has_left), start::<retire::Retire>),
 ];
 
+/// Whether a rule about the cluster also runs while the steward is cut off from the mesh.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Runs {
+    Always,
+    UnlessCutOff,
+}
+
+/// The rules about the whole cluster, in the order in which they run.
+fn cluster_rules() -> Vec<(Runs, Box<dyn ClusterRule>)> {
+    vec![
+        // It takes the timer after each node, so it must be first.
+        (Runs::Always, Box::<Handovers>::default()),
+        (Runs::UnlessCutOff, Box::<Rebalancer>::default()),
+        (Runs::Always, Box::<OverdueDeletes>::default()),
+        (Runs::Always, Box::<UnreplacedPods>::default()),
+        (Runs::Always, Box::<GateNotices>::default()),
+        (Runs::Always, Box::<PingTargets>::default()),
+        (Runs::Always, Box::<Kubelets>::default()),
+        (Runs::Always, Box::<ReplacementCount>::default()),
+    ]
+}
+
 fn start<R: Rule + Default + 'static>() -> Box<dyn Rule> {
     Box::<R>::default()
 }
@@ -94,7 +124,11 @@ impl Rules {
         context: &mut Context,
     ) -> bool {
         let (member, mut delays) = (subject.incident.subject, false);
-        for (row, (when, start)) in TABLE.iter().enumerate().filter(|(_, (when, _))| selects(when)) {
+        for (row, (when, start)) in NODE_RULES
+            .iter()
+            .enumerate()
+            .filter(|(_, (when, _))| selects(when))
+        {
             let applies = match when {
                 When::Member(holds) | When::EvenCutOff(holds) => holds(member, context),
                 When::Failed(holds) => subject
@@ -109,7 +143,7 @@ impl Rules {
                 continue;
             };
             if applies || *is_busy {
-                *is_busy = context.run(RuleId::InTable(row), |context| rule.step(subject, context));
+                *is_busy = context.run(RuleId::Node(row), |context| rule.step(subject, context));
             }
             delays |= *is_busy && matches!(when, When::Failed(_));
             if !applies && !*is_busy {
@@ -119,9 +153,16 @@ impl Rules {
         delays
     }
 
+    /// Lets the rules of a member [start again](Rule::start_again).
+    pub(crate) fn start_again(&mut self, member: MemberId, context: &mut Context) {
+        for (&(_, row), (rule, _)) in self.0.range_mut((member, 0)..=(member, usize::MAX)) {
+            context.run(RuleId::Node(row), |context| rule.start_again(member, context));
+        }
+    }
+
     /// Ends the rules about a failure, as its remediation is over or starts again.
     pub(crate) fn end_failure(&mut self, incident: &Incident, context: &mut Context) {
-        for (row, (when, _)) in TABLE.iter().enumerate() {
+        for (row, (when, _)) in NODE_RULES.iter().enumerate() {
             if let When::Failed(_) = when {
                 self.end(incident, row, context);
             }
@@ -130,7 +171,37 @@ impl Rules {
 
     fn end(&mut self, incident: &Incident, row: usize, context: &mut Context) {
         if self.0.remove(&(incident.subject, row)).is_some() {
-            context.run(RuleId::InTable(row), |context| context.stop(incident));
+            context.run(RuleId::Node(row), |context| context.stop(incident));
+        }
+    }
+}
+
+/// The state of each rule about the cluster.
+#[derive(Debug)]
+pub(crate) struct ClusterRules(Vec<(Runs, Box<dyn ClusterRule>)>);
+
+impl ClusterRules {
+    pub(crate) fn new() -> Self {
+        Self(cluster_rules())
+    }
+
+    /// Tells all rules of a change.
+    pub(crate) fn note(&mut self, change: Change<'_>, context: &Context) {
+        self.0.iter_mut().for_each(|(_, rule)| rule.note(change, context));
+    }
+
+    /// Tells the rule in this row that one of its calls has ended.
+    pub(crate) fn wake(&mut self, row: usize, member: MemberId, context: &Context) {
+        if let Some((_, rule)) = self.0.get_mut(row) {
+            rule.note(Change::Answered(member), context);
+        }
+    }
+
+    pub(crate) fn step(&mut self, is_cut_off: bool, context: &mut Context) {
+        for (row, (runs, rule)) in self.0.iter_mut().enumerate() {
+            if *runs == Runs::Always || !is_cut_off {
+                context.run(RuleId::Cluster(row), |context| rule.step(context));
+            }
         }
     }
 }

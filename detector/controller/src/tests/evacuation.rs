@@ -629,6 +629,25 @@ fn mode_observe_records_each_write_once() {
 }
 
 #[test]
+fn withheld_evictions_raise_no_alarm_and_stand_for_no_successor() {
+    let mut cluster = with_stateful(&["db-0", "db-1"], |_| {});
+    cluster
+        .harness
+        .change_node("n0", |node| (node.is_observed, node.is_cordoned) = (true, true));
+    cluster.run(100);
+    cluster.sicken("n0", Cause::Network, 200_000);
+    let steward = &cluster.harness.stewards[0];
+    let recorded = Vec::from_iter(steward.dry_runs.iter().filter_map(|(_, call)| kind(call)));
+    assert_eq!((recorded, steward.alarms.len()), (vec!["evict"; 2], 0));
+    assert_eq!(cluster.harness.writes, []);
+    cluster.harness.change_node("n0", |node| node.is_observed = false);
+    for wait in [2_000, 20_000] {
+        cluster.run(wait);
+        assert_eq!(cluster.harness.terminating("n0"), ["n0-db-0"]);
+    }
+}
+
+#[test]
 fn pause_switch_interrupts_the_evacuation() {
     let mut cluster = Cluster::new();
     cluster.sicken("n0", Cause::Storage, 100);

@@ -1,4 +1,6 @@
-//! How a write reaches the API server. The [`queue`] decides when it is repeated, and the [`writer`] when each try starts.
+//! How this steward writes. The [`queue`] decides when a call is repeated, and the [`writer`] when each try starts.
 
+pub(crate) mod agent_lists;
 pub(crate) mod queue;
+pub(crate) mod shadows;
 pub mod writer;

@@ -387,6 +387,8 @@ impl OpenReport {
                 }
             }
             WriteKind::Lease => self.handle_release(object, step, at_ms),
+            // Its forced delete is recorded at the same moment, and would count as a repetition.
+            WriteKind::FailPod if matches!(step, Step::Decided { enforced: false, .. }) => {}
             // The owner of a failed pod may delete it before a steward does.
             WriteKind::Force | WriteKind::FailPod => {
                 self.handle_pod(object, PodOutcome::Deleted, step, at_ms);

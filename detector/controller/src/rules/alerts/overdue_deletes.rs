@@ -13,6 +13,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::know::cache::Fresh;
 use crate::model::task::{Incident, Moment};
+use crate::rules::rule::ClusterRule;
 use crate::write::queue::Event;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
@@ -46,9 +47,9 @@ pub(crate) struct OverdueDeletes {
     listing: Vec<(Incident, Moment)>,
 }
 
-impl OverdueDeletes {
+impl ClusterRule for OverdueDeletes {
     /// Starts the search that is due, and takes in the lists that have ended.
-    pub(crate) fn step(&mut self, context: &mut Context) {
+    fn step(&mut self, context: &mut Context) {
         if context.reached(self.searched_at + SEARCH_INTERVAL) {
             self.search(context);
         }
@@ -64,7 +65,9 @@ impl OverdueDeletes {
             }
         }
     }
+}
 
+impl OverdueDeletes {
     /// Finds the nodes on which a pod was ending at the last search and still is.
     fn search(&mut self, context: &mut Context) {
         let now = context.now;
@@ -81,7 +84,7 @@ impl OverdueDeletes {
         let nodes = context.nodes.iter();
         let mut listed: Vec<MemberId> = nodes
             .filter(|(_, node)| still_ending.contains(&node.name))
-            .filter(|(subject, _)| context.rank == 0 && is_alive(*subject))
+            .filter(|(subject, _)| context.mesh.rank == 0 && is_alive(*subject))
             .map(|(subject, _)| subject)
             .collect();
         let next = listed.partition_point(|subject| *subject <= self.last_listed);

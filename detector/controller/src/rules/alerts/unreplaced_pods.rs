@@ -9,6 +9,7 @@ use crate::decide::policy;
 use crate::decide::survey::Survey;
 use crate::know::cache::Fresh;
 use crate::model::task::Moment;
+use crate::rules::rule::ClusterRule;
 use crate::rules::shared::planned;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::time::Instant;
@@ -38,19 +39,20 @@ pub(crate) struct UnreplacedPods {
     counted_at: Instant,
 }
 
-impl UnreplacedPods {
-    pub(crate) fn total(&self) -> usize {
-        self.nodes.values().map(|count| count.pods).sum()
-    }
-
-    pub(crate) fn step(&mut self, context: &mut Context) {
+impl ClusterRule for UnreplacedPods {
+    fn step(&mut self, context: &mut Context) {
         let is_counted = |member: MemberId| {
-            context.rank == 0
+            context.mesh.rank == 0
                 && context.is_known(member)
                 && matches!(context.verdicts.get(member), Some((_, Verdict::Dead)))
         };
         self.nodes.retain(|member, _| is_counted(*member));
-        for (member, since) in context.suspected.iter().filter(|(member, _)| is_counted(*member)) {
+        for (member, since) in context
+            .mesh
+            .suspected
+            .iter()
+            .filter(|(member, _)| is_counted(*member))
+        {
             self.nodes.entry(*member).or_insert_with(|| Count {
                 pods: 0,
                 due_at: (*since + INTERVAL).max(planned::of(*member, context).grace_end(context)),
@@ -64,8 +66,11 @@ impl UnreplacedPods {
             self.counting = Some((*member, context.moment(), None));
             self.read(context);
         }
+        context.counts.unreplaced_pods = self.nodes.values().map(|count| count.pods).sum();
     }
+}
 
+impl UnreplacedPods {
     /// Continues the reads about one node.
     fn read(&mut self, context: &mut Context) {
         let Some((member, started, survey)) = &mut self.counting else {

@@ -60,8 +60,6 @@ enum Told {
     Nothing,
     Stalled,
     Done,
-    /// A dry run has recorded its one round. A further one would find the same.
-    Preview,
 }
 
 /// This steward's work on the pods of one node.
@@ -71,6 +69,7 @@ pub(super) struct Drain {
     round: Round,
     /// The findings of the last round.
     last: Option<Findings>,
+    has_work: bool,
     /// When the open pods last changed.
     progress_at: Instant,
     /// Since when all rounds have found each write due.
@@ -96,6 +95,7 @@ impl Drain {
             started_at: context.now.before(Duration::from_millis(age)),
             round: Round::starting(context.moment()),
             last: None,
+            has_work: true,
             progress_at: context.now,
             due_since: BTreeMap::new(),
             moved: BTreeSet::new(),
@@ -109,8 +109,14 @@ impl Drain {
     }
 
     /// Whether a pod has yet to move, as far as is known.
-    pub(super) fn has_work(&self) -> bool {
-        self.last.as_ref().is_none_or(|last| !last.open.is_empty())
+    pub(super) const fn has_work(&self) -> bool {
+        self.has_work
+    }
+
+    /// Forgets which pods it has moved. It still waits for the successors that it knows of.
+    pub(super) fn forget_moves(&mut self) {
+        (self.has_work, self.told) = (true, Told::Nothing);
+        self.moved.clear();
     }
 
     /// Drops the round that was interrupted.
@@ -131,14 +137,6 @@ impl Drain {
         for write in context.queue.take_ended(context.task(incident), &ending::KINDS) {
             self.ending.observe(&write, incident, context);
         }
-        let is_dry_run = context.is_dry_run_on(incident.subject);
-        if self.told == Told::Preview {
-            if is_dry_run {
-                return;
-            }
-            self.told = Told::Nothing;
-            self.restart(context);
-        }
         let (none, mut is_waiting) = (Findings::default(), false);
         let last = self.last.as_ref().unwrap_or(&none);
         match self.round.step(cause, self.started_at, last, incident, context) {
@@ -154,9 +152,7 @@ impl Drain {
                     findings.receivers.clear();
                 }
                 self.note(findings, incident, context);
-                if is_dry_run && turn.is_some() {
-                    self.told = Told::Preview;
-                } else if let Some(turn) = turn {
+                if let Some(turn) = turn {
                     self.report(turn == 0, incident, context);
                 }
             }
@@ -167,7 +163,7 @@ impl Drain {
 
     /// `is_waiting`: a write is due in some seconds.
     fn pause(&self, is_waiting: bool, context: &Context) -> Duration {
-        let members = u32::try_from(context.size.members).unwrap_or(u32::MAX);
+        let members = u32::try_from(context.mesh.size.members).unwrap_or(u32::MAX);
         let longest = match (is_waiting, self.has_work()) {
             (true, _) => SHORTEST_PAUSE,
             (false, true) => LONGEST_PAUSE,
@@ -202,7 +198,7 @@ impl Drain {
                 Action::EvictStateful => turn_at + STATEFUL_WAIT,
                 Action::HandOver(_) | Action::Mark | Action::EvictReleased | Action::End => turn_at,
             };
-            let is_early = context.now < due_at && !context.is_dry_run_on(incident.subject);
+            let is_early = context.now < due_at;
             is_waiting |= is_early;
             let action = match action {
                 Action::Evict if is_early && context.now >= turn_at && pod.ready => Action::Mark,
@@ -220,7 +216,7 @@ impl Drain {
                     let write = Write::new(WriteKind::Evict, Call::Evict { pod: pod.id });
                     context.ensure(incident, write.only_if(precondition));
                 }
-                Action::End if !pod.marked && !context.is_dry_run_on(incident.subject) => {
+                Action::End if !pod.marked => {
                     self.ending.mark(&pod, incident, context);
                 }
                 Action::End => {
@@ -257,6 +253,7 @@ impl Drain {
             (self.progress_at, self.told) = (context.now, Told::Nothing);
         }
         self.moved.extend(findings.open.iter().cloned());
+        self.has_work = !findings.open.is_empty();
         self.last = Some(findings);
     }
 

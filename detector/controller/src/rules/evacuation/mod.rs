@@ -89,6 +89,13 @@ impl Rule for Evacuation {
         self.leave_to_cordon(&incident, context);
         true
     }
+
+    fn start_again(&mut self, member: MemberId, context: &mut Context) {
+        if let Some(drain) = &mut self.drain {
+            drain.forget_moves();
+            self.cancel_drain(member, context);
+        }
+    }
 }
 
 impl Evacuation {
@@ -105,7 +112,6 @@ impl Evacuation {
             }
             return;
         }
-        // The taint of a dry run is not on the Node.
         let taint = context.nodes.get(member).and_then(|node| node.own_taint(OWN));
         let id = taint.and_then(Taint::incident).or(self.id);
         if std::mem::replace(&mut self.id, id) != id {
@@ -133,7 +139,7 @@ impl Evacuation {
         let has_both = context.nodes.has_taint(incident.subject, OWN)
             && planned::of(incident.subject, context) == Planned::Cordoned;
         self.cordoned_at = has_both.then(|| self.cordoned_at.unwrap_or(context.now));
-        let turn = RETRY + SLOW_TURN * context.rank_beside(&incident.node);
+        let turn = RETRY + SLOW_TURN * context.mesh.rank_beside(&incident.node);
         if self.cordoned_at.is_some_and(|at| context.reached(at + turn)) {
             let note = format!(
                 "it is cordoned, so its evacuation goes on without the taint: incident {}",
@@ -177,7 +183,6 @@ impl Evacuation {
         // Other nodes decide about the stops, and no change of theirs runs this rule.
         context.wake_at(context.now + RETRY);
         let member = incident.subject;
-        let is_real = !context.is_dry_run_on(member);
         let has_work = self.drain.as_ref().is_none_or(Drain::has_work);
         let has_begun = self.drain.is_some() || context.sick.get(member).is_some_and(|node| node.has_turn);
         let mut node = SickNode {
@@ -185,19 +190,20 @@ impl Evacuation {
             since: self.health.1,
             source: self.source,
             evacuated_at: self.drain.as_ref().map(Drain::started_at),
-            has_turn: is_real && has_work && has_begun,
+            has_turn: has_work && has_begun,
         };
         let stop = stops::find(member, &node, context);
         if stop == Some(Stop::LeftAlone) {
             context.sick.remove(member);
         } else {
             if self.drain.is_none() {
-                node.has_turn = is_real && stop.is_none();
+                node.has_turn = stop.is_none();
             }
-            context.sick.insert(member, node);
+            context.store_sick_node(member, node);
         }
         // A steward never acts on its own host, but it must know when the turn of that host ends.
-        let turn = (incident.node != context.config.own_node).then(|| context.rank_beside(&incident.node));
+        let turn =
+            (incident.node != context.config.own_node).then(|| context.mesh.rank_beside(&incident.node));
         if has_work && self.recorded.is_none_or(|(recorded, _)| recorded != stop) {
             self.recorded = Some((stop, context.now));
             let evidence = signs::describe(cause, member, context);
@@ -245,9 +251,9 @@ impl Evacuation {
             DEGRADED_UNTAINT_AFTER
         };
         let (member, (health, since)) = (incident.subject, self.health);
-        let since = since + SLOW_TURN * context.rank_beside(&incident.node);
+        let since = since + SLOW_TURN * context.mesh.rank_beside(&incident.node);
         // The steward on that node may be the last one that has not got the option yet.
-        let is_own = incident.node == context.config.own_node && context.has_other_stewards();
+        let is_own = incident.node == context.config.own_node && context.mesh.has_other_stewards();
         let has_taint = context.nodes.has_taint(member, OWN);
         if self.drain.is_none() || (is_own && has_taint) || !context.reached(since + wait) {
             return;

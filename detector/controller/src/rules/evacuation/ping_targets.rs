@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::model::sickness::Sickness;
+use crate::rules::rule::ClusterRule;
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeRequest, PingTarget, PodTargets};
 use detector_core::roster::Member;
@@ -35,8 +36,8 @@ pub(crate) struct PingTargets {
     last: Option<MemberId>,
 }
 
-impl PingTargets {
-    pub(crate) fn step(&mut self, context: &mut Context) {
+impl ClusterRule for PingTargets {
+    fn step(&mut self, context: &mut Context) {
         if !context.config.settings.evacuate.contains(&Sickness::Pods)
             || !context.reached(self.sent_at + INTERVAL)
         {
@@ -48,13 +49,13 @@ impl PingTargets {
             matches!(context.verdicts.get(member), Some((_, Verdict::Alive)))
                 && context.sick.get(member).is_none()
         };
-        let healthy = context.members.iter().filter(|(id, _)| is_healthy(**id));
+        let healthy = context.mesh.members.iter().filter(|(id, _)| is_healthy(**id));
         let healthy = healthy.map(|(id, member)| (member.name.as_str(), *id)).collect();
         let next = (
             self.last.map_or(Bound::Unbounded, Bound::Excluded),
             Bound::Unbounded,
         );
-        let members = context.members.range(next).take(NODES);
+        let members = context.mesh.members.range(next).take(NODES);
         let targets = members.map(|(id, member)| {
             let pods = pods_of(member, &healthy, context);
             let is_evacuated = context.is_evacuated(*id);
@@ -77,7 +78,7 @@ fn pods_of(node: &Member, healthy: &BTreeMap<&str, MemberId>, context: &Context)
         // A pod in the host's network needs no forwarding.
         let is_usable = !endpoint.ending
             && context.config.settings.pod_ranges.covers(address)
-            && !context.node_addresses.contains(&address);
+            && !context.mesh.node_addresses.contains(&address);
         is_usable.then_some(SocketAddr::new(address, slice.port?))
     };
     let mut targets: Vec<(&str, PingTarget)> = Vec::new();

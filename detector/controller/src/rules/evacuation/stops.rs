@@ -54,7 +54,7 @@ pub(super) fn find(member: MemberId, node: &SickNode, context: &Context) -> Opti
             Stop::Spreading
         } else if !context.outage.is_small() {
             Stop::Outage
-        } else if !context.are_all_stewards_current() {
+        } else if !context.mesh.are_all_stewards_current() {
             Stop::OlderSteward
         } else if others().any(goes_first) {
             Stop::Turn
@@ -69,12 +69,12 @@ pub(super) fn find(member: MemberId, node: &SickNode, context: &Context) -> Opti
 /// Whether this node has the taint `degraded`, or may get it.
 fn has_place(member: MemberId, context: &Context) -> bool {
     let has_taint = |member: MemberId| context.nodes.has_taint(member, OwnTaint::Degraded);
-    // A node that is only observed takes no place, and a dead one has a budget of its own.
+    // A dead node has a budget of its own.
     let takes_place = |other: &&MemberId| {
         has_taint(**other)
             && !context.nodes.has_taint(**other, OwnTaint::Dead)
-            && (context.is_dry_run() || !context.is_dry_run_on(**other))
+            && context.is_taint_counted(**other)
     };
     has_taint(member)
-        || context.members.keys().filter(takes_place).count() < budget::limit(context.size.members)
+        || context.mesh.members.keys().filter(takes_place).count() < budget::limit(context.mesh.size.members)
 }

@@ -1,6 +1,7 @@
 //! The writes of a forced move. They come in rounds: each begins with a new survey, and does what is still missing. A call
 //! that fails ends its round.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use crate::rules::force::gate_proof::{GateProof, Poll};
 use crate::rules::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, vacate_lease, write_due};
 use crate::rules::rule::{Rule, Subject};
 use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::deletes::is_quorum_reduced;
 use crate::rules::shared::ending::{self, Ending};
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::off::{self, OffTaint};
@@ -129,10 +131,8 @@ pub(crate) struct ForcedMove {
     due: Instant,
     /// Number of rounds since the last one that found nothing to do.
     rounds: u32,
-    /// The writes that the API server has accepted, each with its pod. In a dry run, the Node does not show them.
+    /// The writes that the API server has accepted, each with its pod.
     written: BTreeSet<(WriteKind, Option<PodRef>)>,
-    /// The proof in the last commit.
-    committed: Option<Proof>,
     ending: Ending,
     recorded: Option<Step>,
 }
@@ -210,11 +210,14 @@ impl ForcedMove {
         let off_since = off.proves_since();
         let grace_end = planned::of(incident.subject, context).grace_end(context);
         let obstacles = [
-            (!context.do_all_stewards_keep_fences(), Obstacle::OlderSteward),
+            (
+                !context.mesh.do_all_stewards_keep_fences(),
+                Obstacle::OlderSteward,
+            ),
             (boot != Some(incident.boot), Obstacle::OtherBoot),
             (self.kubelet.renewed_after().is_some(), Obstacle::KubeletRuns),
             (
-                off_since.is_none() && context.is_quorum_reduced(incident.subject),
+                off_since.is_none() && is_quorum_reduced(incident.subject, context),
                 Obstacle::ReducedQuorum,
             ),
         ];
@@ -224,8 +227,8 @@ impl ForcedMove {
             obstacle: obstacles
                 .into_iter()
                 .find_map(|(holds, obstacle)| holds.then_some(obstacle)),
-            is_in_grace: !context.reached(grace_end + SLOW_TURN * context.rank),
-            is_first: context.rank == 0,
+            is_in_grace: !context.reached(grace_end + SLOW_TURN * context.mesh.rank),
+            is_first: context.mesh.rank == 0,
         }
     }
 
@@ -271,17 +274,6 @@ impl ForcedMove {
         self.stage = Stage::Ending;
         self.gate.stop();
         context.stop_reading(incident, |read, _| !matches!(read, Read::KubeletLease { .. }));
-    }
-
-    /// The proof with which this boot is fenced.
-    fn fenced_by(&self, incident: &Incident, context: &Context) -> Option<Proof> {
-        if context.is_dry_run_on(incident.subject) {
-            return self
-                .committed
-                .filter(|_| self.is_in_dry_run(WriteKind::Fence, incident, context));
-        }
-        let fence = context.nodes.get(incident.subject)?.fence?;
-        (fence.boot == incident.boot).then_some(fence.proof)
     }
 
     /// The proof that holds now. A record of Off is not enough, as the host may have been heard since. Gate comes before
@@ -330,7 +322,7 @@ impl ForcedMove {
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
         let volumes = LeftVolumes::of(&survey, force);
         hold_suspects(&mut pods, node, context);
-        let fenced_by = self.fenced_by(incident, context);
+        let fenced_by = fenced_by(incident, context);
         // The list of all attachments is expensive, so it is read only if it can cause a commit or prevent one.
         let volumes_decide =
             fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
@@ -376,7 +368,7 @@ impl ForcedMove {
         });
     }
 
-    /// Whether this pod is the successor of a forced one, or one that only a dry run has forced.
+    /// Whether this pod is the successor of a forced one, or has failed and only lacks its delete.
     fn is_done_with(&self, pod: &Pod) -> bool {
         let forced = self.ending.ended_as(pod);
         forced.is_some_and(|uid| *uid != pod.id.uid || !pod.is_forced)
@@ -392,40 +384,21 @@ impl ForcedMove {
         incident: &Incident,
         context: &Context,
     ) -> Option<Goal> {
-        let node = context.nodes.get(incident.subject)?;
+        let node = context.node_of(incident)?;
         if self.situation.obstacle.is_some() {
             return None;
         }
         if let Some(proof) = proof {
             let has_work = fenced_by.is_none()
                 || pods.0.iter().any(|assessed| assessed.is_forced_by(proof))
-                || self.may_set_ready_unknown(node, pods, incident, context);
+                || may_set_ready_unknown(&node, pods);
             return has_work.then_some(Goal::Force(proof));
         }
-        let is_asked = node.fence_wanted == request(incident, context)
-            || self.is_in_dry_run(WriteKind::FenceWanted, incident, context);
+        let is_asked = node.fence_wanted == request(incident, context);
         // The request is the record that the Node had no such taint.
         let may_ask =
             fenced_by.is_none() && !self.situation.has_off_taint && !self.situation.is_in_grace && !is_asked;
         (may_ask && (pods.0.iter().any(AssessedPod::wants_fence) || volumes.wait())).then_some(Goal::Ask)
-    }
-
-    fn is_in_dry_run(&self, kind: WriteKind, incident: &Incident, context: &Context) -> bool {
-        context.is_dry_run_on(incident.subject) && self.written.contains(&(kind, None))
-    }
-
-    /// Whether `Ready` is to become `Unknown`, for which storage drivers wait. Kubernetes then never marks the pods, so
-    /// this is left to it if one of them is still ready.
-    fn may_set_ready_unknown(
-        &self,
-        node: &Node,
-        pods: &Coverage,
-        incident: &Incident,
-        context: &Context,
-    ) -> bool {
-        !node.is_lost
-            && !self.is_in_dry_run(WriteKind::NodeLost, incident, context)
-            && !pods.0.iter().any(|assessed| assessed.pod.ready)
     }
 
     /// Records who waits and what is missing, if that has changed.
@@ -496,14 +469,14 @@ impl ForcedMove {
         }
         let is_kubelet_silent = self.kubelet.check(incident, context);
         let confirmed = round.confirmation.step(true, incident, context);
-        let node = context.nodes.get(incident.subject).cloned();
+        let node = context.node_of(incident).map(Cow::into_owned);
         let (Some(not_after), Some(node)) = (confirmed.filter(|_| is_kubelet_silent), node) else {
             return;
         };
         let round = round.clone();
         let at_ms = context.wall_ms(context.now);
         let mut writes = Vec::new();
-        match (round.goal, self.fenced_by(incident, context)) {
+        match (round.goal, fenced_by(incident, context)) {
             (Goal::Ask, _) => {
                 let request = request(incident, context);
                 let write = Write::new(
@@ -533,13 +506,12 @@ impl ForcedMove {
                         Poll::Failed => return self.rest(context),
                     }
                 }
-                self.committed = Some(proof);
                 writes.push(commit(&node, incident, proof));
             }
             // The API server has refused the marks, and so would refuse the deletes.
             (Goal::Force(_), None) => self.stage = Stage::Ending,
             (Goal::Force(proof), Some(_)) => {
-                if self.may_set_ready_unknown(&node, &round.pods, incident, context) {
+                if may_set_ready_unknown(&node, &round.pods) {
                     writes.push(Write::new(
                         WriteKind::NodeLost,
                         node.change(NodeChange::SetReadyUnknown { at_ms }),
@@ -555,7 +527,8 @@ impl ForcedMove {
                 }
                 writes.extend(pods.filter_map(|assessed| {
                     // A pod with a replacement has no volume to itself.
-                    let may_fail = assessed.moves_by_force() && context.do_all_stewards_finish_failed_pods();
+                    let may_fail =
+                        assessed.moves_by_force() && context.mesh.do_all_stewards_finish_failed_pods();
                     self.ending
                         .begin(&assessed.pod, may_fail, not_after, incident, context)
                 }));
@@ -589,6 +562,18 @@ impl ForcedMove {
             self.end_round(incident, context);
         }
     }
+}
+
+/// The proof with which this boot is fenced.
+fn fenced_by(incident: &Incident, context: &Context) -> Option<Proof> {
+    let fence = context.node_of(incident)?.fence?;
+    (fence.boot == incident.boot).then_some(fence.proof)
+}
+
+/// Whether `Ready` is to become `Unknown`, for which storage drivers wait. Kubernetes then never marks the pods, so
+/// this is left to it if one of them is still ready.
+fn may_set_ready_unknown(node: &Node, pods: &Coverage) -> bool {
+    !node.is_lost && !pods.0.iter().any(|assessed| assessed.pod.ready)
 }
 
 /// Keeps the young pods of suspect workloads from being forced. A forced delete that has begun is finished.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::rules::force::gate_notices::pod_check::PodCheck;
+use crate::rules::rule::{Change, ClusterRule};
 use detector_core::gate::{GateNotice, Label};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
@@ -49,12 +50,42 @@ pub(crate) struct GateNotices {
     listed_at: Instant,
 }
 
+impl ClusterRule for GateNotices {
+    fn note(&mut self, change: Change<'_>, context: &Context) {
+        match change {
+            Change::Node(member, node) => self.handle_node(member, node, context.now),
+            Change::NodeGone(member) => _ = self.nodes.remove(&member),
+            Change::Settings => {
+                self.nodes
+                    .values_mut()
+                    .for_each(|gated| gated.notice_at = context.now);
+                self.due = self.due.map(|_| context.now);
+            }
+            _ => {}
+        }
+    }
+
+    /// Sends the notices and the read that are due.
+    fn step(&mut self, context: &mut Context) {
+        if self.is_reading && !self.check.as_ref().is_some_and(|check| check.is_reading(context)) {
+            (self.is_reading, self.due) = (false, Some(context.now));
+        }
+        while self
+            .due
+            .is_some_and(|due| context.reached(due.max(self.sent_at + BATCH_PAUSE)))
+        {
+            self.send(context);
+        }
+    }
+}
+
 impl GateNotices {
     /// Handles a new state of any Node.
-    pub(crate) fn handle_node(&mut self, subject: MemberId, node: &Node, now: Instant) {
+    fn handle_node(&mut self, subject: MemberId, node: &Node, now: Instant) {
         let is_on = node.boot.is_some_and(|boot| node.armed_gate(boot).is_some());
         if node.gate_label() == Label::Off && !is_on {
-            return self.remove(subject);
+            self.nodes.remove(&subject);
+            return;
         }
         let digest = node.gate_state().digest();
         let gated = self.nodes.entry(subject).or_insert(GatedNode {
@@ -66,30 +97,6 @@ impl GateNotices {
         if std::mem::replace(&mut gated.digest, digest) != digest {
             gated.notice_at = now;
             self.due = Some(now);
-        }
-    }
-
-    /// Forgets a Node.
-    pub(crate) fn remove(&mut self, subject: MemberId) {
-        self.nodes.remove(&subject);
-    }
-
-    /// The mode has changed.
-    pub(crate) fn send_all_soon(&mut self, now: Instant) {
-        self.nodes.values_mut().for_each(|gated| gated.notice_at = now);
-        self.due = self.due.map(|_| now);
-    }
-
-    /// Sends the notices and the read that are due.
-    pub(crate) fn step(&mut self, context: &mut Context) {
-        if self.is_reading && !self.check.as_ref().is_some_and(|check| check.is_reading(context)) {
-            (self.is_reading, self.due) = (false, Some(context.now));
-        }
-        while self
-            .due
-            .is_some_and(|due| context.reached(due.max(self.sent_at + BATCH_PAUSE)))
-        {
-            self.send(context);
         }
     }
 
@@ -106,7 +113,7 @@ impl GateNotices {
         let notices = due.into_iter().take(BATCH).map(|(&subject, gated)| {
             gated.notice_at = now + NOTICE_INTERVAL;
             // Only the first steward looks, so the knowledge of another one is old.
-            gated.has_waiting_pod.take_if(|_| context.rank != 0);
+            gated.has_waiting_pod.take_if(|_| context.mesh.rank != 0);
             let notice = GateNotice {
                 mode: mode_for(subject, context),
                 has_waiting_pod: gated.has_waiting_pod,
@@ -131,7 +138,7 @@ impl GateNotices {
         if self.is_reading {
             return Instant::NEVER;
         }
-        if context.rank != 0 {
+        if context.mesh.rank != 0 {
             self.check = None;
             return Instant::NEVER;
         }
@@ -174,8 +181,7 @@ impl GateNotices {
 /// A gate drops packets only if a commit could follow. Otherwise, it would be a risk without gain.
 fn mode_for(subject: MemberId, context: &Context) -> Mode {
     let could_commit = context.config.settings.force.is_some()
-        && !context.is_dry_run_on(subject)
-        && context.do_all_stewards_keep_fences()
+        && context.mesh.do_all_stewards_keep_fences()
         && context.hold_of_node(subject).is_none();
     let could_stay_shut = |node| context.webhooks.could_keep_gate_shut(node);
     if could_commit && !context.nodes.get(subject).is_some_and(could_stay_shut) {

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::model::task::Incident;
 use crate::rules::shared::failure::FailedNode;
 use detector_core::gate::silence_before_vote;
-use detector_core::judge::{JudgeEvent, JudgeRequest};
+use detector_core::judge::JudgeEvent;
 use detector_core::mode::Mode;
 use detector_core::time::Instant;
 use detector_k8s::objects::Node;
@@ -42,20 +42,20 @@ pub(super) enum Poll {
 }
 
 impl GateProof {
-    /// Takes the present state of the Node, and the votes. A dry run also accepts a gate that only counts.
+    /// Takes the present state of the Node, and the votes.
     pub(super) fn note(&mut self, node: &FailedNode, context: &Context) {
         let Incident { subject, boot, .. } = node.incident;
         if let Some(JudgeEvent::GateProven {
             subject: of,
             resource_version,
-        }) = &context.judge_event
+        }) = &context.turn.judge_event
             && *of == subject
         {
             self.proven_version = Some(resource_version.clone());
         }
-        let record = context.nodes.get(subject).and_then(|node| node.armed_gate(boot));
-        let record =
-            record.filter(|record| record.terms.mode == Mode::Enforce || context.is_dry_run_on(subject));
+        let object = context.node_of(&node.incident);
+        let record = object.as_ref().and_then(|node| node.armed_gate(boot));
+        let record = record.filter(|record| record.terms.mode == Mode::Enforce);
         // At the verdict, the host has been silent for a window.
         let silence = record.map(|record| silence_before_vote(record.terms.pause));
         self.due =
@@ -75,9 +75,7 @@ impl GateProof {
 
     /// Asks for the missing votes. Call it only if nothing else stands before the commit, because votes are final.
     pub(super) fn poll(&mut self, node: &Node, incident: &Incident, context: &mut Context) -> Poll {
-        if self.proven_version.as_ref() == Some(&node.resource_version)
-            || context.is_dry_run_on(incident.subject)
-        {
+        if self.proven_version.as_ref() == Some(&node.resource_version) {
             self.asking = None;
             return Poll::Proven;
         }
@@ -89,8 +87,10 @@ impl GateProof {
         }
         if context.reached(*next_at) {
             *next_at = context.after(ASK_INTERVAL).at;
-            let (node, boot) = (node.gate_state(), incident.boot);
-            context.ask(JudgeRequest::ProveGate { node, boot });
+            if context.ask_guards(node, incident) {
+                self.asking = None;
+                return Poll::Proven;
+            }
         }
         Poll::Pending
     }

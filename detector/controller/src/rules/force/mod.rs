@@ -89,5 +89,5 @@ fn write_due(after: Duration, off_since: Option<Instant>, node: &FailedNode, con
     let waited = off_since.unwrap_or_else(|| node.confirmation_due(profile));
     let in_drill = node.is_drill(context);
     let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
-    silent.max(waited).max(after_drill) + SLOW_TURN * context.rank
+    silent.max(waited).max(after_drill) + SLOW_TURN * context.mesh.rank
 }

@@ -15,6 +15,7 @@ use crate::model::task::{Incident, Moment};
 use crate::rules::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, has_had_turn, write_due};
 use crate::rules::rule::{Rule, Subject};
 use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::deletes::may_delete;
 use crate::rules::shared::ending::{self, Ending, Grounds, needs_mark};
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::kubelet_lease::fresh::FreshLease;
@@ -150,14 +151,10 @@ impl PodRelease {
             self.stage = Stage::Ending;
             return;
         };
-        // After a dry run, the deleted pods are still listed.
-        let is_deleted = |pod: &Pod| {
-            context.is_dry_run_on(incident.subject) && self.ending.ended_as(pod) == Some(&pod.id.uid)
-        };
         let left = survey
             .all_pods()
             .iter()
-            .filter(|pod| !is_deleted(pod) && !policy::has_replacement(pod));
+            .filter(|pod| !policy::has_replacement(pod));
         let is_wanted = |pod: &&Pod| {
             let has_request = Request::of(pod, survey.releases_in(&pod.id.namespace)).is_some();
             release::is_released(pod, &survey, candidates)
@@ -173,7 +170,7 @@ impl PodRelease {
             self.rounds = 0;
             self.stage = Stage::Resting(Instant::NEVER);
             if others.iter().any(may_follow) {
-                self.rest(WAITING_LOOK * context.rank.saturating_add(1), context);
+                self.rest(WAITING_LOOK * context.mesh.rank.saturating_add(1), context);
             }
             return;
         }
@@ -204,7 +201,7 @@ impl PodRelease {
             self.stage = Stage::Ending;
             return;
         }
-        let is_silent = self.kubelet.check(incident, context) & context.may_delete(incident.subject);
+        let is_silent = self.kubelet.check(incident, context) & may_delete(incident.subject, context);
         let confirmed = confirmation
             .step(is_silent, incident, context)
             .filter(|_| is_silent);

@@ -90,7 +90,7 @@ impl Rule for Unfence {
         };
         let next = self.next.get_or_insert(Next {
             write,
-            due: context.moment() + wait + SLOW_TURN * context.rank,
+            due: context.moment() + wait + SLOW_TURN * context.mesh.rank,
             lists: 0,
             has_told_of_volumes: false,
         });
@@ -151,7 +151,7 @@ impl Next {
 
 /// Without the option, the admission policies allow none of these writes.
 fn may_write(subject: MemberId, context: &Context) -> bool {
-    context.config.settings.force.is_some() && !context.is_dry_run_on(subject)
+    context.config.settings.force.is_some() && context.can_clean_up_on(subject)
 }
 
 /// Whether the Node has something that this steward must remove some day.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::know::cache::Reading;
 use crate::model::task::Incident;
+use crate::rules::rule::ClusterRule;
 use crate::rules::shared::kubelet_lease::{History, JITTER, LATE, Reads, Sample};
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeRequest};
@@ -79,9 +80,8 @@ pub(crate) struct Kubelets {
     told: BTreeMap<MemberId, Instant>,
 }
 
-impl Kubelets {
-    /// Does what is due. Returns whether there is news about the [outage](crate::know::outage).
-    pub(crate) fn step(&mut self, context: &mut Context) -> bool {
+impl ClusterRule for Kubelets {
+    fn step(&mut self, context: &mut Context) {
         let is_over =
             !context.outage.members.is_empty() && context.reached(context.outage.reported_at + OUTAGE_VALID);
         let mut has_changed = is_over && context.outage.set(&[], Extent::UpToAThird, context.now);
@@ -105,9 +105,11 @@ impl Kubelets {
         if self.told != context.outage.gone {
             self.tell_judge(context);
         }
-        has_changed
+        context.turn.has_news |= has_changed;
     }
+}
 
+impl Kubelets {
     fn tell_judge(&mut self, context: &mut Context) {
         self.told.clone_from(&context.outage.gone);
         context.ask(JudgeRequest::Gone(Vec::from_iter(self.told.clone())));
@@ -150,8 +152,8 @@ impl Kubelets {
     }
 
     fn note_leases(&mut self, sample: &Sample, context: &mut Context) {
-        self.leases.retain(|id, _| context.members.contains_key(id));
-        for (&id, member) in &context.members {
+        self.leases.retain(|id, _| context.mesh.members.contains_key(id));
+        for (&id, member) in &context.mesh.members {
             let (name, outage) = (&member.name, &mut context.outage);
             let first = || History::new(name, sample);
             self.leases.entry(id).or_insert_with(first).note(name, sample);
@@ -247,14 +249,14 @@ impl Kubelets {
 }
 
 fn shortest_pause(context: &Context) -> Duration {
-    let members = u32::try_from(context.members.len()).unwrap_or(u32::MAX);
+    let members = u32::try_from(context.mesh.members.len()).unwrap_or(u32::MAX);
     PAUSE.max(PAUSE_PER_MEMBER.saturating_mul(members))
 }
 
 /// Whether the silence of their kubelets ends the hold on the silent members.
 pub(crate) fn may_end_hold(context: &Context) -> bool {
     context.outage.extent == Extent::UpToHalf
-        && context.are_all_stewards_current()
+        && context.mesh.are_all_stewards_current()
         && !context.config.settings.holds_storms
 }
 

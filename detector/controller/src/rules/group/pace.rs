@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::model::schedule::RETRY;
 use crate::model::task::{Incident, Moment};
+use crate::rules::rule::ClusterRule;
 use detector_k8s::read::Read;
 
 /// Shortest pause between two lists.
@@ -23,18 +24,17 @@ pub(crate) struct ReplacementCount {
     next: Moment,
 }
 
-impl ReplacementCount {
-    /// Does what is due. Returns whether a list has ended, so that the nodes must look for room again.
-    pub(crate) fn step(&mut self, context: &mut Context) -> bool {
+impl ClusterRule for ReplacementCount {
+    fn step(&mut self, context: &mut Context) {
         if self.listing.is_none() && context.pace.is_awaited.get() && context.reached(self.next.at) {
             let hashes = context.pace.hashes();
             self.listing = Some((Read::RunningPods { hashes }, Some(context.moment())));
         }
         let Some((read, due)) = &mut self.listing else {
-            return false;
+            return;
         };
         let Some(list) = context.poll(due, read, None, &Incident::default()) else {
-            return false;
+            return;
         };
         let pause = list.pods().map_or(RETRY, |pods| {
             context.pace.note_running(pods);
@@ -42,6 +42,6 @@ impl ReplacementCount {
         });
         (self.listing, self.next) = (None, context.moment() + pause);
         context.pace.is_awaited.set(false);
-        true
+        context.turn.has_news = true;
     }
 }

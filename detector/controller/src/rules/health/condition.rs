@@ -29,7 +29,7 @@ pub(crate) fn is_outdated(member: MemberId, context: &Context) -> bool {
     let verdict = context
         .verdicts
         .get(member)
-        .filter(|_| context.members.contains_key(&member));
+        .filter(|_| context.mesh.members.contains_key(&member));
     verdict.is_some_and(|(_, verdict)| match context.nodes.reachable(member) {
         None => !matches!(verdict, Verdict::Unknown | Verdict::Alive | Verdict::Away),
         Some(reason) => reason != reachable_condition(verdict).0,
@@ -74,7 +74,8 @@ impl Rule for Condition {
         } else {
             MIN_AGE
         };
-        if !is_outdated(member, context) || !context.reached(*since + min_age + SLOW_TURN * context.rank) {
+        if !is_outdated(member, context) || !context.reached(*since + min_age + SLOW_TURN * context.mesh.rank)
+        {
             return false;
         }
         self.sent = Some((verdict, node.resource_version.clone()));

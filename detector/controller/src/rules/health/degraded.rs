@@ -40,7 +40,7 @@ pub(crate) fn is_degraded(member: MemberId, context: &Context) -> bool {
 
 /// An [evacuation](crate::rules::evacuation) removes its taint itself. A member of a static roster has no Node, and only gets the records.
 fn applies_to(member: MemberId, context: &Context) -> bool {
-    context.members.contains_key(&member) && !context.nodes.has_taint(member, OwnTaint::Evacuation)
+    context.mesh.members.contains_key(&member) && !context.nodes.has_taint(member, OwnTaint::Evacuation)
 }
 
 /// The rule that sets and removes the taint.
@@ -74,16 +74,16 @@ impl Rule for DegradedTaint {
         {
             return true;
         }
-        let (id, turn) = (incident.id, self.since + SLOW_TURN * context.rank);
+        let (id, turn) = (incident.id, self.since + SLOW_TURN * context.mesh.rank);
         let is_needless = context.nodes.get(member).is_none()
             || matches!(planned::of(member, context), Planned::Cordoned | Planned::Removal)
             || self
                 .doubted_since
                 .is_some_and(|since| context.has_outlasted(member, since));
         self.needless_since = is_needless.then(|| self.needless_since.unwrap_or(context.now));
-        let is_lift_due = self
-            .needless_since
-            .is_some_and(|since| context.reached(since.max(self.since) + RETRY + SLOW_TURN * context.rank));
+        let is_lift_due = self.needless_since.is_some_and(|since| {
+            context.reached(since.max(self.since) + RETRY + SLOW_TURN * context.mesh.rank)
+        });
         match (self.starts_no_pod, self.has_taint) {
             (_, true) if is_lift_due => {
                 let note = format!(
@@ -157,7 +157,7 @@ impl DegradedTaint {
                 evidence,
                 at,
                 ..
-            }) = &context.judge_event
+            }) = &context.turn.judge_event
                 && (*subject, starts_no_pod) == (member, Some(true))
             {
                 let step = Step::Verdict {
@@ -181,9 +181,10 @@ impl DegradedTaint {
         {
             return false;
         }
-        let member = context.members.get(&incident.subject);
+        let member = context.mesh.members.get(&incident.subject);
         let zone = member.map(|member| member.zone.clone()).unwrap_or_default();
         let mut limit = context
+            .turn
             .degraded
             .take()
             .unwrap_or_else(|| count(context.task(incident), context));
@@ -201,7 +202,7 @@ impl DegradedTaint {
                 context.report_hold(incident, hold, note);
             }
         }
-        context.degraded = Some(limit);
+        context.turn.degraded = Some(limit);
         self.hold = hold.map(|hold| (hold, context.after(RETRY).at));
         hold.is_none()
     }
@@ -210,7 +211,7 @@ impl DegradedTaint {
 /// Counts the nodes that the limit depends on.
 fn count(task: Task, context: &Context) -> DegradedLimit {
     let mut limit = DegradedLimit::default();
-    for (&subject, member) in &context.members {
+    for (&subject, member) in &context.mesh.members {
         let is_reserved = context.hold_of_node(subject) == Some(Hold::ControlPlane);
         if is_reserved || context.nodes.has_taint(subject, OwnTaint::Dead) {
             continue;
@@ -219,9 +220,8 @@ fn count(task: Task, context: &Context) -> DegradedLimit {
         let is_writing = context
             .queue
             .is_writing(Task { subject, ..task }, &taints::kinds(OWN));
-        // A node that is only observed takes no place.
-        let has_taint = (is_writing || context.nodes.has_taint(subject, OWN))
-            && (context.is_dry_run() || !context.is_dry_run_on(subject));
+        let has_taint =
+            (is_writing || context.nodes.has_taint(subject, OWN)) && context.is_taint_counted(subject);
         let is_down = context.verdicts.starts_no_pod(subject) == Some(true)
             && planned::of(subject, context) == Planned::Nothing;
         if has_taint || is_down {

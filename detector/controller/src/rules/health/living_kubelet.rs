@@ -50,7 +50,7 @@ fn is_followed(member: MemberId, context: &Context) -> bool {
 
 /// The members whose Leases may be read.
 pub(crate) fn followed(context: &Context) -> impl Iterator<Item = MemberId> {
-    let suspected = context.suspected.iter().map(|(member, _)| *member);
+    let suspected = context.mesh.suspected.iter().map(|(member, _)| *member);
     suspected.filter(|member| is_followed(*member, context))
 }
 
@@ -73,7 +73,7 @@ struct Silence {
 
 impl Silence {
     fn new(boot: BootId, subject: &Subject<'_>, context: &Context) -> Self {
-        let suspected_at = context.suspected_at.get(&subject.incident.subject);
+        let suspected_at = context.mesh.suspected_at.get(&subject.incident.subject);
         let began_at = suspected_at.copied().unwrap_or(context.now);
         // The kubelet takes no part in a drill.
         let is_drill = subject
@@ -82,7 +82,7 @@ impl Silence {
             .is_some_and(|node| node.is_drill(context));
         let first_read = began_at + if is_drill { MAX_DRILL } else { IN_FLIGHT };
         // Nodes that die together take turns from the start.
-        let order = |member| (context.suspected_at.get(&member), member);
+        let order = |member| (context.mesh.suspected_at.get(&member), member);
         let own = order(subject.incident.subject);
         let place = followed(context).filter(|other| order(*other) < own).count();
         Self {
@@ -128,7 +128,7 @@ impl Rule for LivingKubelet {
             return false;
         };
         // One observer alone can keep the verdict `Partial`, although a quorum hears the host again.
-        let is_back = matches!(context.judge_event, Some(JudgeEvent::HealthyRounds { subject, .. }) if subject == member);
+        let is_back = matches!(context.turn.judge_event, Some(JudgeEvent::HealthyRounds { subject, .. }) if subject == member);
         if is_back && verdict == Verdict::Partial {
             return false;
         }
@@ -139,7 +139,10 @@ impl Rule for LivingKubelet {
         if lives && context.reached(silence.repeat_at) {
             silence.repeat_at = context.after(ALIVE_REPEAT).at;
             let blocked = Blocked::Unknown;
-            context.announced.push((member, Announcement { boot, blocked }));
+            context
+                .turn
+                .announced
+                .push((member, Announcement { boot, blocked }));
         }
         // After its last word, the verdict is `Partial` for some seconds. The wait for the kubelet does not start again then.
         verdict.needs_remediation() || lives || silence.repeat_at != Instant(0)

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::policy;
-use crate::model::api::Command;
 use crate::model::task::Moment;
 use crate::rules::rule::{Rule, Subject};
 use crate::rules::shared::planned;
@@ -23,6 +22,7 @@ const PAUSES: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_min
 pub(crate) fn has_left(member: MemberId, context: &Context) -> bool {
     context.nodes.get(member).is_some_and(|node| node.is_lost)
         && context
+            .mesh
             .members
             .get(&member)
             .is_some_and(|member| member.key.is_some())
@@ -49,7 +49,7 @@ impl Rule for Retire {
             .nodes
             .get(incident.subject)
             .is_some_and(|node| node.has_volumes);
-        if context.rank > 0 || may_return || has_volumes {
+        if context.mesh.rank > 0 || may_return || has_volumes {
             return false;
         }
         let list = context.poll(&mut self.due, &Read::pods_on(&incident.node), None, incident);
@@ -58,10 +58,7 @@ impl Rule for Retire {
             .and_then(|list| list.pods())
             .is_some_and(|pods| !pods.iter().any(waits))
         {
-            context
-                .queue
-                .commands
-                .push_back(Command::Retire(incident.subject));
+            context.retire(incident.subject);
         }
         if self.due.is_none() {
             self.lists = self.lists.saturating_add(1);

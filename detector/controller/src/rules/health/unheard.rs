@@ -30,7 +30,7 @@ impl Rule for Unheard {
         let Some(node) = context.nodes.get(member).filter(|_| context.is_cut_off()) else {
             return false;
         };
-        let turn = *self.since.get_or_insert(context.now) + SLOW_TURN * context.rank;
+        let turn = *self.since.get_or_insert(context.now) + SLOW_TURN * context.mesh.rank;
         if self.is_done || node.sick_condition.is_some() || !context.has_outlasted(member, turn) {
             return true;
         }

@@ -45,14 +45,14 @@ impl Patches {
             .extend(patches.into_iter().map(|patch| (patch, incident.clone())));
     }
 
-    /// Sends one patch for each EndpointSlice. Nodes that are only observed get their own, which is only recorded.
+    /// Sends one patch for each EndpointSlice and batch.
     pub(crate) fn send(self, context: &mut Context) {
         let mut merged: BTreeMap<_, (BTreeMap<usize, String>, Vec<Incident>)> = BTreeMap::new();
         for (patch, incident) in self.0 {
             let key = (
                 patch.slice,
                 patch.with_serving,
-                context.is_dry_run_on(incident.subject),
+                context.batch_of(incident.subject),
             );
             let (endpoints, incidents) = merged.entry(key).or_default();
             endpoints.extend(

@@ -12,6 +12,7 @@ use crate::model::api::RequiredVerdict;
 use crate::model::schedule::{self, RETRY};
 use crate::model::task::{Incident, Moment};
 use crate::rules::force::vacate_lease;
+use crate::rules::shared::deletes::is_quorum_reduced;
 use crate::rules::shared::failure::FailedNode;
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
@@ -95,7 +96,7 @@ impl NodeLeases {
             .any(|lease| context.is_due(&node.incident, KIND, &lease.id.to_string()))
             && context.reached(due.max(*read_at + RENEWAL_WAIT))
             && context.outage.is_small()
-            && !context.is_quorum_reduced(node.incident.subject)
+            && !is_quorum_reduced(node.incident.subject, context)
     }
 
     /// Releases the Leases that are due. A confirmation allows this until `not_after`.

@@ -74,8 +74,6 @@ impl NodeRemediation {
         }
         self.ownership = old.ownership.for_next_boot();
         self.node.heard_again_at = old.node.heard_again_at;
-        self.rejections = old.rejections.for_next_boot();
-        self.redraws = old.redraws.for_next_boot();
         self.node.off_taint = old.node.off_taint.for_next_boot();
     }
 
@@ -88,8 +86,15 @@ impl NodeRemediation {
         self.pods = NodePods::default();
     }
 
-    /// Starts again from the beginning.
-    pub(crate) fn restart(&mut self, at: Instant, context: &mut Context) {
+    /// Starts again, and drops all that it has concluded from its own writes.
+    pub(crate) fn start_again(&mut self, context: &mut Context) {
+        self.restart(context.now, context);
+        self.rejections.forget_own_moves();
+        self.node.off_taint.forget_order();
+    }
+
+    /// Starts the work from its beginning.
+    fn restart(&mut self, at: Instant, context: &mut Context) {
         self.stop_work(context);
         self.node.restart(at);
         self.ownership.is_own = false;
@@ -277,7 +282,7 @@ impl NodeRemediation {
             return;
         }
         if !self.node.needs_remediation() || is_gone {
-            self.rejections.end(&self.node.incident, context);
+            rejections::end(&self.node.incident, context);
             suspects::note_return(&self.node, context);
             if !self.ownership.revoke(&self.node, context) {
                 self.recovery.step(&self.node, context);
@@ -290,7 +295,7 @@ impl NodeRemediation {
                 self.stop_work(context);
             }
             self.ownership.set_hold(hold, &self.node, context);
-            self.rejections.end(&self.node.incident, context);
+            rejections::end(&self.node.incident, context);
             // These reasons apply to all stewards, not only to this one.
             if matches!(hold, Some(Hold::OptedOut | Hold::ControlPlane)) {
                 self.ownership.give_up_place(&self.node, context);
@@ -341,11 +346,11 @@ impl NodeRemediation {
         let (node, subject) = (&self.node, self.node.incident.subject);
         let is_first_entry = context.ledger.get(subject).is_none() && context.ledger.is_writing(subject);
         // After a pause of this steward, the verdict may be old.
-        let is_sure = node.is_dead() && context.now >= context.stale_until && node.tainted_at.is_none();
+        let is_sure = node.is_dead() && context.now >= context.mesh.stale_until && node.tainted_at.is_none();
         if is_first_entry
             && is_sure
-            && context.rank == 0
-            && context.are_all_stewards_current()
+            && context.mesh.rank == 0
+            && context.mesh.are_all_stewards_current()
             && !context.nodes.has_taint(subject, OwnTaint::Dead)
         {
             taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);

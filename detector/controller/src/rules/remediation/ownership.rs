@@ -65,9 +65,8 @@ fn within_budget(mut entry: LedgerEntry, is_new: bool, node: &FailedNode, contex
     if !budget::needs_death_budget(&entry) || !node.is_dead() {
         return entry;
     }
-    let is_dry_run = context.is_dry_run_on(entry.subject);
-    let has_groups = context.are_all_stewards_current();
-    entry.waits = has_groups && !context.ledger.allows(&context.size, &entry, is_dry_run);
+    let has_groups = context.mesh.are_all_stewards_current();
+    entry.waits = has_groups && !context.has_budget_for(&entry);
     // No move is forced beyond a third, so a place in that time is no turn for it.
     let misses_turn = entry.waits || (has_groups && !context.outage.is_small());
     entry.awaits_turn = misses_turn && (entry.awaits_turn || is_new);
@@ -118,7 +117,7 @@ impl Ownership {
     /// Enters the node in the ledger. This is the first write of each remediation.
     pub(crate) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
-        if !context.reached(schedule::turn_at(node.failed_at, context.rank))
+        if !context.reached(schedule::turn_at(node.failed_at, context.mesh.rank))
             || context.ledger.is_busy(subject)
         {
             return;
@@ -132,7 +131,11 @@ impl Ownership {
         let Some(object) = context.nodes.get(subject) else {
             return;
         };
-        let zone = context.members.get(&subject).map(|member| member.zone.clone());
+        let zone = context
+            .mesh
+            .members
+            .get(&subject)
+            .map(|member| member.zone.clone());
         let entry = LedgerEntry {
             subject,
             node: object.name.clone(),
@@ -159,8 +162,7 @@ impl Ownership {
 
     /// Queues an entry, if the budget allows it. Returns whether it does.
     fn queue(&mut self, entry: LedgerEntry, node: &FailedNode, context: &mut Context) -> bool {
-        let is_dry_run = context.is_dry_run_on(entry.subject);
-        let is_allowed = context.ledger.allows(&context.size, &entry, is_dry_run);
+        let is_allowed = context.has_budget_for(&entry);
         // An entry that waits for its place keeps its hold.
         if !entry.waits || self.hold != Some(Hold::Budget) {
             self.set_hold((!is_allowed).then_some(Hold::Budget), node, context);
@@ -204,15 +206,11 @@ impl Ownership {
                 return;
             }
         }
-        if activity == Activity::Failing || context.is_dry_run_on(entry.subject) {
+        if activity == Activity::Failing {
             return;
         }
         let renew_at = schedule::renewal_due(self.changed_at(node), self.next_step_due(entry, node, context));
-        if context.reached(renew_at) {
-            let mut renewed = entry.clone();
-            renewed.renew();
-            context.ledger.queue(entry.subject, LedgerChange::Put(renewed));
-        }
+        context.renew_entry(entry, renew_at);
     }
 
     /// When the ledger says that the node is tainted, if nothing else changes before.
@@ -278,7 +276,7 @@ impl Ownership {
         let others_first_until = node
             .unconfirmed_since
             .map_or(due, |since| since + CONFIRMATION_GIVEN_UP);
-        schedule::turn_at(due.max(others_first_until), context.rank)
+        schedule::turn_at(due.max(others_first_until), context.mesh.rank)
     }
 
     /// Ends the use of the budget by an entry on which no steward will work any more. The node opted out
@@ -306,7 +304,7 @@ impl Ownership {
         } else {
             Duration::ZERO
         };
-        schedule::turn_at(*since + after, context.rank)
+        schedule::turn_at(*since + after, context.mesh.rank)
     }
 
     /// Marks the entry as revoked, as the node is heard again. Returns whether it does so now.
@@ -341,7 +339,7 @@ impl Ownership {
             Some((entry, since)) if entry.steward == context.config.own => *since,
             Some((_, since)) => {
                 let since = (*since).max(node.heard_again_at);
-                schedule::turn_at(since + WRITE_TIMEOUT, context.rank)
+                schedule::turn_at(since + WRITE_TIMEOUT, context.mesh.rank)
             }
         }
     }

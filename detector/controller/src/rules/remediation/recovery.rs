@@ -48,7 +48,7 @@ impl Deaths {
 
     /// The time that these rounds take. Each observer probes once in a round.
     pub(crate) fn recovery_time(&self, subject: MemberId, context: &Context) -> Duration {
-        let observers = context.members.len().saturating_sub(1).clamp(1, OBSERVERS);
+        let observers = context.mesh.members.len().saturating_sub(1).clamp(1, OBSERVERS);
         let round = context.config.profile.slot * u32::try_from(observers).unwrap_or(1);
         round * self.needed_rounds(subject, context.now)
     }
@@ -100,7 +100,7 @@ impl Recovery {
         let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at)) else {
             return;
         };
-        if !context.reached(schedule::turn_at(recovered_at, context.rank)) {
+        if !context.reached(schedule::turn_at(recovered_at, context.mesh.rank)) {
             return;
         }
         if context.nodes.has_taint(subject, OwnTaint::Dead) && !is_gone {

@@ -16,7 +16,6 @@ use crate::model::task::Incident;
 use crate::rules::group::kubelets::may_end_hold;
 use crate::rules::shared::failure::FailedNode;
 use detector_core::caps::Cap;
-use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, REFUSED_FOR, RefusalScope, RefusedAddress, max_hosts};
 use detector_core::time::Instant;
 use detector_k8s::objects::EndpointSlice;
@@ -32,8 +31,6 @@ const LIST_RETRY: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeRedraws {
     silence: Option<Silence>,
-    /// What the agents were told last.
-    told: Vec<RefusedAddress>,
 }
 
 /// The endpoints that had traffic when a silence began. kube-proxy may use them for long after they have left their slices.
@@ -49,14 +46,6 @@ struct Silence {
 }
 
 impl NodeRedraws {
-    /// Keeps only what the agents must be told when the host is back.
-    pub(crate) fn for_next_boot(self) -> Self {
-        Self {
-            silence: None,
-            ..self
-        }
-    }
-
     /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now.
     pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
         self.silence.as_mut().is_some_and(|silence| {
@@ -70,14 +59,8 @@ impl NodeRedraws {
     pub(crate) fn update(&mut self, node: &FailedNode, context: &mut Context) {
         let wanted = self.wanted(node, context);
         // After a pause of this steward, its verdicts may be old. An end would also take back the lists of the others.
-        if wanted != self.told && (wanted.is_empty() || context.reached(context.stale_until)) {
-            self.told.clone_from(&wanted);
-            context.ask(JudgeRequest::SendRefusalList {
-                kind: ListKind::Redraw,
-                subject: node.incident.subject,
-                incident: node.incident.id,
-                addresses: wanted,
-            });
+        if wanted.is_empty() || context.reached(context.mesh.stale_until) {
+            context.tell_agents(ListKind::Redraw, &node.incident, wanted);
         }
     }
 
@@ -113,17 +96,14 @@ impl NodeRedraws {
 fn is_allowed(node: &FailedNode, context: &Context) -> bool {
     let subject = node.incident.subject;
     let awaits_leases =
-        may_end_hold(context) && !context.outage.has_living_kubelet && !context.is_vouched(subject);
-    (node.is_dead() || awaits_leases)
-        && context.hold_of(subject).is_none()
-        && !context.is_dry_run_on(subject)
-        && !context.is_cut_off()
+        may_end_hold(context) && !context.outage.has_living_kubelet && !context.mesh.is_vouched(subject);
+    (node.is_dead() || awaits_leases) && context.hold_of(subject).is_none() && !context.is_cut_off()
 }
 
 impl Silence {
     /// It has no pods if the watches may have missed a change, or if too many nodes are silent for all to get a list.
     fn begin(incident: &Incident, context: &mut Context) -> Self {
-        let places = max_hosts(context.members.len());
+        let places = max_hosts(context.mesh.members.len());
         let before = context.outage.members.range(..incident.subject);
         let before =
             before.filter(|(member, _)| context.nodes.get(**member).is_some_and(|node| !node.is_lost));
@@ -134,14 +114,15 @@ impl Silence {
             ..Self::default()
         };
         if place == places {
-            context.caps.note(Cap::RedrawnNodes);
+            context.counts.caps.note(Cap::RedrawnNodes);
             return silence;
         }
         if !context.watches.are_current(context.now) {
             return silence;
         }
         let is_of_pod = |address: &&IpAddr| {
-            context.config.settings.pod_ranges.covers(**address) && !context.node_addresses.contains(address)
+            context.config.settings.pod_ranges.covers(**address)
+                && !context.mesh.node_addresses.contains(address)
         };
         // Their clients would only use up the agents' budget.
         let last = context.slices.last_on(&incident.node, &BTreeSet::new()).slices;

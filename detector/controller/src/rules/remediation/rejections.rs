@@ -1,4 +1,4 @@
-//! The addresses of the pods on a dead node, and what the agents were told about them. Without a refusal, clients of
+//! The addresses of the pods on a dead node, at which agents reject connections. Without that, clients of
 //! these pods wait for an answer until their own limit.
 //!
 //! New connections are refused at once. Only the last endpoints of a Service wait for the confirmation, as their clients
@@ -19,13 +19,10 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::know::slices::reused_in;
-use crate::model::incident::Step;
 use crate::model::task::Incident;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::shared::failure::FailedNode;
-use detector_core::judge::JudgeRequest;
-use detector_core::message::refusal_list::{ListKind, RENEWAL, RefusalScope, RefusedAddress};
-use detector_core::time::Instant;
+use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
@@ -38,18 +35,11 @@ struct DeadPod {
     namespace: String,
     /// Whether its namespace is known to allow remediation.
     is_open: bool,
-    /// Whether it has a replacement, or gets one.
+    /// Whether the API server has shown its handover.
+    is_handed_over: bool,
+    /// Whether this steward has got it a replacement.
     is_replaced: bool,
     serves_webhook: bool,
-}
-
-/// The list that the agents were told last.
-#[derive(Clone, Debug)]
-struct ToldList {
-    addresses: Vec<RefusedAddress>,
-    renew_at: Instant,
-    /// Whether it was sent. A dry run only records it.
-    is_sent: bool,
 }
 
 /// The pods of one dead node with addresses of their own.
@@ -59,18 +49,9 @@ pub(crate) struct NodeRejections {
     pods: BTreeMap<String, DeadPod>,
     /// UID of the pod of each address.
     addresses: BTreeMap<IpAddr, String>,
-    told: Option<ToldList>,
 }
 
 impl NodeRejections {
-    /// Keeps only what the agents must be told when the host is back.
-    pub(crate) fn for_next_boot(self) -> Self {
-        Self {
-            told: self.told,
-            ..Self::default()
-        }
-    }
-
     /// Handles a list of the pods. It leaves out addresses that other pods use by now.
     pub(crate) fn handle_list(&mut self, pods: &[Pod], context: &Context) {
         if context.config.settings.end_connections_after.is_none() {
@@ -82,7 +63,8 @@ impl NodeRejections {
             self.pods.entry(uid.clone()).or_insert_with(|| DeadPod {
                 namespace: pod.id.namespace.clone(),
                 is_open: false,
-                is_replaced: pod.handover.is_some(),
+                is_handed_over: pod.handover.is_some(),
+                is_replaced: false,
                 serves_webhook: false,
             });
             let ranges = &context.config.settings.pod_ranges;
@@ -95,10 +77,15 @@ impl NodeRejections {
         }
     }
 
+    /// Forgets the replacements that only this steward's own writes have shown.
+    pub(crate) fn forget_own_moves(&mut self) {
+        self.pods.values_mut().for_each(|pod| pod.is_replaced = false);
+    }
+
     /// Handles that this pod (UID) was handed over, perhaps by another steward.
     pub(crate) fn note_handover(&mut self, uid: &str) {
         if let Some(pod) = self.pods.get_mut(uid) {
-            pod.is_replaced = true;
+            pod.is_handed_over = true;
         }
     }
 
@@ -115,10 +102,10 @@ impl NodeRejections {
             return;
         };
         if !node.is_dead() || context.reached(node.failed_at + TCP_GIVES_UP) {
-            self.end(&node.incident, context);
+            end(&node.incident, context);
             return;
         }
-        if !context.reached(context.stale_until) {
+        if !context.reached(context.mesh.stale_until) {
             // The node may be back, and agents would keep this list for long if this steward died next.
             return;
         }
@@ -142,59 +129,22 @@ impl NodeRejections {
         let may_end = context.reached(node.failed_at + end_after);
         let refused = self.addresses.iter().filter_map(|(&address, uid)| {
             let pod = self.pods.get(uid)?;
-            let scope = if pod.serves_webhook || (may_end && (pod.is_replaced || is_lost)) {
+            let is_given_up = pod.is_handed_over || pod.is_replaced || is_lost;
+            let scope = if pod.serves_webhook || (may_end && is_given_up) {
                 RefusalScope::All
             } else {
                 RefusalScope::New
             };
             let is_refused =
-                pod.is_open && !spared.contains(uid) && !context.node_addresses.contains(&address);
+                pod.is_open && !spared.contains(uid) && !context.mesh.node_addresses.contains(&address);
             is_refused.then_some(RefusedAddress { address, scope })
         });
         let refused = refused.collect();
-        self.tell_agents(refused, &node.incident, context);
+        context.tell_agents(ListKind::Reject, &node.incident, refused);
     }
+}
 
-    /// Tells the agents that they refuse no connections any more, if they do.
-    pub(crate) fn end(&mut self, incident: &Incident, context: &mut Context) {
-        self.tell_agents(Vec::new(), incident, context);
-    }
-
-    fn tell_agents(&mut self, addresses: Vec<RefusedAddress>, incident: &Incident, context: &mut Context) {
-        let sends = !context.is_dry_run_on(incident.subject);
-        let told = self.told.as_ref();
-        let has_sent = told.is_some_and(|told| told.is_sent);
-        let has_changed = told.map_or(!addresses.is_empty(), |told| {
-            told.addresses != addresses || told.is_sent != sends
-        });
-        let is_old = sends && told.is_some_and(|told| context.reached(told.renew_at));
-        if !has_changed && !is_old {
-            return;
-        }
-        if has_changed {
-            let ended = addresses
-                .iter()
-                .filter(|refused| refused.scope == RefusalScope::All);
-            let step = Step::Connections {
-                refused: addresses.len(),
-                ended: ended.count(),
-                enforced: sends,
-            };
-            context.record(incident, step);
-        }
-        if sends || has_sent {
-            context.ask(JudgeRequest::SendRefusalList {
-                kind: ListKind::Reject,
-                subject: incident.subject,
-                incident: incident.id,
-                // A pause ends the rejections.
-                addresses: if sends { addresses.clone() } else { Vec::new() },
-            });
-        }
-        self.told = (!addresses.is_empty()).then(|| ToldList {
-            addresses,
-            renew_at: context.after(RENEWAL).at,
-            is_sent: sends,
-        });
-    }
+/// Tells the agents that they reject no connections any more, if they do.
+pub(super) fn end(incident: &Incident, context: &mut Context) {
+    context.tell_agents(ListKind::Reject, incident, Vec::new());
 }

@@ -146,6 +146,7 @@ impl Work {
         let may_repeat = node.is_confirmed() || !self.are_patches_paused(node, context);
         if context.reached(
             context
+                .turn
                 .group_wait
                 .patches
                 .min(node.group_wait_end(PATCHES_WAIT, context)),

@@ -23,7 +23,9 @@ use crate::rules::returns::handover_steps::{
 };
 use crate::rules::returns::siblings::{LabelledPods, Siblings};
 use crate::rules::returns::surplus::Surplus;
+use crate::rules::rule::{Change, ClusterRule};
 use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::deletes::may_delete;
 use crate::rules::shared::pod_writes::{self, MarkForm};
 use crate::write::queue::retry::End;
 use crate::write::queue::{Event, Write};
@@ -32,7 +34,7 @@ use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::{CostChange, PodChange};
-use detector_k8s::objects::{EndpointSlice, EventObject, Owner, Pod};
+use detector_k8s::objects::{EventObject, Owner, Pod};
 
 /// Interval at which all these pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,9 +89,49 @@ pub(crate) struct Handovers {
     check_at: Instant,
 }
 
+impl ClusterRule for Handovers {
+    fn note(&mut self, change: Change<'_>, _: &Context) {
+        match change {
+            Change::HandedOverPod(pod) => self.handle_pod(pod.clone()),
+            Change::HandedOverPodGone { node, uid } => self.handle_pod_gone(node, uid),
+            Change::Slice(slice) => self.touch(|node| node.surplus.concerns(slice)),
+            Change::Answered(member) => self.touch(|node| node.subject.unwrap_or_default() == member),
+            Change::Node(..) | Change::NodeGone(_) | Change::Settings => {}
+        }
+    }
+
+    fn step(&mut self, context: &mut Context) {
+        let dirty = std::mem::take(&mut self.dirty);
+        let checks_all = !self.by_node.is_empty() && context.now >= self.check_at;
+        if checks_all {
+            self.check_at = context.now + CHECK_INTERVAL;
+        }
+        self.deleting
+            .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
+        self.by_node.retain(|name, node| {
+            if checks_all
+                || dirty.contains(name)
+                || node.surplus.must_end(context)
+                || context.now >= node.timer
+            {
+                let has_place = self.deleting.contains_key(name)
+                    || self.deleting.len() < budget::limit(context.mesh.size.members);
+                if node.advance(name, &self.by_set, has_place, context) {
+                    self.deleting.entry(name.clone()).or_insert(context.now);
+                }
+                node.timer = context.take_timer();
+            }
+            !node.pods.is_empty() || !node.returns.is_empty() || node.surplus.is_open()
+        });
+        for node in self.by_node.values() {
+            context.wake_at(node.timer.min(self.check_at));
+        }
+    }
+}
+
 impl Handovers {
     /// Handles a new state of a pod.
-    pub(crate) fn handle_pod(&mut self, pod: Pod) {
+    fn handle_pod(&mut self, pod: Pod) {
         if pod.handover.is_none() && !pod.is_kept() {
             // Somebody else has set the label.
             self.handle_pod_gone(&pod.node, &pod.id.uid);
@@ -105,7 +147,7 @@ impl Handovers {
     }
 
     /// Handles that a pod was deleted or has lost our label.
-    pub(crate) fn handle_pod_gone(&mut self, name: &str, uid: &str) {
+    fn handle_pod_gone(&mut self, name: &str, uid: &str) {
         if let Some(node) = self.by_node.get_mut(name) {
             if let Some(old) = node.pods.remove(uid) {
                 self.by_set.remove(&old);
@@ -116,51 +158,10 @@ impl Handovers {
         }
     }
 
-    /// Handles a new state of an EndpointSlice.
-    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) {
-        let nodes = self
-            .by_node
-            .iter()
-            .filter(|(_, node)| node.surplus.concerns(slice));
+    /// Schedules the pods of these nodes to be checked.
+    fn touch(&mut self, selects: impl Fn(&NodeHandovers) -> bool) {
+        let nodes = self.by_node.iter().filter(|(_, node)| selects(node));
         self.dirty.extend(nodes.map(|(name, _)| name.clone()));
-    }
-
-    /// Schedules the pods of this member to be checked.
-    pub(crate) fn touch(&mut self, subject: MemberId) {
-        let nodes = self
-            .by_node
-            .iter()
-            .filter(|(_, node)| node.subject.unwrap_or_default() == subject);
-        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
-    }
-
-    /// Does what is due.
-    pub(crate) fn advance(&mut self, context: &mut Context) {
-        let dirty = std::mem::take(&mut self.dirty);
-        let checks_all = !self.by_node.is_empty() && context.now >= self.check_at;
-        if checks_all {
-            self.check_at = context.now + CHECK_INTERVAL;
-        }
-        self.deleting
-            .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
-        self.by_node.retain(|name, node| {
-            if checks_all
-                || dirty.contains(name)
-                || node.surplus.must_end(context)
-                || context.now >= node.timer
-            {
-                let has_place = self.deleting.contains_key(name)
-                    || self.deleting.len() < budget::limit(context.size.members);
-                if node.advance(name, &self.by_set, has_place, context) {
-                    self.deleting.entry(name.clone()).or_insert(context.now);
-                }
-                node.timer = context.take_timer();
-            }
-            !node.pods.is_empty() || !node.returns.is_empty() || node.surplus.is_open()
-        });
-        for node in self.by_node.values() {
-            context.wake_at(node.timer.min(self.check_at));
-        }
     }
 }
 
@@ -189,11 +190,11 @@ impl NodeHandovers {
         self.read_owners(subject, context);
         self.update_next_steps(subject, by_set, context);
         let mut is_deleting = false;
-        if context.is_dry_run() {
-            self.report_waiting_pods(name, context);
-        } else {
+        if context.can_clean_up() {
             self.give_back(by_set, context);
             is_deleting = has_place && self.delete(context);
+        } else {
+            self.report_waiting_pods(name, context);
         }
         self.surplus.update(context);
         self.report_returns(name, context);
@@ -352,7 +353,7 @@ impl NodeHandovers {
             } else {
                 SLOW_TURN
             };
-            context.now >= *due_at + turn * context.rank
+            context.now >= *due_at + turn * context.mesh.rank
         });
         let due = due.filter_map(|(uid, (step, _))| Some((self.pods.get(uid)?.clone(), *step)));
         due.filter(|(pod, _)| {
@@ -445,12 +446,12 @@ impl NodeHandovers {
         let incident = self.incident(first, context);
         let is_given_up = |since: Instant| context.now.since(since) >= CONFIRMATION_GIVEN_UP;
         let is_left_alone =
-            context.hold_of(incident.subject).is_some() || context.is_dry_run_on(incident.subject);
+            context.hold_of(incident.subject).is_some() || !context.can_clean_up_on(incident.subject);
         if is_left_alone || self.unconfirmed_since.is_some_and(is_given_up) {
             // Kubernetes deletes these pods later.
             return false;
         }
-        if !context.may_delete(incident.subject) {
+        if !may_delete(incident.subject, context) {
             self.confirmation = None;
             return false;
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::model::api::RequiredVerdict;
 use crate::model::task::{Incident, Moment};
+use crate::rules::rule::{Change, ClusterRule};
 use crate::write::queue::Write;
 use crate::write::queue::retry::{End, REFUSED_PAUSE};
 use detector_core::identity::{BootId, IncidentId};
@@ -71,9 +72,12 @@ pub(crate) struct Rebalancer {
     next_at: Instant,
 }
 
-impl Rebalancer {
+impl ClusterRule for Rebalancer {
     /// Notes a pod that was handed over and is now deleted.
-    pub(crate) fn note(&mut self, pod: &Pod, context: &Context) {
+    fn note(&mut self, change: Change<'_>, context: &Context) {
+        let Change::HandedOverPod(pod) = change else {
+            return;
+        };
         let is_lost = pod.terminating && context.config.settings.rebalances;
         if let Some(handover) = pod.handover.as_ref().filter(|_| is_lost) {
             let set = PodSet {
@@ -88,7 +92,7 @@ impl Rebalancer {
     }
 
     /// Lists the pods of the current set if that is due, and evicts the next one.
-    pub(crate) fn step(&mut self, context: &mut Context) {
+    fn step(&mut self, context: &mut Context) {
         if !self.lost.is_empty() && context.reached(self.next_at) {
             self.start_list(context);
         }
@@ -107,7 +111,9 @@ impl Rebalancer {
             self.evict(pods, context);
         }
     }
+}
 
+impl Rebalancer {
     fn start_list(&mut self, context: &Context) {
         self.next_at = context.after(PAUSE).at;
         self.lost
@@ -118,7 +124,7 @@ impl Rebalancer {
             .entries()
             .iter()
             .any(|entry| entry.progress != Progress::Done);
-        if context.is_dry_run() || context.rank != 0 || is_busy {
+        if !context.can_clean_up() || context.mesh.rank != 0 || is_busy {
             return;
         }
         if self.current.is_none() {

@@ -42,7 +42,7 @@ fn heard_boot(member: MemberId, context: &Context) -> Option<BootId> {
         Some(node) if node.is_fenced() || node.gate.is_some() => context.verdicts.heard_boot(member),
         _ => context.verdicts.living_boot(member, context.now),
     };
-    heard.filter(|_| is_ready && is_revoked && !context.is_dry_run_on(member))
+    heard.filter(|_| is_ready && is_revoked && context.can_clean_up_on(member))
 }
 
 /// The rule that undoes the marks on one node.
@@ -63,7 +63,7 @@ impl Rule for Restore {
     fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
         let heard = heard_boot(subject.incident.subject, context);
         if self.boot.is_none() {
-            (self.boot, self.due) = (heard, Some(context.moment() + TAKEOVER * context.rank));
+            (self.boot, self.due) = (heard, Some(context.moment() + TAKEOVER * context.mesh.rank));
         }
         let Some(boot) = heard.filter(|_| heard == self.boot) else {
             return false;

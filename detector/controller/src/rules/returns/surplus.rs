@@ -14,7 +14,6 @@ use crate::model::task::Incident;
 use crate::rules::returns::handover_steps::{is_failing, is_outdated, last_outcome};
 use crate::rules::returns::siblings::LabelledPods;
 use crate::write::queue::retry::End;
-use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
@@ -132,16 +131,9 @@ impl Surplus {
         };
         if wanted != self.told && (is_over || context.reached(self.told_at)) {
             let scope = RefusalScope::Surplus;
-            context.ask(JudgeRequest::SendRefusalList {
-                kind: ListKind::Surplus,
-                subject: incident.subject,
-                incident: incident.id,
-                addresses: wanted
-                    .iter()
-                    .map(|&address| RefusedAddress { address, scope })
-                    .collect(),
-            });
-            let agents = context.size.members.try_into().unwrap_or(u32::MAX);
+            let addresses = wanted.iter().map(|&address| RefusedAddress { address, scope });
+            context.tell_agents(ListKind::Surplus, &incident, addresses.collect());
+            let agents = context.mesh.size.members.try_into().unwrap_or(u32::MAX);
             (self.told, self.told_at) = (wanted, context.now + SENDING * agents);
         }
         if is_over {
@@ -238,7 +230,7 @@ fn ready_pods<'a>(
 fn is_allowed(incident: &Incident, context: &Context) -> bool {
     context.config.settings.redraws
         && !is_failing(incident.subject, context)
-        && !context.is_dry_run_on(incident.subject)
+        && context.can_clean_up_on(incident.subject)
         && context.watches.are_current(context.now)
 }
 

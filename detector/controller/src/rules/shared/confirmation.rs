@@ -130,7 +130,7 @@ impl Confirmation {
     /// if they have just answered.
     pub(crate) fn observe(&mut self, incident: &Incident, context: &mut Context) -> Option<bool> {
         self.check_node(incident, context);
-        let Some(JudgeEvent::ConfirmationResult { nonce, dead, at, .. }) = context.judge_event else {
+        let Some(JudgeEvent::ConfirmationResult { nonce, dead, at, .. }) = context.turn.judge_event else {
             return None;
         };
         if !matches!(self.state, State::Asked { nonce: asked, .. } if nonce == asked) {

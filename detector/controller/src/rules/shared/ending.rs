@@ -51,11 +51,9 @@ pub(crate) fn note_mark<'a>(mark: &Ended, mut pods: impl Iterator<Item = &'a mut
     };
     match (mark.end, mark.written_pod()) {
         (End::Done, Some(written)) => pod.clone_from(written),
-        // A dry run has no new state.
-        (End::Done, None) => (pod.marked, pod.ready) = (true, false),
         // One such pod must not keep the others from moving.
         (End::Refused, _) => {}
-        (End::Missing | End::Conflict | End::Failed, _) => return false,
+        (End::Done | End::Missing | End::Conflict | End::Failed, _) => return false,
     }
     true
 }
@@ -106,11 +104,7 @@ impl Ending {
         incident: &Incident,
         context: &Context,
     ) -> Option<Write> {
-        // A dry run would have no answer for the delete to follow.
-        let fails_first = may_fail
-            && !pod.finished
-            && !context.is_dry_run_on(incident.subject)
-            && !self.must_not_fail.contains(&pod.id);
+        let fails_first = may_fail && !pod.finished && !self.must_not_fail.contains(&pod.id);
         let write = next_write(
             pod,
             self.grounds,

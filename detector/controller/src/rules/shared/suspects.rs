@@ -66,12 +66,12 @@ fn is_young(pod: &Pod, visit: &Visit) -> bool {
     visit.died_ms.saturating_sub(pod.bound_ms) < YOUNG_MS
 }
 
-/// Stores a visit. A dry run causes no replacement, and no pod has caused a planned end, so these leave no history.
+/// Stores a visit. No pod has caused a planned end, so that leaves no history.
 fn put(visit: Visit, node: &FailedNode, context: &mut Context) {
     let member = node.incident.subject;
     let is_planned = planned::of(member, context).ends_host() || node.is_rebooting();
-    if !is_planned && !context.is_dry_run_on(member) {
-        context.ledger.history.put(visit, context.now);
+    if !is_planned {
+        context.store_visit(member, visit);
     }
 }
 
@@ -114,11 +114,11 @@ fn silent_with<'a>(
     context: &'a Context,
 ) -> impl Iterator<Item = &'a str> {
     let (subject, at) = (node.incident.subject, node.failed_at);
-    let others = context
-        .suspected
-        .iter()
-        .filter(move |&&(other, since)| other != subject && since.since(at).max(at.since(since)) < window);
-    others.filter_map(|(other, _)| Some(context.members.get(other)?.name.as_str()))
+    let others =
+        context.mesh.suspected.iter().filter(move |&&(other, since)| {
+            other != subject && since.since(at).max(at.since(since)) < window
+        });
+    others.filter_map(|(other, _)| Some(context.mesh.members.get(other)?.name.as_str()))
 }
 
 /// The suspicion because of which this pod of a dead node is not moved.

@@ -81,15 +81,6 @@ pub(crate) fn write(
         resource_version: node.resource_version.clone(),
         taints,
     };
-    let stays = change != TaintChange::Add && context.is_dry_run_on(incident.subject);
-    if let Some(taint) = node.own_taint(own).filter(|_| stays) {
-        // The mode has changed from `enforce` to `observe`, or there is a pause. Without this alarm,
-        // nobody would notice that the node never gets new pods.
-        let (name, key) = (&node.name, &taint.key);
-        context.alarm(format!(
-            "{name} is back and still has our taint; this steward writes nothing, so remove it: kubectl taint node {name} {key}-"
-        ));
-    }
     let precondition = required.map(|required| incident.requires(required, Instant::NEVER));
     context.ensure(incident, Write::new(kind, call).only_if(precondition).then(event));
 }

@@ -24,7 +24,7 @@ use detector_k8s::reply::Outcome;
 type Change = fn(&mut RemediationHarness);
 
 /// `n0` has the label, and an armed gate.
-fn gated(driver: &str, mode: Mode) -> RemediationHarness {
+pub(super) fn gated(driver: &str, mode: Mode) -> RemediationHarness {
     let mut harness = objects(driver, mode);
     let node = harness.api.nodes.get_mut("n0").unwrap();
     node.labels = BTreeMap::from([(names::GATE.to_owned(), "on".to_owned())]).into();

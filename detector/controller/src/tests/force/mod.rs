@@ -1,6 +1,7 @@
 //! Tests of the forced move, and the cluster that they share.
 
 mod coverage;
+mod dry_run;
 mod finish;
 mod gate;
 mod jobs;

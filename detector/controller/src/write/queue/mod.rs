@@ -26,6 +26,7 @@ use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::PodRef;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
+use detector_k8s::tries::Latency;
 
 pub(crate) use write::{Ended, Event, Level, Write};
 
@@ -88,7 +89,7 @@ pub(crate) struct Pending {
     /// Name of the object, for logs.
     name: String,
     pub(crate) sent_at: Instant,
-    is_cancelled: bool,
+    pub(crate) is_cancelled: bool,
 }
 
 /// One task's writes of one kind to one object.
@@ -105,6 +106,8 @@ pub(crate) struct Queue {
     /// Name of this steward's Node.
     steward: String,
     pub(crate) wall: Wall,
+    /// How long the API server takes for the calls that no webhook sees.
+    pub(crate) latency: Latency,
     writes: BTreeMap<(Task, WriteKind), BTreeMap<String, Attempts>>,
     pending: BTreeMap<RequestId, Pending>,
     last_call: RequestId,
@@ -121,6 +124,7 @@ impl Queue {
         Self {
             steward,
             wall,
+            latency: Latency::default(),
             writes: BTreeMap::new(),
             pending: BTreeMap::new(),
             last_call: RequestId(0),
@@ -224,6 +228,11 @@ impl Queue {
             attempts.or_default().in_flight = Some(self.last_call);
         }
         None
+    }
+
+    /// A call that has not ended yet.
+    pub(crate) fn pending(&self, id: RequestId) -> Option<&Pending> {
+        self.pending.get(&id)
     }
 
     fn attempts(&self, task: Task, kind: WriteKind, object: &str) -> Option<&Attempts> {

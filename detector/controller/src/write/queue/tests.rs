@@ -11,7 +11,7 @@ use detector_k8s::read::Answer;
 
 const TASK: Task = Task {
     subject: MemberId(1),
-    rule: RuleId::Handovers,
+    rule: RuleId::Cluster(0),
 };
 const START: Instant = Instant(1);
 

@@ -12,12 +12,12 @@ use detector_k8s::reply::Outcome;
 /// A write that a rule wants.
 #[derive(Debug)]
 pub(crate) struct Write {
-    pub(super) kind: WriteKind,
+    pub(crate) kind: WriteKind,
     pub(super) call: Call,
     pub(super) precondition: Option<Precondition>,
     pub(super) list: Option<Moment>,
     pub(super) event: Option<Event>,
-    pub(super) others: Vec<Incident>,
+    pub(crate) others: Vec<Incident>,
 }
 
 impl Write {
@@ -130,7 +130,7 @@ pub(crate) struct Ended {
 }
 
 impl Ended {
-    /// The state in which it has left its pod. A dry run has none.
+    /// The state in which it has left its pod.
     pub(crate) fn written_pod(&self) -> Option<&Pod> {
         match self.outcome.answer()? {
             Answer::Pod(pod) => Some(pod),

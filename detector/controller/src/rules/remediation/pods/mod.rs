@@ -29,6 +29,7 @@ use crate::rules::remediation::pods::facts::{LIST_VALID, PodFacts};
 use crate::rules::remediation::pods::mark_wait::MarkWait;
 use crate::rules::remediation::pods::summary::Summary;
 use crate::rules::remediation::pods::work::{Offer, PodWork, Write};
+use crate::rules::shared::deletes::may_delete;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::pod_writes;
 use crate::rules::shared::suspects;
@@ -151,6 +152,7 @@ impl NodePods {
             && self.started_at.is_none()
             && context.reached(
                 context
+                    .turn
                     .group_wait
                     .handovers
                     .min(node.group_wait_end(HANDOVERS_WAIT, context)),
@@ -305,8 +307,7 @@ impl NodePods {
 
     /// The webhooks for which replacements wait now.
     fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
-        // In a dry run, the backend gets no replacement either.
-        if context.reached(node.failed_at + WEBHOOK_WAIT) || context.is_dry_run_on(node.incident.subject) {
+        if context.reached(node.failed_at + WEBHOOK_WAIT) {
             return Vec::new();
         }
         // A leaving host closes its connections itself.
@@ -314,9 +315,7 @@ impl NodePods {
             || self
                 .started_at
                 .is_some_and(|at| context.reached(at + CONNECTIONS_END));
-        let mut needed = context
-            .webhooks
-            .needed_on(&node.incident.node, &self.opted_out, &context.slices);
+        let mut needed = context.moving_webhooks(&node.incident, &self.opted_out);
         needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
         needed
     }
@@ -348,7 +347,7 @@ impl NodePods {
             node,
             context,
         );
-        if !due.is_empty() && !context.may_delete(node.incident.subject) {
+        if !due.is_empty() && !may_delete(node.incident.subject, context) {
             due.clear();
         }
         due
@@ -396,7 +395,7 @@ impl NodePods {
         }
         let has_place = context.ledger.has_death_budget(subject);
         if due.is_empty()
-            || !(has_place || (context.are_all_stewards_current() && !is_rolling(node, context)))
+            || !(has_place || (context.mesh.are_all_stewards_current() && !is_rolling(node, context)))
         {
             return;
         }
@@ -405,8 +404,6 @@ impl NodePods {
         } else {
             RequiredVerdict::Dead
         };
-        // A dry run causes no replacement, so it neither waits for one nor lets others wait.
-        let is_real = !context.is_dry_run_on(subject);
         let last = if has_place {
             BTreeSet::new()
         } else {
@@ -420,21 +417,12 @@ impl NodePods {
                 let fit = context
                     .candidates(subject)
                     .map(|candidates| moves::fit(&work.pod, &self.facts.survey, candidates));
+                let is_urgent = work.serves_webhook || last.contains(&work.pod.id.uid);
                 if let Some(PodOwner::Known(set, _)) = self.facts.survey.owner(&work.pod)
-                    && is_real
                     && fit == Some(Fit::OtherNode)
+                    && !context.admit_handover(subject, &work.pod, set.replicas as usize, is_urgent)
                 {
-                    let is_urgent = work.serves_webhook || last.contains(&work.pod.id.uid);
-                    if !has_place
-                        && !context
-                            .pace
-                            .has_room(is_urgent, context.size.members, context.now)
-                    {
-                        continue;
-                    }
-                    context
-                        .pace
-                        .note_handover(&work.pod, set.replicas as usize, context.now);
+                    continue;
                 }
                 suspects::note_move(&work.pod, node, context);
                 pod_writes::hand_over(&work.pod, deployment.clone(), required, &node.incident, context);
@@ -717,6 +705,7 @@ fn is_rolling(node: &FailedNode, context: &Context) -> bool {
             .is_some_and(|(_, verdict)| verdict == Verdict::Dead)
     };
     let others = context
+        .mesh
         .suspected
         .iter()
         .filter(|&&(member, at)| is_apart(at) && is_dead(member));

@@ -30,6 +30,13 @@ impl OffTaint {
         }
     }
 
+    /// Forgets what rests on our own taint. The Node itself must then show the order, as it does to a new steward.
+    pub(crate) fn forget_order(&mut self) {
+        if *self != Self::Old {
+            *self = Self::Unseen;
+        }
+    }
+
     /// Since when the proof holds.
     pub(crate) const fn proves_since(self) -> Option<Instant> {
         match self {
@@ -49,9 +56,8 @@ impl OffTaint {
     pub(crate) fn next(self, node: &FailedNode, context: &Context) -> Self {
         let incident = &node.incident;
         let is_silent = node.is_dead() || node.verdict().is_none();
-        let has_own_taint = node.tainted_at.is_some() || context.is_dry_run_on(incident.subject);
         match (self, taints(incident, context).next()) {
-            (_, None) if node.is_dead() && has_own_taint => Self::Absent,
+            (_, None) if node.is_dead() && node.tainted_at.is_some() => Self::Absent,
             (_, None) => Self::Unseen,
             (_, Some(_)) if !is_silent => Self::Old,
             (Self::Absent, Some(_)) => Self::Proves(context.now),

@@ -1,0 +1,354 @@
+//! The one layer between the rules and the cluster. It withholds their effects in a *dry run*: in mode `observe`, during a
+//! pause, and on a node outside `enforce-nodes`. The rules run as ever.
+//!
+//! | Effect | In a dry run |
+//! |---|---|
+//! | A write | It is recorded and answered at once. The stores or a [shadow](crate::write::shadows) show its result. |
+//! | A list for the agents | It is not sent, and one that they have is taken back. |
+//! | The arming of a gate | The gate only counts, and its guards are not asked for votes. |
+//! | A replacement | None comes, so nothing waits for it, and it leaves no history. |
+//! | The clean-up after real writes | It waits. |
+//!
+//! When a dry run ends, its results are dropped, and the rules about its nodes start again.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use crate::context::Context;
+use crate::know::ledger::history::Visit;
+use crate::know::ledger::store::{LedgerCall, LedgerChange};
+use crate::know::sick::SickNode;
+use crate::know::webhooks::NeededWebhook;
+use crate::model::api::{Command, RequestId};
+use crate::model::task::{Incident, RuleId};
+use crate::write::agent_lists::AgentList;
+use crate::write::queue::{Event, Level, Pending, Purpose, Write};
+use detector_core::identity::MemberId;
+use detector_core::judge::JudgeRequest;
+use detector_core::message::refusal_list::{ListKind, RefusedAddress};
+use detector_core::mode::Mode;
+use detector_core::time::Instant;
+use detector_k8s::call::{Call, WriteKind};
+use detector_k8s::change::reachable_condition;
+use detector_k8s::objects::ledger::LedgerEntry;
+use detector_k8s::objects::{EventObject, Node, OwnTaint, Pod};
+use detector_k8s::read::{Answer, Read};
+use detector_k8s::reply::Outcome;
+
+/// Only nodes with the same value can share a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Batch(bool);
+
+/// What rules call.
+impl Context {
+    /// Sends a write, unless the same one is in flight or waits for its retry. Returns whether it does.
+    pub(crate) fn ensure(&mut self, incident: &Incident, write: Write) -> bool {
+        let mut all = std::iter::once(incident).chain(&write.others);
+        let is_dry_run = match write.kind {
+            // This pod was handed over for real.
+            WriteKind::GiveBack => self.is_dry_run(),
+            _ => all.any(|incident| self.is_dry_run_on(incident.subject)),
+        };
+        let later = self
+            .queue
+            .ensure(self.task(incident), incident, write, is_dry_run, self.now);
+        later.inspect(|&at| self.wake_at(at)).is_none()
+    }
+
+    pub(crate) fn batch_of(&self, member: MemberId) -> Batch {
+        Batch(self.is_dry_run_on(member))
+    }
+
+    /// Creates an Event.
+    pub(crate) fn create_event(&mut self, incident: &Incident, event: Event) {
+        if event.level == Level::Alarm {
+            self.alarm(format!("{}: {}", incident.node, event.note));
+        }
+        let node = || {
+            self.nodes
+                .get(incident.subject)
+                .map(|node| EventObject::node(&node.name, &node.uid))
+        };
+        let Some(object) = event.object.or_else(node) else {
+            return;
+        };
+        let call = Call::Event {
+            object,
+            warning: event.level != Level::Normal,
+            reason: event.reason,
+            note: event.note,
+            at_ms: self.wall_ms(self.now),
+        };
+        let is_dry_run = self.is_dry_run_on(incident.subject);
+        self.queue
+            .send(incident, (call, None), Purpose::Event, is_dry_run, self.now);
+    }
+
+    /// The Node of this incident, as the present rule has left it.
+    pub(crate) fn node_of(&self, incident: &Incident) -> Option<Cow<'_, Node>> {
+        let mut node = Cow::Borrowed(self.nodes.get(incident.subject)?);
+        if self.is_dry_run_on(incident.subject) {
+            self.shadows.show_on(self.task(incident), node.to_mut());
+            if let Some(gate) = &mut node.to_mut().gate {
+                gate.terms.mode = Mode::Enforce;
+            }
+        }
+        Some(node)
+    }
+
+    /// Tells the agents these addresses, if they have changed or must be renewed.
+    pub(crate) fn tell_agents(
+        &mut self,
+        kind: ListKind,
+        incident: &Incident,
+        addresses: Vec<RefusedAddress>,
+    ) {
+        let list = AgentList {
+            kind,
+            incident: incident.clone(),
+            addresses,
+            is_sent: !self.is_dry_run_on(incident.subject),
+        };
+        let renew_at = self.lists.set(list, &mut self.queue, self.now);
+        self.wake_at(renew_at);
+    }
+
+    /// Forgets the lists of a remediation that is over.
+    pub(crate) fn forget_lists(&mut self, member: MemberId) {
+        self.lists.forget_death(member);
+    }
+
+    /// Sends a request to the judge. Lists and votes have methods of their own.
+    pub(crate) fn ask(&mut self, mut request: JudgeRequest) {
+        if let JudgeRequest::SendGateNotices(notices) = &mut request {
+            for (_, notice) in notices
+                .iter_mut()
+                .filter(|(member, _)| self.is_dry_run_on(*member))
+            {
+                notice.mode = Mode::Observe;
+            }
+        }
+        self.queue.commands.push_back(Command::Ask(request));
+    }
+
+    /// Asks the guards of a gate for their votes. Returns whether these count as given already.
+    pub(crate) fn ask_guards(&mut self, node: &Node, incident: &Incident) -> bool {
+        let is_dry_run = self.is_dry_run_on(incident.subject);
+        if !is_dry_run {
+            let (node, boot) = (node.gate_state(), incident.boot);
+            self.ask(JudgeRequest::ProveGate { node, boot });
+        }
+        is_dry_run
+    }
+
+    /// Takes the key of a member out of the roster. That concerns only the mesh, so it is never withheld.
+    pub(crate) fn retire(&mut self, member: MemberId) {
+        self.queue.commands.push_back(Command::Retire(member));
+    }
+
+    /// Whether the budget allows this entry of the ledger.
+    pub(crate) fn has_budget_for(&self, entry: &LedgerEntry) -> bool {
+        self.ledger
+            .allows(&self.mesh.size, entry, self.is_dry_run_on(entry.subject))
+    }
+
+    /// Whether the taint `degraded` of this member takes a place from others. A withheld one takes none from real ones.
+    pub(crate) fn is_taint_counted(&self, member: MemberId) -> bool {
+        self.is_dry_run() || !self.is_dry_run_on(member)
+    }
+
+    /// Renews an entry at this time, so that the stewards that see it do not take over.
+    pub(crate) fn renew_entry(&mut self, entry: &LedgerEntry, at: Instant) {
+        if !self.is_dry_run_on(entry.subject) && self.reached(at) {
+            let mut renewed = entry.clone();
+            renewed.renew();
+            self.ledger.queue(entry.subject, LedgerChange::Put(renewed));
+        }
+    }
+
+    /// Adds the visit of a workload to this member to the history.
+    pub(crate) fn store_visit(&mut self, member: MemberId, visit: Visit) {
+        if !self.is_dry_run_on(member) {
+            self.ledger.history.put(visit, self.now);
+        }
+    }
+
+    /// Shows a sick node to the evacuations of the others.
+    pub(crate) fn store_sick_node(&mut self, member: MemberId, mut node: SickNode) {
+        node.has_turn &= !self.is_dry_run_on(member);
+        self.sick.insert(member, node);
+    }
+
+    /// Returns whether the pace of the cluster allows this handover now, and counts its replacement if so. A node with a place
+    /// in the budget does not wait.
+    pub(crate) fn admit_handover(
+        &mut self,
+        member: MemberId,
+        pod: &Pod,
+        replicas: usize,
+        is_urgent: bool,
+    ) -> bool {
+        if self.is_dry_run_on(member) {
+            return true;
+        }
+        let is_admitted = self.ledger.has_death_budget(member)
+            || self.pace.has_room(is_urgent, self.mesh.size.members, self.now);
+        if is_admitted {
+            self.pace.note_handover(pod, replicas, self.now);
+        }
+        is_admitted
+    }
+
+    /// The webhooks with a pod on this node whose replacement is to be expected.
+    pub(crate) fn moving_webhooks(
+        &self,
+        incident: &Incident,
+        opted_out: &BTreeSet<String>,
+    ) -> Vec<NeededWebhook<'_>> {
+        if self.is_dry_run_on(incident.subject) {
+            return Vec::new();
+        }
+        self.webhooks.needed_on(&incident.node, opted_out, &self.slices)
+    }
+
+    /// Whether the pods of earlier handovers can return now. It spares a rule its preparations, and guards nothing.
+    pub(crate) fn can_clean_up(&self) -> bool {
+        !self.is_dry_run()
+    }
+
+    /// The same for all else that stewards have left on this node.
+    pub(crate) fn can_clean_up_on(&self, member: MemberId) -> bool {
+        !self.is_dry_run_on(member)
+    }
+
+    /// Whether an option leaves out this node, but something that a steward has written about it is still there. Stewards
+    /// undo it, and add nothing.
+    pub(crate) fn is_left_out(&self, subject: MemberId) -> bool {
+        let node = self.nodes.get(subject);
+        node.is_some_and(|node| node.is_observed) && !self.is_dry_run_on(subject)
+    }
+}
+
+/// What only the loop calls.
+impl Context {
+    /// Whether writes are only recorded: in mode `observe`, and during a pause.
+    pub(crate) fn is_dry_run(&self) -> bool {
+        self.config.settings.mode == Mode::Observe || self.verdicts.is_paused()
+    }
+
+    /// Whether writes about this node are only recorded: in a dry run, and if an option limits the remediation to other
+    /// nodes. What a steward has already written is undone in any case.
+    pub(crate) fn is_dry_run_on(&self, subject: MemberId) -> bool {
+        let is_observed = self.nodes.get(subject).is_some_and(|node| {
+            let is_tainted = [OwnTaint::Dead, OwnTaint::Degraded]
+                .iter()
+                .any(|own| node.own_taint(*own).is_some());
+            node.is_observed && !is_tainted
+        });
+        self.is_dry_run() || (is_observed && !self.ledger.has_written(subject))
+    }
+
+    /// Sends a call of the ledger.
+    pub(crate) fn call_ledger(&mut self, call: Call, purpose: LedgerCall) {
+        let (purpose, is_dry_run) = (Purpose::Ledger(purpose), call.is_write() && self.is_dry_run());
+        self.queue
+            .send(&Incident::default(), (call, None), purpose, is_dry_run, self.now);
+    }
+
+    /// Takes back the lists of the nodes whose dry run has begun, whether their rules run or not.
+    pub(crate) fn take_back_lists(&mut self) {
+        let lists = self
+            .lists
+            .sent()
+            .filter(|list| self.is_dry_run_on(list.incident.subject));
+        for list in Vec::from_iter(lists.cloned()) {
+            self.tell_agents(list.kind, &list.incident, list.addresses);
+        }
+    }
+
+    /// Notes the result of a rule's withheld write, and returns its answer.
+    pub(crate) fn apply_dry_run(&mut self, id: RequestId, call: &Call) -> Answer {
+        let Some(&Pending {
+            purpose: Purpose::Write { task, kind, .. },
+            ref incident,
+            is_cancelled,
+            ..
+        }) = self.queue.pending(id)
+        else {
+            return Answer::Nothing;
+        };
+        let (subject, node) = (task.subject, incident.node.clone());
+        match call {
+            Call::Taints { taints, .. } => {
+                let written: &[OwnTaint] = match kind {
+                    WriteKind::DegradedTaint | WriteKind::DegradedUntaint => {
+                        &[OwnTaint::Degraded, OwnTaint::Evacuation]
+                    }
+                    _ => &[OwnTaint::Dead],
+                };
+                let real = written
+                    .iter()
+                    .find_map(|&own| self.nodes.get(subject)?.own_taint(own));
+                if let Some(taint) =
+                    real.filter(|_| matches!(kind, WriteKind::Untaint | WriteKind::DegradedUntaint))
+                {
+                    // Without this alarm, nobody would notice that the node never gets new pods.
+                    let key = &taint.key;
+                    self.alarm(format!(
+                        "{node} is back and still has our taint; this steward writes nothing, so remove it: kubectl taint node {node} {key}-"
+                    ));
+                }
+                for &own in written {
+                    self.nodes
+                        .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
+                }
+            }
+            Call::Condition { verdict, .. } => {
+                let (reason, _) = reachable_condition(*verdict);
+                self.nodes.note_dry_run_condition(subject, reason);
+            }
+            Call::Slice {
+                namespace,
+                name,
+                endpoints,
+                ..
+            } => {
+                self.slices
+                    .note_dry_run(&(namespace.clone(), name.clone()), endpoints.keys().copied());
+            }
+            // A remediation keeps the result for each pod itself. The other rules about a node look again in each round.
+            _ if matches!(task.rule, RuleId::Node(_)) && !is_cancelled => {
+                let listed = match self.cache.last(&Read::pods_on(&node)) {
+                    Some(Outcome::Done(Answer::Pods(pods))) => &pods[..],
+                    _ => &[],
+                };
+                return self.shadows.apply(task, call, listed);
+            }
+            _ => {}
+        }
+        Answer::Nothing
+    }
+
+    /// The members with results of a dry run whose writes are real by now, as another steward has written about them.
+    pub(crate) fn ended_dry_runs(&self) -> BTreeSet<MemberId> {
+        let members = self.nodes.members_in_dry_run().chain(self.shadows.members());
+        let members = members.chain(self.ledger.members_in_dry_run());
+        members.filter(|&subject| !self.is_dry_run_on(subject)).collect()
+    }
+
+    /// Drops the results of a dry run about one node. The labels of the node, or the options, have changed.
+    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
+        self.shadows.forget(|task| task.subject == subject);
+        self.nodes.forget_dry_run_on(subject);
+        self.slices.forget_dry_run();
+        self.ledger.forget_dry_run_on(subject);
+    }
+
+    /// Drops all results of a dry run.
+    pub(crate) fn forget_dry_run(&mut self) {
+        self.shadows.forget(|_| true);
+        self.nodes.forget_dry_run();
+        self.slices.forget_dry_run();
+        self.ledger.forget_dry_run();
+    }
+}

@@ -1,0 +1,93 @@
+//! The lists of addresses for which agents reject connections or redraw. Each is sent when it changes.
+
+use std::collections::BTreeMap;
+
+use crate::model::api::Command;
+use crate::model::incident::Step;
+use crate::model::task::Incident;
+use crate::write::queue::Queue;
+use detector_core::identity::MemberId;
+use detector_core::judge::JudgeRequest;
+use detector_core::message::refusal_list::{ListKind, RENEWAL, RefusalScope, RefusedAddress};
+use detector_core::time::Instant;
+
+/// A list as a rule wants it. One without addresses ends the last one.
+#[derive(Clone, Debug)]
+pub(crate) struct AgentList {
+    pub(crate) kind: ListKind,
+    pub(crate) incident: Incident,
+    pub(crate) addresses: Vec<RefusedAddress>,
+    /// Whether the agents get it. Otherwise it is only recorded.
+    pub(crate) is_sent: bool,
+}
+
+/// The last list of each kind about each node, and when it must be renewed.
+#[derive(Debug, Default)]
+pub(crate) struct AgentLists(BTreeMap<(MemberId, ListKind), (AgentList, Instant)>);
+
+impl AgentLists {
+    /// Sends a list if that is due, and returns when it is again.
+    pub(crate) fn set(&mut self, list: AgentList, queue: &mut Queue, now: Instant) -> Instant {
+        let key @ (subject, kind) = (list.incident.subject, list.kind);
+        let (has_changed, was_sent, renew_at) = match self.0.get(&key) {
+            Some((old, at)) => (
+                old.addresses != list.addresses || old.is_sent != list.is_sent,
+                old.is_sent,
+                *at,
+            ),
+            None => (!list.addresses.is_empty(), false, Instant::NEVER),
+        };
+        if !has_changed && now < renew_at {
+            return renew_at;
+        }
+        if has_changed && kind == ListKind::Reject {
+            let ended = list
+                .addresses
+                .iter()
+                .filter(|refused| refused.scope == RefusalScope::All);
+            let step = Step::Connections {
+                refused: list.addresses.len(),
+                ended: ended.count(),
+                enforced: list.is_sent,
+            };
+            queue.record(&list.incident, step, now);
+        }
+        let addresses = if list.is_sent {
+            list.addresses.clone()
+        } else {
+            Vec::new()
+        };
+        let is_renewed = kind == ListKind::Reject && !addresses.is_empty();
+        // An end also takes back the lists of other stewards, so only a list that was sent gets one.
+        if was_sent || !addresses.is_empty() {
+            let incident = list.incident.id;
+            queue
+                .commands
+                .push_back(Command::Ask(JudgeRequest::SendRefusalList {
+                    kind,
+                    subject,
+                    incident,
+                    addresses,
+                }));
+        }
+        let renew_at = if is_renewed { now + RENEWAL } else { Instant::NEVER };
+        if list.addresses.is_empty() {
+            self.0.remove(&key);
+        } else {
+            self.0.insert(key, (list, renew_at));
+        }
+        renew_at
+    }
+
+    /// The lists that the agents have.
+    pub(crate) fn sent(&self) -> impl Iterator<Item = &AgentList> {
+        self.0.values().map(|(list, _)| list).filter(|list| list.is_sent)
+    }
+
+    /// Forgets the lists about a death. Agents drop them by themselves.
+    pub(crate) fn forget_death(&mut self, member: MemberId) {
+        for kind in [ListKind::Reject, ListKind::Redraw] {
+            self.0.remove(&(member, kind));
+        }
+    }
+}
