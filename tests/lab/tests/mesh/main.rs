@@ -5,6 +5,7 @@
     reason = "these tests do IO: they read clocks and wait"
 )]
 
+mod dead_neighbours;
 mod environment;
 mod floods;
 mod full_uplink;
