@@ -124,7 +124,7 @@ pub(super) const REDRAWS: Metric = metric(
     Kind::Counter,
     Role::Agent,
     &["result"],
-    "First packets that a Service has sent to a dead pod: redrawn (a packet can count several times), exhausted (it found no other pod), or failed",
+    "First packets that a Service has sent to a dead or surplus pod: redrawn (a packet can count several times), exhausted (it found no other pod), or failed",
 );
 pub(super) const REDRAW_OVERLOADS: Metric = metric(
     "node_failure_detector_redraw_overloads_total",
