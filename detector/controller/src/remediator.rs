@@ -497,7 +497,7 @@ impl Remediator {
             return;
         }
         self.touch_all();
-        self.cluster_rules.note(Change::Settings, &self.context);
+        self.cluster_rules.note(Change::Switched, &self.context);
         if self.context.is_dry_run() {
             return;
         }

@@ -18,7 +18,6 @@ use crate::context::Context;
 use crate::know::ledger::history::Visit;
 use crate::know::ledger::store::{LedgerCall, LedgerChange};
 use crate::know::sick::SickNode;
-use crate::know::webhooks::NeededWebhook;
 use crate::model::api::{Command, RequestId};
 use crate::model::task::{Incident, RuleId};
 use crate::write::agent_lists::AgentList;
@@ -31,11 +30,11 @@ use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::reachable_condition;
 use detector_k8s::objects::ledger::LedgerEntry;
-use detector_k8s::objects::{EventObject, Node, OwnTaint, Pod};
+use detector_k8s::objects::{EventObject, Node, OwnTaint};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
-/// Only nodes with the same value can share a write.
+/// Only nodes in the same batch can share a write: a withheld one must not take a real one with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Batch(bool);
 
@@ -131,7 +130,7 @@ impl Context {
         self.queue.commands.push_back(Command::Ask(request));
     }
 
-    /// Asks the guards of a gate for their votes. Returns whether these count as given already.
+    /// Asks the guards of a gate for their votes. Returns true if none is needed, because the commit will be withheld.
     pub(crate) fn ask_guards(&mut self, node: &Node, incident: &Incident) -> bool {
         let is_dry_run = self.is_dry_run_on(incident.subject);
         if !is_dry_run {
@@ -179,44 +178,17 @@ impl Context {
         self.sick.insert(member, node);
     }
 
-    /// Returns whether the pace of the cluster allows this handover now, and counts its replacement if so. A node with a place
-    /// in the budget does not wait.
-    pub(crate) fn admit_handover(
-        &mut self,
-        member: MemberId,
-        pod: &Pod,
-        replicas: usize,
-        is_urgent: bool,
-    ) -> bool {
-        if self.is_dry_run_on(member) {
-            return true;
-        }
-        let is_admitted = self.ledger.has_death_budget(member)
-            || self.pace.has_room(is_urgent, self.mesh.size.members, self.now);
-        if is_admitted {
-            self.pace.note_handover(pod, replicas, self.now);
-        }
-        is_admitted
+    /// Whether Kubernetes will start replacements for the pods that a rule moves from this node. No shadow can stand in for them.
+    pub(crate) fn expects_replacements(&self, member: MemberId) -> bool {
+        !self.is_dry_run_on(member)
     }
 
-    /// The webhooks with a pod on this node whose replacement is to be expected.
-    pub(crate) fn moving_webhooks(
-        &self,
-        incident: &Incident,
-        opted_out: &BTreeSet<String>,
-    ) -> Vec<NeededWebhook<'_>> {
-        if self.is_dry_run_on(incident.subject) {
-            return Vec::new();
-        }
-        self.webhooks.needed_on(&incident.node, opted_out, &self.slices)
-    }
-
-    /// Whether the pods of earlier handovers can return now. It spares a rule its preparations, and guards nothing.
+    /// Whether the pods of earlier handovers can return now. Otherwise a rule would record the same return again and again.
     pub(crate) fn can_clean_up(&self) -> bool {
         !self.is_dry_run()
     }
 
-    /// The same for all else that stewards have left on this node.
+    /// The same for the marks, the fence and the old pods on this node.
     pub(crate) fn can_clean_up_on(&self, member: MemberId) -> bool {
         !self.is_dry_run_on(member)
     }

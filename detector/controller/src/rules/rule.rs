@@ -40,8 +40,8 @@ pub(crate) enum Change<'a> {
     },
     /// A confirmation about this member has ended, or a call of this rule.
     Answered(MemberId),
-    /// The operator has changed a setting.
-    Settings,
+    /// The operator has turned the pause switch.
+    Switched,
 }
 
 /// A rule about the whole cluster.

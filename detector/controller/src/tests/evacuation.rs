@@ -648,6 +648,17 @@ fn withheld_evictions_raise_no_alarm_and_stand_for_no_successor() {
 }
 
 #[test]
+fn withheld_evacuation_does_not_stall() {
+    let mut cluster = with_stateful(&["db"], |harness| {
+        harness.api.nodes.get_mut("n0").unwrap().is_observed = true;
+        harness.api.pods.get_mut(&uid("n5-db")).unwrap().ready = false;
+    });
+    cluster.sicken("n0", Cause::Network, 200_000);
+    assert_eq!(cluster.stops("n0"), [None]);
+    assert_eq!(cluster.harness.stewards[0].alarms, [""; 0]);
+}
+
+#[test]
 fn pause_switch_interrupts_the_evacuation() {
     let mut cluster = Cluster::new();
     cluster.sicken("n0", Cause::Storage, 100);

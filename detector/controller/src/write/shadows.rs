@@ -92,7 +92,8 @@ impl Shadows {
         }
     }
 
-    /// A reading with the writes of this task. A list that reaches beyond its node has a ready successor for each moved pod.
+    /// A reading with the writes of this task. A list that reaches beyond its node has an invented successor for each moved pod:
+    /// the same pod, ready and without a UID.
     pub(crate) fn show_in(&mut self, task: Task, read: &Read, reading: &Arc<Reading>) -> Arc<Reading> {
         let (Some(shadow), Some(real)) = (self.0.get_mut(&task), reading.pods()) else {
             return Arc::clone(reading);

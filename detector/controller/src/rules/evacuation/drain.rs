@@ -137,6 +137,7 @@ impl Drain {
         for write in context.queue.take_ended(context.task(incident), &ending::KINDS) {
             self.ending.observe(&write, incident, context);
         }
+        let expects_pods = context.expects_replacements(incident.subject);
         let (none, mut is_waiting) = (Findings::default(), false);
         let last = self.last.as_ref().unwrap_or(&none);
         match self.round.step(cause, self.started_at, last, incident, context) {
@@ -146,8 +147,8 @@ impl Drain {
                 let mut writes = std::mem::take(&mut findings.writes);
                 writes.retain(|(pod, _)| !is_stopped || findings.unwanted.contains(&pod.id));
                 is_waiting = self.write(writes, turn, incident, context);
-                let turn = turn.filter(|_| !is_stopped);
-                if context.sick.is_drill(incident.subject, cause, context.now) {
+                let turn = turn.filter(|_| expects_pods && !is_stopped);
+                if !expects_pods || context.sick.is_drill(incident.subject, cause, context.now) {
                     // These pods have made no node sick.
                     findings.receivers.clear();
                 }
@@ -158,13 +159,13 @@ impl Drain {
             }
         }
         // It may begin while writes are in flight, and then finds the same ones. The queue sends each only once.
-        self.round = Round::starting(context.after(self.pause(is_waiting, context)));
+        self.round = Round::starting(context.after(self.pause(is_waiting, expects_pods, context)));
     }
 
     /// `is_waiting`: a write is due in some seconds.
-    fn pause(&self, is_waiting: bool, context: &Context) -> Duration {
+    fn pause(&self, is_waiting: bool, expects_pods: bool, context: &Context) -> Duration {
         let members = u32::try_from(context.mesh.size.members).unwrap_or(u32::MAX);
-        let longest = match (is_waiting, self.has_work()) {
+        let longest = match (is_waiting, expects_pods && self.has_work) {
             (true, _) => SHORTEST_PAUSE,
             (false, true) => LONGEST_PAUSE,
             (false, false) => IDLE_PAUSE,

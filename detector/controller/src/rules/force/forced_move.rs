@@ -368,7 +368,7 @@ impl ForcedMove {
         });
     }
 
-    /// Whether this pod is the successor of a forced one, or has failed and only lacks its delete.
+    /// Whether this pod is the successor of a forced one, or has failed and is left to [`super::half_ended`].
     fn is_done_with(&self, pod: &Pod) -> bool {
         let forced = self.ending.ended_as(pod);
         forced.is_some_and(|uid| *uid != pod.id.uid || !pod.is_forced)

@@ -55,7 +55,7 @@ impl ClusterRule for GateNotices {
         match change {
             Change::Node(member, node) => self.handle_node(member, node, context.now),
             Change::NodeGone(member) => _ = self.nodes.remove(&member),
-            Change::Settings => {
+            Change::Switched => {
                 self.nodes
                     .values_mut()
                     .for_each(|gated| gated.notice_at = context.now);

@@ -25,6 +25,7 @@ use crate::rules::remediation::recovery::Recovery;
 use crate::rules::remediation::redraws::NodeRedraws;
 use crate::rules::remediation::rejections::NodeRejections;
 use crate::rules::remediation::work::Work;
+use crate::rules::shared::failure::off::OffTaint;
 use crate::rules::shared::failure::{FailedNode, Phase};
 use crate::rules::shared::suspects;
 use crate::rules::shared::taints::{self, TaintChange};
@@ -50,6 +51,8 @@ pub(crate) struct NodeRemediation {
     pub(crate) rejections: NodeRejections,
     pub(crate) redraws: NodeRedraws,
     recovery: Recovery,
+    /// Whether the Node itself had our taint when it last had none that says Off.
+    is_off_ordered: bool,
 }
 
 impl NodeRemediation {
@@ -63,6 +66,7 @@ impl NodeRemediation {
             rejections: NodeRejections::default(),
             redraws: NodeRedraws::default(),
             recovery: Recovery::default(),
+            is_off_ordered: false,
         }
     }
 
@@ -90,7 +94,9 @@ impl NodeRemediation {
     pub(crate) fn start_again(&mut self, context: &mut Context) {
         self.restart(context.now, context);
         self.rejections.forget_own_moves();
-        self.node.off_taint.forget_order();
+        if !self.is_off_ordered && self.node.off_taint != OffTaint::Old {
+            self.node.off_taint = OffTaint::Unseen;
+        }
     }
 
     /// Starts the work from its beginning.
@@ -269,6 +275,9 @@ impl NodeRemediation {
     pub(crate) fn note_off_taint(&mut self, context: &Context) {
         if context.config.settings.force.is_some() {
             self.node.off_taint = self.node.off_taint.next(&self.node, context);
+            if self.node.off_taint == OffTaint::Absent {
+                self.is_off_ordered = self.node.shows_taint(context);
+            }
         }
     }
 

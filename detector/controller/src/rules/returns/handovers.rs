@@ -96,7 +96,7 @@ impl ClusterRule for Handovers {
             Change::HandedOverPodGone { node, uid } => self.handle_pod_gone(node, uid),
             Change::Slice(slice) => self.touch(|node| node.surplus.concerns(slice)),
             Change::Answered(member) => self.touch(|node| node.subject.unwrap_or_default() == member),
-            Change::Node(..) | Change::NodeGone(_) | Change::Settings => {}
+            Change::Node(..) | Change::NodeGone(_) | Change::Switched => {}
         }
     }
 

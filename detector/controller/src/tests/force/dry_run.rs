@@ -113,11 +113,26 @@ fn withheld_taint_orders_no_proof_off() {
         let mut harness = after_death(objects(SHARES, Mode::Enforce), switch);
         harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
         harness.run(ms(5_000));
+        let mut recorded = harness.stewards[0].dry_runs.iter();
+        assert!(recorded.any(|(_, call)| kind(call) == Some("commit")));
         switch(&mut harness, false);
         harness.run(ms(30_000));
         assert_eq!(harness.forcing(), [""; 0]);
         assert!(harness.missing().contains("set it anew"));
     }
+}
+
+#[test]
+fn proof_off_behind_a_real_taint_outlasts_a_pause() {
+    let mut harness = objects(SHARES, Mode::Enforce).start();
+    harness.kill_for(ms(1_000));
+    PAUSE(&mut harness, true);
+    harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
+    harness.run(ms(10_000));
+    assert!(harness.has_pod("db"));
+    PAUSE(&mut harness, false);
+    harness.run(ms(10_000));
+    assert!(!harness.has_pod("db"));
 }
 
 #[test]

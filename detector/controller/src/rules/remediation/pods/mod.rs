@@ -307,7 +307,9 @@ impl NodePods {
 
     /// The webhooks for which replacements wait now.
     fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
-        if context.reached(node.failed_at + WEBHOOK_WAIT) {
+        if context.reached(node.failed_at + WEBHOOK_WAIT)
+            || !context.expects_replacements(node.incident.subject)
+        {
             return Vec::new();
         }
         // A leaving host closes its connections itself.
@@ -315,7 +317,9 @@ impl NodePods {
             || self
                 .started_at
                 .is_some_and(|at| context.reached(at + CONNECTIONS_END));
-        let mut needed = context.moving_webhooks(&node.incident, &self.opted_out);
+        let mut needed = context
+            .webhooks
+            .needed_on(&node.incident.node, &self.opted_out, &context.slices);
         needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
         needed
     }
@@ -420,9 +424,13 @@ impl NodePods {
                 let is_urgent = work.serves_webhook || last.contains(&work.pod.id.uid);
                 if let Some(PodOwner::Known(set, _)) = self.facts.survey.owner(&work.pod)
                     && fit == Some(Fit::OtherNode)
-                    && !context.admit_handover(subject, &work.pod, set.replicas as usize, is_urgent)
+                    && context.expects_replacements(subject)
                 {
-                    continue;
+                    let (pace, now) = (&mut context.pace, context.now);
+                    if !has_place && !pace.has_room(is_urgent, context.mesh.size.members, now) {
+                        continue;
+                    }
+                    pace.note_handover(&work.pod, set.replicas as usize, now);
                 }
                 suspects::note_move(&work.pod, node, context);
                 pod_writes::hand_over(&work.pod, deployment.clone(), required, &node.incident, context);

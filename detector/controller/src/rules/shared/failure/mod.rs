@@ -209,6 +209,13 @@ impl FailedNode {
         if self.tainted_at.is_some() || !self.needs_remediation() {
             return;
         }
+        let node = context.nodes.get(self.incident.subject);
+        self.was_untainted |= node.is_some_and(|node| node.own_taint(OwnTaint::Dead).is_none());
+        self.tainted_at = self.shows_taint(context).then_some(context.now);
+    }
+
+    /// Whether the Node itself has the taint of this death.
+    pub(crate) fn shows_taint(&self, context: &Context) -> bool {
         let subject = self.incident.subject;
         let entry = context.ledger.get(subject);
         let entry =
@@ -219,9 +226,6 @@ impl FailedNode {
             OwnTaint::Dead.is(taint) && incident.is_some() && incidents.contains(&incident)
         };
         let node = context.nodes.get(subject);
-        self.was_untainted |= node.is_some_and(|node| node.own_taint(OwnTaint::Dead).is_none());
-        if node.is_some_and(|node| node.taints.iter().any(is_of_this_death)) {
-            self.tainted_at = Some(context.now);
-        }
+        node.is_some_and(|node| node.taints.iter().any(is_of_this_death))
     }
 }

@@ -30,13 +30,6 @@ impl OffTaint {
         }
     }
 
-    /// Forgets what rests on our own taint. The Node itself must then show the order, as it does to a new steward.
-    pub(crate) fn forget_order(&mut self) {
-        if *self != Self::Old {
-            *self = Self::Unseen;
-        }
-    }
-
     /// Since when the proof holds.
     pub(crate) const fn proves_since(self) -> Option<Instant> {
         match self {
