@@ -25,9 +25,9 @@ const SERVICE: u32 = 6 << 5;
 /// Size of the receive buffer in bytes. It holds the datagrams of a stall: 200 ms of 20 peers at 1,000 a second.
 pub const RECEIVE_BUFFER: usize = 1 << 20;
 
-/// Size of the send buffer in bytes. While the kernel asks in vain for the MAC address of a dead neighbour, up to 208 KiB of
-/// datagrams wait for it, and count against this buffer. If they fill it, nothing reaches the living hosts either. The kernel
-/// doubles this size, so it suffices for more than the 64 hosts to which an observer sends probes and hints.
+/// Size of the send buffer in bytes. While the kernel asks in vain for the MAC address of a dead neighbour, the datagrams for it
+/// wait and count against this buffer: up to 208 KiB for each neighbour (`unres_qlen_bytes`). If they fill it, nothing reaches the
+/// living hosts either. The kernel doubles this size, so it covers the 64 hosts to which an observer sends probes and hints.
 const SEND_BUFFER: usize = 8 << 20;
 
 /// Most errors that one call of [`MeshSocket::receive`] skips. A flood of errors must not delay timers.
@@ -121,9 +121,16 @@ impl MeshSocket {
                 "the receive buffer is limited by net.core.rmem_max; under load, the kernel drops datagrams sooner"
             );
         }
-        if set_socket_send_buffer_size_force(&socket, SEND_BUFFER).is_err() {
-            // Without CAP_NET_ADMIN, `net.core.wmem_max` is the limit.
-            let _kept = socket.set_send_buffer_size(SEND_BUFFER);
+        if set_socket_send_buffer_size_force(&socket, SEND_BUFFER).is_err()
+            && socket.set_send_buffer_size(SEND_BUFFER).is_ok()
+            && let Ok(bytes) = socket.send_buffer_size().map(|doubled| doubled / 2)
+            && bytes < SEND_BUFFER
+        {
+            tracing::info!(
+                bytes,
+                requested = SEND_BUFFER,
+                "the send buffer is limited by net.core.wmem_max; many dead hosts in this subnet can fill it"
+            );
         }
         let _kept = socket.set_tos_v4(SERVICE);
         if v6 {
