@@ -24,6 +24,7 @@ pub(crate) fn measure(part: &Part, programs: &Programs, folder: &Path, report: &
         folder,
         &mut Progress::terminal(),
     )?;
+    guest.await_alive()?;
     let lab = &guest.lab;
     // An emulated CPU would be too slow for a steward, or for a replacement.
     lab.kubectl(&["cordon", &GUEST.name()])?;
