@@ -13,6 +13,7 @@ mod gate;
 mod incidents;
 mod kubeconfig;
 mod kubernetes;
+mod layers;
 mod limits;
 mod metrics;
 mod pages;

@@ -1,0 +1,112 @@
+//! The controller keeps the structure that its documentation describes.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use anyhow::Result;
+use regex::Regex;
+
+/// Each uses only those before it.
+const LAYERS: [&str; 8] = [
+    "model",
+    "know",
+    "decide",
+    "write",
+    "context",
+    "rules",
+    "report",
+    "remediator",
+];
+
+type Module = Vec<String>;
+
+/// Each module below this path with its code, without comments and tests.
+fn sources(path: &Path, module: &Module) -> Result<Vec<(Module, String)>> {
+    if path.is_file() {
+        let text = fs::read_to_string(path)?;
+        let lines = text.lines().take_while(|line| *line != "mod tests {");
+        let code = Vec::from_iter(lines.filter(|line| !line.trim_start().starts_with("//")));
+        return Ok(vec![(module.clone(), code.join("\n"))]);
+    }
+    let mut all = Vec::new();
+    for entry in fs::read_dir(path)? {
+        let path = entry?.path();
+        match &*path.file_stem().unwrap_or_default().to_string_lossy() {
+            "tests" | "double" | "lib" => {}
+            "mod" => all.extend(sources(&path, module)?),
+            name => all.extend(sources(&path, &[&module[..], &[name.to_owned()]].concat())?),
+        }
+    }
+    Ok(all)
+}
+
+fn controller() -> Result<Vec<(Module, String)>> {
+    sources(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("controller/src"),
+        &Vec::new(),
+    )
+}
+
+/// Each pair of modules with the same parent, of which the first uses the second.
+fn uses() -> Result<BTreeSet<(String, String)>> {
+    let path = Regex::new(r"\b(crate|super)::((?:\w+::)*)(\w+|\{[^}]*)")?;
+    let mut uses = BTreeSet::new();
+    for (module, code) in controller()? {
+        for (_, [root, middle, names]) in path.captures_iter(&code).map(|found| found.extract()) {
+            let parent = module
+                .iter()
+                .take(if root == "super" { module.len() - 1 } else { 0 });
+            let start = parent.map(String::as_str).chain(middle.split_terminator("::"));
+            for name in names.split(['{', ',', ' ', '\n']).filter(|name| !name.is_empty()) {
+                let (mut prefix, used) = (String::new(), start.clone().chain(name.split("::")));
+                for (own, other) in module.iter().zip(used) {
+                    if own != other {
+                        uses.insert((format!("{prefix}{own}"), format!("{prefix}{other}")));
+                        break;
+                    }
+                    prefix = format!("{prefix}{own}::");
+                }
+            }
+        }
+    }
+    Ok(uses)
+}
+
+#[test]
+fn each_layer_uses_only_those_below_it() -> Result<()> {
+    let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
+    let uses = uses()?;
+    assert!(uses.contains(&("rules".into(), "context".into())));
+    for (from, to) in uses.iter().filter(|(from, _)| !from.contains("::")) {
+        assert!(rank(to).is_some() && rank(to) < rank(from), "{from} uses {to}");
+    }
+    Ok(())
+}
+
+#[test]
+fn no_modules_use_each_other_in_a_circle() -> Result<()> {
+    let mut uses = uses()?;
+    loop {
+        let (users, used): (BTreeSet<_>, BTreeSet<_>) = uses.iter().cloned().unzip();
+        let before = uses.len();
+        uses.retain(|(from, to)| used.contains(from) && users.contains(to));
+        if uses.len() == before {
+            assert_eq!(uses, BTreeSet::new());
+            return Ok(());
+        }
+    }
+}
+
+#[test]
+fn no_rule_reads_the_mode_or_acts_past_the_context() -> Result<()> {
+    let mode = r"dry_run|DryRun|settings\s*\.mode|is_paused|is_observed";
+    let effects = r"Command::|queue\s*\.(send|ensure)|SendRefusalList|ProveGate";
+    let forbidden = Regex::new(&format!("{mode}|{effects}"))?;
+    for (module, code) in controller()? {
+        let name = module.join("::");
+        let found = forbidden.find(&code).filter(|_| name.starts_with("rules"));
+        assert_eq!(found, None, "{name}");
+    }
+    Ok(())
+}
