@@ -687,13 +687,17 @@ fn steward_news_keep_their_bytes() {
     );
 }
 
-/// An agent of each version must accept the signatures of each other version.
+/// An agent of each version must accept the signatures of each other version. libxeddsa has verified both of these. The
+/// second key has a negative Edwards point.
 #[test]
 fn signatures_keep_their_scheme() {
     let key = HostKey([7; 32]);
     let signature = "87b7faee4c83b05cd8d20143915478ec8475e0245afe9197520f156338e2ec28\
                      af9a43479dcf9805566818b4822a8968d5e189319bdeb5a8debc0b094b3c7804";
     assert_eq!(hex(&key.sign(b"text")), signature);
+    let signature = "c93ec2b13fc5309a7b647d1b63e47dc796a0944d6e62935f6db3278e8661da8d\
+                     74ff526bea637d3ba36628fe3207722423eae731e1113f0b6da753f473a6d002";
+    assert_eq!(hex(&HostKey([6; 32]).sign(b"text")), signature);
 }
 
 #[test]
