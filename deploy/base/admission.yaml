@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/admission.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
 # Limits for agents and stewards that roles cannot express.
 #

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/agent.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/agent.yaml.
 
 apiVersion: apps/v1
 kind: DaemonSet

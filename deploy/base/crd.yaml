@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/crd.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/crd.yaml.
 
 # Each object describes one incident of a node. `kubectl get nodeincidents` lists them. Without this resource,
 # stewards only log it. The fields are those of detector/controller/src/report/node_incident/mod.rs.

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/flowschema.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/flowschema.yaml.
 
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/namespace.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/namespace.yaml.
 
 apiVersion: v1
 kind: Namespace

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/rbac.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/rbac.yaml.
 
 # The verbs that the code uses, and no others. Tests compare this file with the table in detector/k8s/src/rights.rs, and with the audit
 # log of an API server.

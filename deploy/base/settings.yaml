@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/settings.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/settings.yaml.
 
 # The pause switch. With `paused: "true"`, stewards decide and log, and write nothing of the remediation. Any other text but "false"
 # pauses too, and is shown as the reason.

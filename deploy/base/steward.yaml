@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/steward.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/steward.yaml.
 
 # By default, this allows each eviction: any other budget blocks a drain for ever once the replacements have no node. It limits
 # only evictions, so stewards always replace one of them whose node is dead.

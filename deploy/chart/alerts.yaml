@@ -1,4 +1,4 @@
-# A test copies this file from deploy/alerts.yaml.
+# `cargo xtask docs` copies this file from deploy/alerts.yaml.
 
 # Alert rules for Prometheus. deploy/reference/metrics.md describes the metrics, and each `runbook` is a section of the manual.
 # Check a change with `promtool test rules deploy/alerts-test.yaml`.

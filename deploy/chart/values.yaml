@@ -1,4 +1,4 @@
-# Values of the chart node-failure-detector. Helm refuses unknown names and wrong values. A test writes the lists of
+# Values of the chart node-failure-detector. Helm refuses unknown names and wrong values. `cargo xtask docs` writes the lists of
 # options in this file, and values.schema.json, from detector/options/src/table.rs.
 
 # Image of agents and stewards. One text also works in place of this map: NAME:TAG or NAME@sha256:…

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/admission.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
 # 3. Of a Node's status, a steward writes the conditions `Reachable` and `FenceWanted`, and an agent writes four health conditions. On a
 # fenced Node, a steward also sets `Ready` to Unknown.

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/force.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/force.yaml.
 
 # With the option `force`, a steward reads whether a volume must be detached before another node gets it. Its writes need no further
 # verbs: the admission policies allow them.

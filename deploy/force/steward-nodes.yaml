@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/admission.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
 # 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. It adds none to a control-plane Node that a taint keeps free
 # of ordinary pods.

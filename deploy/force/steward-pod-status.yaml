@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/admission.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
 # 5. Of a pod's status, a steward writes its mark: Ready=False, ContainersReady=False and DisruptionTarget, all with our reason. It
 # restores a marked pod only if it was ready before, and still is by the kubelet's last report. It never writes the phase, as

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/admission.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
 # 4. A steward deletes marked pods of ReplicaSets and ReplicationControllers, also those that it has handed over (policy 6): one at a
 # time, by UID, with a grace period.

@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/openshift.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/openshift.yaml.
 
 # OpenShift refuses each change of an EndpointSlice with addresses of pods, also if only `ready` changes. This permission
 # lifts the refusal. admission.yaml still allows stewards only to set endpoints to not ready.

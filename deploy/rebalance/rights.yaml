@@ -1,4 +1,4 @@
-# A test renders this file from deploy/chart/templates/rebalance.yaml.
+# `cargo xtask docs` renders this file from deploy/chart/templates/rebalance.yaml.
 
 # With the option `rebalance` or `evacuate`, a steward evicts pods. An admission policy does not see the pod of an eviction, so this role
 # allows the eviction of any pod, within its PodDisruptionBudget.

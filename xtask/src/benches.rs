@@ -1,8 +1,8 @@
-//! One round of each bench, for `cargo xtask test --all`, and the tables of their stored figures.
+//! One round of each bench, for `cargo xtask test --all`.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Context;
 
 use crate::command::{cargo, run, with_time_limit};
 use crate::stages::{Deadline, Table};
@@ -53,13 +53,6 @@ pub(crate) fn run_rounds(workspace: &Workspace, deadline: Deadline, table: &mut 
             Ok(arguments.to_owned())
         });
     }
-}
-
-/// `cargo xtask docs`.
-pub(crate) fn write_figures(workspace: &Workspace) -> Result<()> {
-    run(workspace
-        .cargo("run")
-        .args(["--quiet", "--package=detector-bench"]))
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod comparison;
 mod control_plane;
 mod csi_driver;
 mod debian;
+mod docs;
 mod ebpf;
 mod fuzz;
 mod go;
@@ -33,7 +34,6 @@ mod pages;
 mod previous;
 mod queries;
 mod release;
-mod required;
 mod runner;
 mod sbom;
 mod setup;
@@ -41,6 +41,7 @@ mod skips;
 mod stages;
 mod steps;
 mod test;
+mod tiers;
 mod workspace;
 
 use std::process::ExitCode;
@@ -81,7 +82,7 @@ enum Task {
     Lab(LabOptions),
     /// Measures the detector on this machine
     Bench(BenchOptions),
-    /// Writes the manual's tables of figures from the samples in tests/lab/measured
+    /// Writes the generated files: the manual's tables, the chart's options, and the manifests
     Docs,
     /// Searches for input that breaks a rule of tests/fuzz
     Fuzz(fuzz::Options),
@@ -135,7 +136,7 @@ fn run(task: &Task) -> Result<bool> {
         Task::Demo(options) => labs::demo(&workspace, options),
         Task::Lab(options) => labs::lab(&workspace, options),
         Task::Bench(options) => labs::bench(&workspace, options),
-        Task::Docs => benches::write_figures(&workspace),
+        Task::Docs => docs::write(&workspace),
         Task::Setup => setup::run(&workspace),
         Task::Build(options) => build::run(&workspace, options),
         Task::Image(options) => image::run(&workspace, options),

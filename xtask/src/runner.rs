@@ -42,21 +42,21 @@ pub(crate) fn report_times(command: &mut Command) {
 }
 
 /// Runs one test program, shows its output, and counts its tests. `program` is its name in the table of the
-/// slowest tests. `scratch` is a folder for the notes of skipped tests.
+/// slowest tests. `scratch` is a folder for the notes of skipped tests, whose names it returns too.
 pub(crate) fn run(
     program: &str,
     command: &Command,
     scratch: &Path,
     deadline: Deadline,
     times: &mut Times,
-) -> Result<Count> {
+) -> Result<(Count, Vec<String>)> {
     let mut limited = with_time_limit(command, deadline.at_most(TIME_LIMIT));
     let mut skips = Skips::of(&mut limited, scratch)?;
     let mut child = limited
         .stdout(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot start {}", command_line(command)))?;
-    let mut count = Count::default();
+    let (mut count, mut skipped) = (Count::default(), Vec::new());
     let output = child.stdout.take().context("standard output is a pipe")?;
     for line in BufReader::new(output).split(b'\n') {
         let line = line.context("output of a test program")?;
@@ -69,6 +69,7 @@ pub(crate) fn run(
             result.skip(u64::try_from(notes.len())?);
             println!("test result: {result}");
             count.add(result);
+            skipped.extend(notes.into_keys());
         } else {
             println!("{}", skips.correct(&line)?);
         }
@@ -79,9 +80,9 @@ pub(crate) fn run(
     let status = child.wait().context("cannot wait for a test program")?;
     if !status.success() && count.failed == 0 {
         // The program printed no result: it crashed, was killed, or reached its time limit.
-        bail!("{} ended early ({status})", command_line(command));
+        bail!("{program} ended early ({status})");
     }
-    Ok(count)
+    Ok((count, skipped))
 }
 
 /// Reads seconds and name from `test path::name ... ok <1.234s>`.
@@ -116,6 +117,7 @@ mod tests {
             deadline,
             &mut Times::default(),
         )
+        .map(|(count, _)| count)
     }
 
     #[test]

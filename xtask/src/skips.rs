@@ -51,12 +51,10 @@ impl Skips {
         let Some((name, _)) = passed else {
             return Ok(line.to_owned());
         };
-        // A note may leave out outer modules.
-        let is_noted = |noted: &str| name == noted || name.ends_with(&format!("::{noted}"));
-        let note = self.read()?.into_iter().find(|(noted, _)| is_noted(noted));
+        let note = self.read()?.remove(name);
         Ok(note.map_or_else(
             || line.to_owned(),
-            |(_, reason)| format!("test {name} ... skipped, {reason}"),
+            |reason| format!("test {name} ... skipped, {reason}"),
         ))
     }
 }
@@ -79,13 +77,13 @@ mod tests {
     fn only_a_test_with_a_note_is_printed_as_skipped() {
         let folder = tempfile::tempdir().unwrap();
         let skips = Skips::of(&mut Command::new("true"), folder.path()).unwrap();
-        fs::write(&skips.file, "gate::opens\ttcx\tLinux 6.1\n").unwrap();
+        fs::write(&skips.file, "echo::gate::opens\ttcx\tLinux 6.1\n").unwrap();
         assert_eq!(
             skips.correct("test echo::gate::opens ... ok <0.1s>").unwrap(),
             "test echo::gate::opens ... skipped, needs tcx: Linux 6.1"
         );
         for line in [
-            "test gate::opens ... FAILED",
+            "test echo::gate::opens ... FAILED",
             "test floodgate::opens ... ok",
             "ok",
         ] {

@@ -1,11 +1,12 @@
 //! `cargo xtask test`: runs the quick tests, or all tests with `--all`. `.ci/run` adds `--lint` and
 //! `--required`.
 
+use std::iter::once_with;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use xtask_options::{Arch, DEFAULT_KUBERNETES, GuestOptions, Network, OLDEST_KUBERNETES};
 
@@ -13,11 +14,11 @@ use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
 use crate::command::tool;
 use crate::machine::Level;
-use crate::required::{self, Required};
 use crate::runner::{self, Times};
 use crate::setup::{self, Need};
 use crate::stages::{Count, Deadline, Stage, Table};
 use crate::steps::Steps;
+use crate::tiers::{self, Tier};
 use crate::workspace::Workspace;
 use crate::{benches, client, comparison, csi_driver, debian, ebpf, kubernetes, lint, previous};
 
@@ -57,6 +58,9 @@ const ALL_GUESTS: [&[&str]; 8] = [
     &["--kernel=6.12", "--scene=echo", ARM64],
 ];
 
+/// The package of the labs.
+const LABS: &str = "detector-lab";
+
 const ARM64: &str = "--arch=arm64";
 
 /// On emulated processors, the unoptimised detector is too slow for these: on arm64, it needs about a minute to start, and the
@@ -76,7 +80,7 @@ pub(crate) struct Options {
     /// Runs all tests: also slow labs, all kernels, meshes and a cluster of guests, stalls of softirqs, and a round of each bench
     #[arg(long)]
     all: bool,
-    /// Also runs the slow tests that each commit must pass: the upgrade, the scenarios about second writers, and random faults
+    /// Also runs the tests that each commit must pass: more scenarios, the upgrade, second writers, and random faults
     #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
     required: bool,
     /// Also runs the checks of `cargo xtask lint`: first, or with --required beside those tests
@@ -98,6 +102,17 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// The last tier that runs. A test that is asked for by its name need not be quick.
+    const fn tier(&self) -> Tier {
+        if self.all {
+            Tier::Slow
+        } else if self.required || self.no_labs || self.filter.is_some() {
+            Tier::Required
+        } else {
+            Tier::Quick
+        }
+    }
+
     /// The requirements of the selected tests.
     pub(crate) fn level(&self) -> Level {
         if self.no_labs || self.comparison {
@@ -114,7 +129,7 @@ impl Options {
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let mut table = Table::default();
     table.add_build_of_xtask();
-    // The required labs mostly wait, so the checks run beside them.
+    // The labs of `production` mostly wait, so the checks run beside them.
     let checks: &[lint::Check] = if options.lint && !options.required {
         table.run_stage("components", || {
             setup::install_components(&workspace.steps()?).map(|()| String::new())
@@ -135,8 +150,6 @@ pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
 struct Tests<'a> {
     workspace: &'a Workspace,
     options: &'a Options,
-    /// The tests of `--required`. They have a stage of their own.
-    required: Required,
     deadline: Deadline,
     times: Times,
     /// The detector of the last release, if a test needs it.
@@ -151,7 +164,6 @@ impl<'a> Tests<'a> {
         Self {
             workspace,
             options,
-            required: Required::new(),
             deadline: Deadline::in_minutes(minutes),
             times: Times::default(),
             previous: None,
@@ -205,9 +217,11 @@ impl<'a> Tests<'a> {
             }
             let built = build(workspace, &steps, &mut table);
             if let Some(built) = built.as_ref().filter(|_| !self.options.vm) {
-                for group in [Group::Units, Group::Examples, Group::Simulation] {
-                    table.add(self.run_group(group, built));
+                table.add(self.run_group(Group::Units, built));
+                if self.options.tier() > Tier::Quick {
+                    table.add(self.run_examples());
                 }
+                table.add(self.run_group(Group::Simulation, built));
             }
             let control_plane = builder.map(|builder| {
                 let panicked = |_| Err(anyhow!("the thread of the control plane panicked"));
@@ -257,57 +271,13 @@ impl<'a> Tests<'a> {
                 crate::networks::install(workspace, steps, Network::Bypass).map(|()| String::new())
             });
         }
-        if self.options.required {
-            let lint = self.options.lint.then(|| lint::Background::start(workspace));
-            table.add(self.run_required(built));
-            if let Some(lint) = lint {
-                table.run_stage("rest of lint", || lint?.finish().map(|()| String::new()));
-            }
+        let has_lint = self.options.lint && self.options.required;
+        let lint = has_lint.then(|| lint::Background::start(workspace));
+        table.add(self.run_group(Group::Production, built));
+        if let Some(lint) = lint {
+            table.run_stage("rest of lint", || lint?.finish().map(|()| String::new()));
         }
         table.add(self.run_group(Group::Labs, built));
-    }
-
-    /// Runs the tests of `--required`. None of them may skip itself, unless a shallow clone lacks the last release.
-    fn run_required(&mut self, built: &Artifacts) -> Stage {
-        println!("== required labs");
-        let started = Instant::now();
-        let mut stage = Stage::new("required labs");
-        match required::find(built) {
-            Ok(required) => self.required = required,
-            Err(error) => stage.add_error(&format!("{error:#}")),
-        }
-        for (program, tests) in self.required.clone() {
-            let name = format!("{} {program}", required::PACKAGE);
-            println!("-- {name}");
-            let count = built.test(required::PACKAGE, program).and_then(|test| {
-                let mut command = test.command();
-                self.configure(&mut command, Group::Labs, built);
-                self.run_program(&name, command.args(["--include-ignored", "--exact"]).args(tests))
-            });
-            match count {
-                Ok(count) => {
-                    stage.add_tests(count);
-                    if count.skipped > 0 && self.previous.is_some() {
-                        stage.add_error(&format!(
-                            "{name} has skipped a required test; the lines above say what it needs"
-                        ));
-                    }
-                }
-                Err(error) => stage.add_error(&format!("{error:#}")),
-            }
-        }
-        stage.set_duration(started.elapsed());
-        stage
-    }
-
-    fn run_program(&mut self, name: &str, command: &Command) -> Result<Count> {
-        runner::run(
-            name,
-            command,
-            &self.workspace.target,
-            self.deadline,
-            &mut self.times,
-        )
     }
 
     /// Builds the client for Windows, and installs Wine. Without it, its test is skipped.
@@ -342,14 +312,12 @@ impl<'a> Tests<'a> {
 
     /// Runs checks in guests. Their consoles and tables are written to `target/guests`.
     fn run_guests(&mut self, arguments: &[String], built: &Artifacts) -> Stage {
-        println!("== guests {}", arguments.join(" "));
-        let started = Instant::now();
-        let mut stage = Stage::new("guests");
+        let workspace = self.workspace;
         let command = || -> Result<Command> {
             let mut command = tool(built.binary("guests")?);
             command.arg("test").args(arguments);
             let is_arm64 = arguments.iter().any(|word| word == ARM64);
-            let arm64 = is_arm64.then(|| build_for_arm64(self.workspace)).transpose()?;
+            let arm64 = is_arm64.then(|| build_for_arm64(workspace)).transpose()?;
             let built = arm64.as_ref().unwrap_or(built);
             command
                 .arg("--programs")
@@ -360,106 +328,85 @@ impl<'a> Tests<'a> {
                     .arg(&built.test("detector-lab", name)?.executable);
             }
             if needs_optimised(arguments) {
-                let steps = self.workspace.steps()?;
+                let steps = workspace.steps()?;
                 let arch = if is_arm64 { Arch::Arm64 } else { Arch::HOST };
-                let detector = build::build_detector(self.workspace, &steps, Profile::Release, arch)?;
+                let detector = build::build_detector(workspace, &steps, Profile::Release, arch)?;
                 command.arg("--detector").arg(detector);
             }
-            command.arg("--folder").arg(self.workspace.target.join("guests"));
+            command.arg("--folder").arg(workspace.target.join("guests"));
             Ok(command)
         };
-        match command().and_then(|command| self.run_program("guests", &command)) {
-            Ok(count) => stage.add_tests(count),
-            Err(error) => stage.add_error(&format!("{error:#}")),
-        }
+        let run = || self.run_program("guests", &command()?);
+        let mut stage = count_stage("guests", once_with(run));
         stage.set_note(&arguments.join(" "));
-        stage.set_duration(started.elapsed());
         stage
     }
 
     /// Checks the workspace `tests/comparison`, which the product's lint and build leave out.
     fn run_comparison(&mut self) -> Stage {
-        println!("== comparison");
-        let started = Instant::now();
-        let mut stage = Stage::new("comparison");
         let mut tests = comparison::cargo(self.workspace, "test");
         tests.args(["--locked", "--profile=dev", "--no-fail-fast"]);
-        let count = comparison::lint(self.workspace, self.deadline)
-            .and_then(|()| self.run_program("comparison", &tests));
-        match count {
-            Ok(count) => stage.add_tests(count),
-            Err(error) => stage.add_error(&format!("{error:#}")),
-        }
-        stage.set_duration(started.elapsed());
-        stage
+        let run = || {
+            comparison::lint(self.workspace, self.deadline)?;
+            self.run_program("comparison", &tests)
+        };
+        count_stage("comparison", once_with(run))
     }
 
-    fn run_group(&mut self, group: Group, built: &Artifacts) -> Stage {
-        println!("== {}", group.name());
-        let started = Instant::now();
-        let mut stage = Stage::new(group.name());
-        for (name, command) in self.commands(group, built) {
-            println!("-- {name}");
-            match self.run_program(&name, &command) {
-                Ok(count) => stage.add_tests(count),
-                Err(error) => stage.add_error(&format!("{error:#}")),
-            }
-        }
-        stage.set_duration(started.elapsed());
-        stage
-    }
-
-    /// Names and commands of the test programs in a group.
-    fn commands(&self, group: Group, built: &Artifacts) -> Vec<(String, Command)> {
-        // The tests of the echo take minutes. A quick run has only the essential ones, in a guest.
-        let has_echo = self.options.all || self.options.filter.is_some();
-        let mut commands: Vec<(String, Command)> = if group == Group::Examples {
-            let mut examples = self.workspace.cargo("test");
-            examples.args([
+    fn run_examples(&mut self) -> Stage {
+        let mut examples = self.workspace.cargo("test");
+        examples
+            .args([
                 "--quiet",
                 "--locked",
                 "--workspace",
                 "--profile=dev",
                 "--doc",
                 "--",
-            ]);
-            vec![("docs".to_owned(), examples)]
-        } else {
-            let tests = built
-                .tests
-                .iter()
-                .filter(|test| Group::of(&test.package) == group && (has_echo || test.name != "echo"));
-            tests
-                .map(|test| {
-                    (
-                        format!("{} {}", test.package, test.name),
-                        self.without_required(test),
-                    )
-                })
-                .collect()
+            ])
+            .args(&self.options.filter);
+        count_stage(
+            "examples in docs",
+            once_with(|| self.run_program("docs", &examples)),
+        )
+    }
+
+    fn run_group(&mut self, group: Group, built: &Artifacts) -> Stage {
+        let programs = built
+            .tests
+            .iter()
+            .filter(|test| Group::of(&test.package, &test.name) == group);
+        count_stage(
+            group.name(),
+            programs.map(|program| self.run_tests(program, built)),
+        )
+    }
+
+    /// Runs those tests of a program that the options select. The others of a higher tier count as skipped.
+    fn run_tests(&mut self, program: &Program, built: &Artifacts) -> Result<Count> {
+        let options = self.options;
+        let mut tests = tiers::list(program.command())?;
+        match &options.filter {
+            Some(filter) => tests.retain(|(name, _)| name.contains(filter)),
+            // The quick tests of the echo run in a guest.
+            None if program.name == "echo" && !options.all => tests.retain(|(_, tier)| *tier > Tier::Quick),
+            None => {}
+        }
+        let left_out = tests.extract_if(.., |(_, tier)| *tier > options.tier()).count();
+        let mut count = Count {
+            skipped: left_out.try_into()?,
+            ..Count::default()
         };
-        for (_, command) in &mut commands {
-            self.configure(command, group, built);
+        if tests.is_empty() {
+            return Ok(count);
         }
-        commands
-    }
-
-    /// The command of a test program, without the tests that have run in their own stage.
-    fn without_required(&self, test: &Program) -> Command {
-        let mut command = test.command();
-        let required = self.required.get(test.name.as_str());
-        if let Some(names) = required.filter(|_| test.package == required::PACKAGE) {
-            command
-                .arg("--exact")
-                .args(names.iter().map(|name| format!("--skip={name}")));
-        }
+        let mut command = program.command();
+        runner::report_times(&mut command);
         command
-    }
-
-    /// Gives a test program the options of this run, and the paths of the programs that it starts.
-    fn configure(&self, command: &mut Command, group: Group, built: &Artifacts) {
-        command
-            .args(&self.options.filter)
+            .args(["--include-ignored", "--exact"])
+            .args(tests.iter().map(|(name, _)| name))
+            .args((program.package == LABS).then_some("--test-threads=1"))
+            .envs(options.all.then_some(("SIM_ALL", "1")))
             .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
             .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
             .envs(
@@ -467,16 +414,52 @@ impl<'a> Tests<'a> {
                     .as_ref()
                     .map(|path| ("DETECTOR_WINDOWS_CLIENT", path)),
             );
-        if group != Group::Examples {
-            runner::report_times(command);
+        let name = format!("{} {}", program.package, program.name);
+        println!("-- {name}");
+        let (ran, skipped) = runner::run(
+            &name,
+            &command,
+            &self.workspace.target,
+            self.deadline,
+            &mut self.times,
+        )?;
+        count.add(ran);
+        // A shallow clone lacks the last release, which the upgrade needs.
+        if options.required && self.previous.is_some() {
+            let missed = tests
+                .iter()
+                .find(|(name, tier)| *tier == Tier::Required && skipped.contains(name));
+            if let Some((test, _)) = missed {
+                bail!("the required test {test} has skipped itself; the lines above say what it needs");
+            }
         }
-        if self.options.all {
-            command.arg("--include-ignored");
-        }
-        if group == Group::Labs {
-            command.arg("--test-threads=1");
+        Ok(count)
+    }
+
+    fn run_program(&mut self, name: &str, command: &Command) -> Result<Count> {
+        runner::run(
+            name,
+            command,
+            &self.workspace.target,
+            self.deadline,
+            &mut self.times,
+        )
+        .map(|(count, _)| count)
+    }
+}
+
+/// Runs the programs of one stage, and adds up their tests.
+fn count_stage(name: &'static str, runs: impl Iterator<Item = Result<Count>>) -> Stage {
+    println!("== {name}");
+    let (started, mut stage) = (Instant::now(), Stage::new(name));
+    for run in runs {
+        match run {
+            Ok(count) => stage.add_tests(count),
+            Err(error) => stage.add_error(&format!("{error:#}")),
         }
     }
+    stage.set_duration(started.elapsed());
+    stage
 }
 
 /// Whether these arguments need the optimised detector. Without a scene, all of them run.
@@ -496,18 +479,23 @@ fn build(workspace: &Workspace, steps: &Steps, table: &mut Table) -> Option<Arti
     let mut built = None;
     if has_programs {
         table.run_stage("build", || {
-            let artifacts = steps.run("programs and tests", BUILD_TIME, |log| {
-                Artifacts::build(
-                    workspace.cargo("build").args(["--workspace", "--all-targets"]),
-                    log,
-                )
-            })?;
+            let artifacts = build_all(workspace, steps)?;
             let summary = artifacts.summary();
             built = Some(artifacts);
             Ok(summary)
         });
     }
     built
+}
+
+/// Builds all programs and tests.
+pub(crate) fn build_all(workspace: &Workspace, steps: &Steps) -> Result<Artifacts> {
+    steps.run("programs and tests", BUILD_TIME, |log| {
+        Artifacts::build(
+            workspace.cargo("build").args(["--workspace", "--all-targets"]),
+            log,
+        )
+    })
 }
 
 /// Builds the tests and their helpers for a guest with arm64, and installs its emulator.
@@ -549,8 +537,8 @@ fn build_images(steps: &Steps, built: &Artifacts) -> Result<()> {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Group {
     Units,
-    Examples,
     Simulation,
+    Production,
     Labs,
 }
 
@@ -558,16 +546,17 @@ impl Group {
     fn name(self) -> &'static str {
         match self {
             Self::Units => "unit tests",
-            Self::Examples => "examples in docs",
+            Self::Production => "production labs",
             Self::Simulation => "simulation",
             Self::Labs => "labs",
         }
     }
 
-    /// The group of a package's test programs.
-    fn of(package: &str) -> Self {
+    /// The group of a test program.
+    fn of(package: &str, program: &str) -> Self {
         match package {
-            required::PACKAGE => Self::Labs,
+            LABS if program == "production" => Self::Production,
+            LABS => Self::Labs,
             "detector-sim" => Self::Simulation,
             _ => Self::Units,
         }
@@ -584,7 +573,8 @@ mod tests {
 
     #[test]
     fn packages_belong_to_their_groups() {
-        let groups = ["detector", "detector-sim", "detector-lab", "xtask"].map(Group::of);
+        let groups =
+            ["detector", "detector-sim", "detector-lab", "xtask"].map(|name| Group::of(name, "mesh"));
         assert_eq!(
             groups,
             [Group::Units, Group::Simulation, Group::Labs, Group::Units]

@@ -12,7 +12,7 @@ use xtask_options::Arch;
 
 use crate::build::Profile;
 use crate::command::{self, cargo};
-use crate::steps::{Steps, Terminal};
+use crate::steps::Steps;
 
 /// The folders of this checkout and this user.
 pub(crate) struct Workspace {
@@ -74,7 +74,7 @@ impl Workspace {
 
     /// Steps that write their logs to `target/logs`.
     pub(crate) fn steps(&self) -> Result<Steps> {
-        Steps::new(&self.target.join("logs"), Terminal::stderr())
+        Steps::new(&self.target.join("logs"))
     }
 
     /// The folder of a tool in the cache. `key` contains all values that decide its content.

@@ -65,7 +65,6 @@ pub fn encode(registry: &Registry) -> String {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::collections::BTreeSet;
-    use std::fs;
     use std::path::Path;
 
     use super::table::TABLE;
@@ -86,7 +85,6 @@ mod tests {
     }
 
     /// Compares the output of a role with its sample. `cargo xtask lint` runs the queries of the dashboard on the samples.
-    /// Writes the sample anew if it is out of date, and fails all the same. So the change gets into a commit.
     pub(super) fn assert_sample(text: &str, role: &str) {
         let version = format!("version=\"{}\"", env!("CARGO_PKG_VERSION"));
         let text = text.replace(&version, "version=\"1.2.3\"");
@@ -94,11 +92,7 @@ mod tests {
         let lines: BTreeSet<&str> = text.lines().filter(|line| !line.starts_with("# HELP")).collect();
         let sample: String = lines.iter().map(|line| format!("{line}\n")).collect();
         let name = format!("src/metrics/samples/{role}.txt");
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(&name);
-        if fs::read_to_string(&path).unwrap_or_default() != sample {
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, sample).unwrap();
-            panic!("detector/{name} was out of date; this test has written it anew, so commit it");
-        }
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(name);
+        detector_bench::pages::compare(&path, &sample).unwrap();
     }
 }

@@ -308,9 +308,8 @@ mod tests {
             // SAFETY: this only changes the network namespace of this thread. Memory and descriptors stay shared.
             let has_namespace = unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.is_ok();
             if !(has_namespace && run("ip", "link set lo up") && run("nft", track)) {
-                let test = "conntrack::tests::kernel_leaves_out_unwanted_connections";
                 let reason = "it cannot track connections in a network namespace of its own";
-                return crate::skip::skipped(test, "root, ip and nft", reason).unwrap();
+                return crate::skip::skipped("root, ip and nft", reason).unwrap();
             }
             let servers = [2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
             let client = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -180,8 +180,7 @@ mod tests {
     #[test]
     fn running_kernel_has_the_expected_socket_offsets() {
         let Ok(bytes) = std::fs::read(KERNEL) else {
-            let test = "btf::tests::running_kernel_has_the_expected_socket_offsets";
-            return crate::skip::skipped(test, "BTF", &format!("{KERNEL} cannot be read")).unwrap();
+            return crate::skip::skipped("BTF", &format!("{KERNEL} cannot be read")).unwrap();
         };
         let btf = Btf::parse(&bytes).unwrap();
         assert_eq!(btf.offset_of("sock_common", "skc_daddr"), Some(0));

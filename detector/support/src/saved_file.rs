@@ -199,17 +199,17 @@ mod tests {
     }
 
     /// Whether this test has to skip itself. A minimal system has gzip, but no xz.
-    fn lacks_xz(test: &str) -> bool {
+    fn lacks_xz() -> bool {
         let is_missing = Command::new("xz").arg("--version").output().is_err();
         if is_missing {
-            crate::skip::skipped(test, "xz", "it is not installed").unwrap();
+            crate::skip::skipped("xz", "it is not installed").unwrap();
         }
         is_missing
     }
 
     #[test]
     fn each_encoding_and_compression_gives_the_same_text() {
-        if lacks_xz("each_encoding_and_compression_gives_the_same_text") {
+        if lacks_xz() {
             return;
         }
         let marked = format!("\u{feff}{TEXT}");
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn incomplete_file_and_archive_are_errors() {
-        if lacks_xz("incomplete_file_and_archive_are_errors") {
+        if lacks_xz() {
             return;
         }
         for program in ["gzip", "xz"] {

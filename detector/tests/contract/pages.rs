@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use detector::doctor;
 use detector::host::rules::Problem;
-use detector_bench::pages::{Part, generate, table};
+use detector_bench::pages::{Part, compare_parts, table};
 use detector_core::names::{GATE, PREFIX};
 
 const PAGES: &[(&str, &[Part])] = &[
@@ -70,23 +70,9 @@ fn doctor_with_a_small_buffer() -> String {
     format!("```text\n{}\n```\n", lines.join("\n"))
 }
 
-/// Rewrites each stale page, and fails all the same, so that the change gets into a commit.
 #[test]
 fn generated_parts_are_current() -> Result<()> {
-    let mut stale = Vec::new();
-    for &(path, parts) in PAGES {
-        let old = read(path)?;
-        let page = generate(&old, parts).context(path)?;
-        if page != old {
-            fs::write(root().join(path), page)?;
-            stale.push(path);
-        }
-    }
-    ensure!(
-        stale.is_empty(),
-        "{stale:?} were out of date; this test has rewritten them, so commit them"
-    );
-    Ok(())
+    compare_parts(PAGES)
 }
 
 #[test]

@@ -14,33 +14,43 @@ const END: &str = "<!-- end -->";
 /// Name of a generated part, and the function that writes it.
 pub type Part = (&'static str, fn() -> Result<String>);
 
-const PAGES: [(&str, &[Part]); 2] = [
+/// The pages that show the stored samples.
+pub const FIGURES: [(&str, &[Part]); 2] = [
     ("README.md", &[("headline", figures::headline)]),
     ("tests/lab/measured/README.md", figures::PARTS),
 ];
 
-/// Returns each page whose figures differ from the stored samples, with the text that it should have.
+/// Compares a generated file with the text that it should have. Only `cargo xtask docs` sets the variable that writes it instead.
 ///
 /// # Errors
-/// Fails if a page, its marks or a series are missing.
-pub fn stale() -> Result<Vec<(PathBuf, String)>> {
-    let mut stale = Vec::new();
-    for (name, parts) in PAGES {
+/// Fails if the file differs.
+pub fn compare(path: &Path, text: &str) -> Result<()> {
+    if fs::read_to_string(path).is_ok_and(|old| old == text) {
+        return Ok(());
+    }
+    let name = path.display();
+    ensure!(
+        std::env::var_os("DETECTOR_WRITE_DOCS").is_some(),
+        "{name} is out of date: run `cargo xtask docs`"
+    );
+    eprintln!("writing {name}");
+    fs::write(path, text).with_context(|| format!("writing {name}"))
+}
+
+/// The same for these parts of pages, whose paths start at the top of the repository.
+///
+/// # Errors
+/// Fails if a page differs, or lacks the marks of a part.
+pub fn compare_parts(pages: &[(&'static str, &[Part])]) -> Result<()> {
+    pages.iter().try_for_each(|&(name, parts)| {
         let path = root().join(name);
         let old = fs::read_to_string(&path).context(name)?;
-        let new = generate(&old, parts).context(name)?;
-        if new != old {
-            stale.push((path, new));
-        }
-    }
-    Ok(stale)
+        compare(&path, &generate(&old, parts).context(name)?)
+    })
 }
 
 /// Returns the page with these parts written anew.
-///
-/// # Errors
-/// Fails if a part cannot be written, or if the page lacks its marks.
-pub fn generate(page: &str, parts: &[Part]) -> Result<String> {
+fn generate(page: &str, parts: &[Part]) -> Result<String> {
     parts.iter().try_fold(page.to_owned(), |page, (name, write)| {
         write()
             .and_then(|content| with_part(&page, name, &content))
@@ -73,10 +83,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_show_the_stored_samples() -> Result<()> {
-        let paths: Vec<_> = stale()?.into_iter().map(|(path, _)| path).collect();
-        ensure!(paths.is_empty(), "{paths:?} are stale: run `cargo xtask docs`");
-        Ok(())
+    fn generated_tables_show_the_stored_samples() -> Result<()> {
+        compare_parts(&FIGURES)
+    }
+
+    #[test]
+    fn file_that_differs_is_named_and_left_alone() -> Result<()> {
+        let file = tempfile::NamedTempFile::new()?;
+        compare(file.path(), "")?;
+        let error = compare(file.path(), "new").err().context("no error")?;
+        assert!(error.to_string().ends_with("run `cargo xtask docs`"));
+        compare(file.path(), "")
     }
 
     #[test]

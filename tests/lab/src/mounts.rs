@@ -20,8 +20,8 @@ pub fn in_own_mounts<T: Send>(body: impl FnOnce() -> Result<T> + Send) -> Result
         body()
     };
     std::thread::scope(|scope| {
-        scope
-            .spawn(inside)
+        crate::netns::same_thread_name()
+            .spawn_scoped(scope, inside)?
             .join()
             .unwrap_or_else(|panic| resume_unwind(panic))
     })

@@ -129,7 +129,7 @@ impl Namespace {
     pub fn enter<T: Send>(&self, body: impl FnOnce() -> T + Send) -> Result<T> {
         let fd = self.fd.as_fd();
         std::thread::scope(|scope| {
-            let inside = scope.spawn(move || enter_here(fd).map(|()| body()));
+            let inside = same_thread_name().spawn_scoped(scope, move || enter_here(fd).map(|()| body()))?;
             inside
                 .join()
                 .map_err(|_| anyhow::anyhow!("a closure in namespace {} panicked", self.name))
@@ -225,6 +225,11 @@ impl<'a> Bridge<'a> {
             .exec(&["ip", "link", "set", port, if up { "up" } else { "down" }])?;
         Ok(())
     }
+}
+
+/// A thread with the name of this one. A test that [skips](crate::skip) itself is known by that name.
+pub(crate) fn same_thread_name() -> std::thread::Builder {
+    std::thread::Builder::new().name(std::thread::current().name().unwrap_or("main").to_owned())
 }
 
 /// Adds an address to an interface. An IPv6 address can be used at once, without duplicate detection.

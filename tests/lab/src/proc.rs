@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use procfs_core::FromRead;
+use procfs_core::net::InterfaceDeviceStatus;
 use rustix::process::Pid;
 
 /// Unit of the CPU times in `stat` files, in ms. It is the same on all architectures.
@@ -154,48 +156,43 @@ pub(crate) fn number(text: &str, name: &str) -> Option<u64> {
     field(text, name)?.split_whitespace().next()?.parse().ok()
 }
 
-/// Adds the next two words, which are times in ticks.
-fn sum_of_two<'a>(mut words: impl Iterator<Item = &'a str>) -> Option<Duration> {
-    let mut ticks = || words.next()?.parse::<u64>().ok();
-    Some(Duration::from_millis((ticks()? + ticks()?) * TICK_MS))
-}
-
-/// Reads "pid (name) state ppid …", where the name may hold anything.
-fn parse_stat(stat: &str) -> Option<Stat> {
-    let mut words = stat.rsplit_once(')')?.1.split_whitespace();
+fn parse_stat(text: &str) -> Option<Stat> {
+    let stat = procfs_core::process::Stat::from_read(text.as_bytes()).ok()?;
     Some(Stat {
-        parent: Pid::from_raw(words.nth(1)?.parse().ok()?),
-        cpu: sum_of_two(words.skip(9))?,
+        parent: Pid::from_raw(stat.ppid),
+        cpu: Duration::from_millis((stat.utime + stat.stime) * TICK_MS),
     })
 }
 
 /// Reads "cpu user nice system idle iowait …", and counts the lines of the single CPUs, which follow.
 fn parse_idle(stat: &str) -> Option<Idle> {
     let (all, cpus) = stat.strip_prefix("cpu ")?.split_once('\n')?;
+    let ticks: Option<u64> = all
+        .split_whitespace()
+        .skip(3)
+        .take(2)
+        .map(|word| word.parse::<u64>().ok())
+        .sum();
     Some(Idle {
         cpus: cpus.lines().filter(|line| line.starts_with("cpu")).count(),
-        time: sum_of_two(all.split_whitespace().skip(3))?,
+        time: Duration::from_millis(ticks? * TICK_MS),
     })
 }
 
 /// Returns the received and the sent packets of `eth0`.
 fn parse_traffic(interfaces: &str) -> Option<(Traffic, Traffic)> {
-    let counters = interfaces
-        .lines()
-        .find_map(|line| line.trim_start().strip_prefix("eth0:"))?;
-    let counters: Vec<u64> = counters
-        .split_whitespace()
-        .map(str::parse)
-        .collect::<Result<_, _>>()
-        .ok()?;
-    let at = |index: usize| {
-        let (bytes, packets) = (*counters.get(index)?, *counters.get(index + 1)?);
-        Some(Traffic {
-            packets,
-            bytes: bytes.saturating_sub(packets * ETHERNET),
-        })
+    let device = InterfaceDeviceStatus::from_read(interfaces.as_bytes())
+        .ok()?
+        .0
+        .remove("eth0")?;
+    let of = |packets, bytes: u64| Traffic {
+        packets,
+        bytes: bytes.saturating_sub(packets * ETHERNET),
     };
-    Some((at(0)?, at(8)?))
+    Some((
+        of(device.recv_packets, device.recv_bytes),
+        of(device.sent_packets, device.sent_bytes),
+    ))
 }
 
 #[cfg(test)]
@@ -222,7 +219,7 @@ mod tests {
             parent: Pid::from_raw(1),
             cpu: Duration::from_millis(420),
         };
-        assert_eq!(parse_stat(stat), Some(expected));
+        assert_eq!(parse_stat(&(stat.to_owned() + &" 0".repeat(30))), Some(expected));
         assert_eq!(parse_stat(""), None);
     }
 

@@ -10,13 +10,14 @@ use anyhow::{Context, Result};
 /// line goes to standard error.
 const FILE: &str = "DETECTOR_SKIPPED";
 
-/// Records that a test was skipped because a feature is missing. `check` is the name of the test,
-/// `module::function`. The thread's name does not tell it: if tests run one at a time, all run in the first
-/// thread.
+/// Records that the running test was skipped because a feature is missing. The harness gives its name to its thread.
 ///
 /// # Errors
-/// Fails if the file in the variable cannot be written.
-pub fn skipped(check: &str, feature: &str, reason: &str) -> Result<()> {
+/// Fails on another thread, or if the file in the variable cannot be written.
+pub fn skipped(feature: &str, reason: &str) -> Result<()> {
+    let thread = std::thread::current();
+    let check = thread.name().filter(|name| *name != "main");
+    let check = check.context("only the thread of a test can skip it")?;
     let reason = reason.replace(['\n', '\t'], " ");
     let line = format!("{check}\t{feature}\t{reason}\n");
     match std::env::var_os(FILE) {

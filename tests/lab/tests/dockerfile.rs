@@ -20,7 +20,6 @@ use detector_lab::wait::until;
 use detector_lab::workload::deploy_nginx;
 use detector_lab::{process, requirements};
 
-const TEST: &str = "node_dies_under_the_image_of_the_dockerfile";
 const INSTALL: &str = "`cargo xtask test --all` installs it on Debian 12";
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const BASE: &str = "localhost/base:1";
@@ -167,7 +166,7 @@ fn start(archive: &Path) -> Result<Lab> {
 #[ignore = "slow: cargo xtask test --all"]
 fn each_platform_is_compiled_on_the_native_base() -> Result<()> {
     if requirements::find("buildah").is_none() {
-        return skipped("each_platform_is_compiled_on_the_native_base", "buildah", INSTALL);
+        return skipped("buildah", INSTALL);
     }
     let folder = tempfile::tempdir()?;
     make_base(folder.path(), MAKE_DOUBLE, &[&requirements::busybox()?])?;
@@ -188,13 +187,13 @@ fn node_dies_under_the_image_of_the_dockerfile() -> Result<()> {
         .into_iter()
         .find(|name| requirements::find(name).is_none())
     {
-        return skipped(TEST, missing, INSTALL);
+        return skipped(missing, INSTALL);
     }
     // The build needs some gigabytes, and /tmp may be small.
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
     let toolchain = PathBuf::from(run(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
     let Some(sources) = rust_sources(&toolchain, folder.path())? else {
-        return skipped(TEST, "rust-src", "`rustup component add rust-src` installs it");
+        return skipped("rust-src", "`rustup component add rust-src` installs it");
     };
     let mut progress = Progress::terminal();
     progress.stage("base image", |_| {

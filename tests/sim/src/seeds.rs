@@ -11,10 +11,9 @@ pub const MORE: &str = "SIM_MORE";
 /// The quick tier runs one of this many seeds, and one of this many cases.
 const QUICK_SHARE: usize = 8;
 
-/// Whether all seeds and cases run. `cargo xtask test --all` gives this argument. A single seed also runs
-/// with all its cases.
+/// Whether all seeds and cases run, as with `cargo xtask test --all`. A single seed also runs with all its cases.
 pub(crate) fn is_whole() -> bool {
-    std::env::args().any(|argument| argument == "--include-ignored") || number(ONE).is_some()
+    number("SIM_ALL").is_some() || number(ONE).is_some()
 }
 
 fn number(name: &str) -> Option<u64> {

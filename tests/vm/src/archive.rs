@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn busybox_unpacks_the_archive() -> Result<()> {
         let Ok(busybox) = requirements::busybox() else {
-            return skip::skipped("busybox_unpacks_the_archive", "busybox", "it is not installed");
+            return skip::skipped("busybox", "it is not installed");
         };
         let folder = tempfile::tempdir()?;
         let mut archive = Archive::new(Vec::new());

@@ -24,7 +24,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Task {
-    /// Runs the benches that need guests: cost, signals, softirq
+    /// Runs the benches that need guests: cost, signals, softirq, and a scene of failover
     Bench(BenchOptions),
     /// Runs the checks of this checkout on other kernels
     Test(TestOptions),

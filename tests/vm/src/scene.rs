@@ -105,10 +105,15 @@ impl Scene {
     /// All scenes of the matrix. With `whole`, all echo tests run, not only the essential ones.
     pub(crate) fn all(programs: &GuestPrograms, whole: bool) -> Vec<Self> {
         let [first, second] = ESSENTIAL;
-        let skips: Vec<_> = first.iter().map(|module| format!("--skip={module}")).collect();
+        // Emulated CPUs are too slow for many pods.
+        let skips: Vec<_> = first
+            .iter()
+            .chain(&["many_pods::"])
+            .map(|module| format!("--skip={module}"))
+            .collect();
         let all_others: Vec<_> = skips.iter().map(String::as_str).collect();
         let echo = |name, filters: &[&str]| {
-            let arguments = [filters, &["--test-threads=1"]].concat();
+            let arguments = [filters, &["--include-ignored", "--test-threads=1"]].concat();
             Self {
                 name,
                 only: None,

@@ -13,10 +13,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 
 use self::commands::{Commands, Stopped};
-use self::terminal::rounded;
+use self::terminal::{Terminal, rounded};
 
 pub(crate) use self::log::Log;
-pub(crate) use self::terminal::Terminal;
 
 /// Runs steps, also at the same time, and shows them.
 pub(crate) struct Steps {
@@ -28,11 +27,11 @@ pub(crate) struct Steps {
 
 impl Steps {
     /// Writes the logs to the folder `logs`.
-    pub(crate) fn new(logs: &Path, terminal: Terminal) -> Result<Self> {
+    pub(crate) fn new(logs: &Path) -> Result<Self> {
         fs::create_dir_all(logs).with_context(|| format!("cannot make {}", logs.display()))?;
         Ok(Self {
             logs: logs.to_owned(),
-            terminal,
+            terminal: Terminal::default(),
             commands: Arc::default(),
         })
     }
@@ -47,7 +46,7 @@ impl Steps {
     ) -> Result<T> {
         let log = Log::create(&self.logs, name, Arc::clone(&self.commands))?;
         let started = Instant::now();
-        self.terminal.begin(name, expected);
+        let bar = self.terminal.begin(name, expected);
         let result = work(&log);
         let seconds = started.elapsed().as_secs_f64();
         let line = match &result {
@@ -55,7 +54,8 @@ impl Steps {
             Err(error) if error.is::<Stopped>() => format!("{seconds:>7.1} s  {name}: stopped"),
             Err(_) => format!("{seconds:>7.1} s  {name}: FAILED\n{}", log.last_lines()),
         };
-        self.terminal.end(name, &line);
+        drop(bar);
+        self.terminal.print(&line);
         result.with_context(|| name.to_owned())
     }
 
@@ -94,23 +94,17 @@ impl Steps {
 #[cfg(test)]
 #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
-    use std::path::Path;
     use std::time::{Duration, Instant};
 
     use anyhow::bail;
 
-    use super::{Steps, Terminal};
+    use super::Steps;
     use crate::command::tool;
-
-    /// Steps that print nothing.
-    fn silent_steps(logs: &Path) -> Steps {
-        Steps::new(logs, Terminal::new(Box::new(std::io::sink()), false)).unwrap()
-    }
 
     #[test]
     fn log_contains_both_output_streams() {
         let folder = tempfile::tempdir().unwrap();
-        let steps = silent_steps(folder.path());
+        let steps = Steps::new(folder.path()).unwrap();
         let mut command = tool("sh");
         command.args(["-c", "echo out; echo err >&2; exit 3"]);
         let mut end = String::new();
@@ -133,7 +127,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let started = Instant::now();
         for is_first in [true, false] {
-            let steps = silent_steps(folder.path());
+            let steps = Steps::new(folder.path()).unwrap();
             let long = || steps.run("long", Duration::ZERO, |log| log.run(tool("sleep").arg("60")));
             let failing = || steps.run("failing", Duration::ZERO, |log| log.run(&mut tool("false")));
             let result = if is_first {
@@ -150,7 +144,7 @@ mod tests {
     #[test]
     fn step_returns_the_error_of_its_work() {
         let folder = tempfile::tempdir().unwrap();
-        let steps = silent_steps(folder.path());
+        let steps = Steps::new(folder.path()).unwrap();
         let result: anyhow::Result<()> = steps.run("work", Duration::ZERO, |_| bail!("no"));
         assert_eq!(format!("{:#}", result.unwrap_err()), "work: no");
     }

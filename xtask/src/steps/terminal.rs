@@ -1,153 +1,48 @@
 //! The terminal output of the steps: a line for each finished step, and below them a progress bar for each
 //! running one.
 
-use std::io::{IsTerminal, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::fmt::Write;
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+use indicatif::{MultiProgress, ProgressBar, ProgressFinish, ProgressState, ProgressStyle};
 
 /// Time between two updates of the progress bars.
 const REDRAW: Duration = Duration::from_millis(500);
 /// Characters of a progress bar.
 const BAR: usize = 20;
 
-/// Prints lines and progress bars. Several threads may use it.
-pub(crate) struct Terminal {
-    shared: Arc<Shared>,
-    /// Moves the progress bars. There is none if the output is a file.
-    painter: Option<JoinHandle<()>>,
-}
-
-struct Shared {
-    state: Mutex<State>,
-    /// Wakes the painter at the end.
-    closed: Condvar,
-}
-
-struct State {
-    output: Box<dyn Write + Send>,
-    /// A terminal has progress bars. A file has a line at the start of each step.
-    has_bars: bool,
-    running: Vec<RunningStep>,
-    /// Number of progress bars on the terminal now, below all other lines.
-    drawn_bars: usize,
-    is_closed: bool,
-}
-
-struct RunningStep {
-    name: String,
-    expected: Duration,
-    started: Instant,
-}
+/// Prints to standard error. Several threads may use it.
+#[derive(Default)]
+pub(super) struct Terminal(MultiProgress);
 
 impl Terminal {
-    /// Prints to standard error, with progress bars if that is a terminal.
-    pub(crate) fn stderr() -> Self {
-        let stderr = std::io::stderr();
-        let has_bars = stderr.is_terminal();
-        Self::new(Box::new(stderr), has_bars)
-    }
-
-    pub(super) fn new(output: Box<dyn Write + Send>, has_bars: bool) -> Self {
-        let shared = Arc::new(Shared {
-            state: Mutex::new(State {
-                output,
-                has_bars,
-                running: Vec::new(),
-                drawn_bars: 0,
-                is_closed: false,
-            }),
-            closed: Condvar::new(),
-        });
-        let painter = has_bars.then(|| {
-            let shared = Arc::clone(&shared);
-            std::thread::spawn(move || shared.move_bars())
-        });
-        Self { shared, painter }
-    }
-
-    /// Shows a step as running.
-    pub(super) fn begin(&self, name: &str, expected: Duration) {
-        let mut state = self.shared.lock();
-        state.running.push(RunningStep {
-            name: name.to_owned(),
-            expected,
-            started: Instant::now(),
-        });
-        if state.has_bars {
-            state.print("");
-        } else {
-            state.print(&format!(
+    /// Shows a step as running, until the result is dropped. A file gets a line in place of the bar.
+    pub(super) fn begin(&self, name: &str, expected: Duration) -> ProgressBar {
+        if self.0.is_hidden() {
+            self.print(&format!(
                 "           {name}: started, about {}",
                 rounded(expected)
             ));
         }
+        let name = name.to_owned();
+        let draw = move |state: &ProgressState, line: &mut dyn Write| {
+            _ = line.write_str(&bar(&name, state.elapsed(), expected));
+        };
+        let style = ProgressStyle::default_spinner().with_key("spinner", draw);
+        let bar = self.0.add(
+            ProgressBar::new_spinner()
+                .with_style(style)
+                .with_finish(ProgressFinish::AndClear),
+        );
+        bar.enable_steady_tick(REDRAW);
+        bar
     }
 
-    /// Replaces the progress bar of a step by its last line.
-    pub(super) fn end(&self, name: &str, line: &str) {
-        let mut state = self.shared.lock();
-        state.running.retain(|running| running.name != name);
-        state.print(line);
-    }
-
-    /// Prints text above the progress bars.
+    /// Prints text above the progress bars. An error has no effect: the terminal may be closed.
     pub(super) fn print(&self, text: &str) {
-        self.shared.lock().print(text);
-    }
-}
-
-impl Drop for Terminal {
-    fn drop(&mut self) {
-        self.shared.lock().is_closed = true;
-        self.shared.closed.notify_all();
-        if let Some(painter) = self.painter.take() {
-            let _ = painter.join();
-        }
-    }
-}
-
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Draws the progress bars again and again, until the terminal is closed.
-    fn move_bars(&self) {
-        let mut state = self.lock();
-        while !state.is_closed {
-            state.print("");
-            state = self
-                .closed
-                .wait_timeout(state, REDRAW)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
-        }
-        state.running.clear();
-        state.print("");
-    }
-}
-
-impl State {
-    /// Replaces the progress bars by the text, and draws them again below it. An error has no effect: the
-    /// terminal may be closed.
-    fn print(&mut self, text: &str) {
-        let mut output = String::new();
-        if self.drawn_bars > 0 {
-            output.push_str(&format!("\x1b[{}A\x1b[J", self.drawn_bars));
-        }
-        if !text.is_empty() {
-            output.push_str(text.trim_end());
-            output.push('\n');
-        }
-        if self.has_bars {
-            for step in &self.running {
-                output.push_str(&bar(&step.name, step.started.elapsed(), step.expected));
-                output.push('\n');
-            }
-            self.drawn_bars = self.running.len();
-        }
-        let _ = self.output.write_all(output.as_bytes());
+        self.0
+            .suspend(|| _ = writeln!(io::stderr(), "{}", text.trim_end()));
     }
 }
 

@@ -1,5 +1,5 @@
 //! Writes all options into the Helm chart: `values.schema.json`, by which helm refuses wrong names and values, and the
-//! lists of options in `values.yaml`. The tests below do so if a file is out of date.
+//! lists of options in `values.yaml`. `cargo xtask docs` runs this.
 #![expect(
     clippy::indexing_slicing,
     clippy::unwrap_used,
@@ -246,7 +246,7 @@ fn schema() -> String {
         "enabled": {"description": "Only for another chart that contains this one: its usual condition.", "type": "boolean"},
     }));
     schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
-    schema["$comment"] = json!("A test writes this file from detector/options/src/table.rs.");
+    schema["$comment"] = json!("`cargo xtask docs` writes this file from detector/options/src/table.rs.");
     serde_json::to_string_pretty(&schema).unwrap() + "\n"
 }
 
@@ -299,32 +299,23 @@ fn values(old: &str) -> String {
     text
 }
 
-/// Writes a file anew if it is out of date, and fails all the same. So the change gets into a commit.
 #[test]
-fn chart_has_the_current_options_alerts_and_dashboard() {
+fn generated_chart_has_the_current_options_alerts_and_dashboard() {
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let read = |name: &str| fs::read_to_string(deploy.join(name)).unwrap_or_default();
     // Helm reads no files outside a chart.
     let alerts = format!(
-        "# A test copies this file from deploy/alerts.yaml.\n\n{}",
+        "# `cargo xtask docs` copies this file from deploy/alerts.yaml.\n\n{}",
         read("alerts.yaml")
     );
-    let mut outdated = Vec::new();
     for (name, text) in [
         ("chart/values.schema.json", schema()),
         ("chart/values.yaml", values(&read("chart/values.yaml"))),
         ("chart/alerts.yaml", alerts),
         ("chart/dashboard.json", read("dashboard.json")),
     ] {
-        if read(name) != text {
-            fs::write(deploy.join(name), text).unwrap();
-            outdated.push(name);
-        }
+        detector_bench::pages::compare(&deploy.join(name), &text).unwrap();
     }
-    assert!(
-        outdated.is_empty(),
-        "out of date in deploy/: {outdated:?}; this test has written them anew, so commit them"
-    );
 }
 
 #[test]

@@ -44,9 +44,9 @@ spec:
 const ALERT_LIMIT: Duration = Duration::from_secs(240);
 
 /// Runs a test if the programs of these add-ons are there.
-fn with(needed: &[AddOn], test: &str, body: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
+fn with(needed: &[AddOn], body: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
     match needed.iter().find_map(|one| add_on::program(*one).err()) {
-        Some(error) => skipped(&format!("add_ons::{test}"), "an add-on", &error.to_string()),
+        Some(error) => skipped("an add-on", &error.to_string()),
         None => body(&agents_and_stewards("enforce").binary),
     }
 }
@@ -54,52 +54,47 @@ fn with(needed: &[AddOn], test: &str, body: impl FnOnce(&Path) -> Result<()>) ->
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn gangs_ingress_and_dns_outlive_a_node() -> Result<()> {
-    with(
-        &add_ons::ADD_ONS,
-        "gangs_ingress_and_dns_outlive_a_node",
-        |detector| {
-            let lab = up(&add_ons::options(detector, "lan"))?;
-            add_ons::install(&lab)?;
-            let cut = add_ons::cut(&lab, Duration::from_secs(1), LIMIT)?;
-            // Kubernetes alone needs more than 40 s for the clients, and never frees the gangs.
-            let is_early = |ms: Option<f64>| ms.is_some_and(|ms| ms < 35_000.0);
+    with(&add_ons::ADD_ONS, |detector| {
+        let lab = up(&add_ons::options(detector, "lan"))?;
+        add_ons::install(&lab)?;
+        let cut = add_ons::cut(&lab, Duration::from_secs(1), LIMIT)?;
+        // Kubernetes alone needs more than 40 s for the clients, and never frees the gangs.
+        let is_early = |ms: Option<f64>| ms.is_some_and(|ms| ms < 35_000.0);
+        ensure!(
+            cut.gangs.values().all(|times| is_early(times.running_ms)),
+            "{cut:#?}"
+        );
+        ensure!(
+            is_early(cut.ingress.last_ms) && is_early(cut.lookups.last_ms),
+            "{cut:#?}"
+        );
+        let node = lab.kubectl(&["get", "node", &victim(), "-o", "yaml"])?;
+        ensure!(
+            !node.contains("fenced") && !node.contains("FenceWanted"),
+            "{node}"
+        );
+        eventually(|| {
+            let text = lab.detector_cluster(&["explain", &victim(), "-o", "json"])?;
+            let story: Value = serde_json::from_str(&text)?;
+            let workloads = story.get("workloads").and_then(Value::as_object);
+            let is_ready = |(name, workload): &(&String, &Value)| {
+                name.starts_with("gangs/") && workload["state"] == "ready"
+            };
             ensure!(
-                cut.gangs.values().all(|times| is_early(times.running_ms)),
-                "{cut:#?}"
+                workloads.into_iter().flatten().filter(is_ready).count() == 3,
+                "{text}"
             );
-            ensure!(
-                is_early(cut.ingress.last_ms) && is_early(cut.lookups.last_ms),
-                "{cut:#?}"
-            );
-            let node = lab.kubectl(&["get", "node", &victim(), "-o", "yaml"])?;
-            ensure!(
-                !node.contains("fenced") && !node.contains("FenceWanted"),
-                "{node}"
-            );
-            eventually(|| {
-                let text = lab.detector_cluster(&["explain", &victim(), "-o", "json"])?;
-                let story: Value = serde_json::from_str(&text)?;
-                let workloads = story.get("workloads").and_then(Value::as_object);
-                let is_ready = |(name, workload): &(&String, &Value)| {
-                    name.starts_with("gangs/") && workload["state"] == "ready"
-                };
-                ensure!(
-                    workloads.into_iter().flatten().filter(is_ready).count() == 3,
-                    "{text}"
-                );
-                Ok(())
-            })?;
-            add_ons::heal(&lab)?;
-            lab.down()
-        },
-    )
+            Ok(())
+        })?;
+        add_ons::heal(&lab)?;
+        lab.down()
+    })
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn fence_frees_the_gangs_that_hang_without_a_release() -> Result<()> {
-    let test = "fence_frees_the_gangs_that_hang_without_a_release";
-    with(&add_ons::ADD_ONS, test, |detector| {
+    with(&add_ons::ADD_ONS, |detector| {
         let more = ["steward.options.release-pods=off", "steward.options.force=on"];
         let lab = up(&options_with(detector, "fenced-gangs", &more)?)?;
         add_ons::install(&lab)?;
@@ -173,8 +168,7 @@ fn await_alerts(lab: &Lab, wanted: &[&str]) -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn alerts_are_silent_in_health_and_follow_a_death_a_fence_and_a_return() -> Result<()> {
-    let test = "alerts_are_silent_in_health_and_follow_a_death_a_fence_and_a_return";
-    with(&[AddOn::Prometheus], test, |detector| {
+    with(&[AddOn::Prometheus], |detector| {
         let more = [
             "steward.options.force=on",
             "metrics.enabled=true",

@@ -88,11 +88,13 @@ fn validations(policies: &str) -> BTreeSet<(String, String)> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn policies_allow_our_writes_and_refuse_what_they_name() -> Result<()> {
     try_all(false)
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn force_allows_the_forced_move_and_nothing_else() -> Result<()> {
     try_all(true)
 }

@@ -68,7 +68,9 @@ fn files(rendered: &str) -> BTreeMap<&str, String> {
             .entry(name)
             .and_modify(|file| *file = format!("{file}---\n{object}\n"))
             .or_insert_with(|| {
-                format!("# A test renders this file from deploy/chart/templates/{name}.\n\n{object}\n")
+                format!(
+                    "# `cargo xtask docs` renders this file from deploy/chart/templates/{name}.\n\n{object}\n"
+                )
             });
     }
     files
@@ -377,19 +379,10 @@ fn values_for_talos_change_only_the_cpu_requests() -> Result<()> {
     Ok(())
 }
 
-/// Writes the manifests anew if they are out of date, and fails all the same. So the change gets into a commit.
 #[test]
-fn manifests_are_those_of_the_chart() -> Result<()> {
+fn generated_manifests_are_those_of_the_chart() -> Result<()> {
     let deploy = Path::new(CHART).with_file_name("");
-    let mut outdated = Vec::new();
-    let mut compare = |name: String, text: &str| -> Result<()> {
-        let path = deploy.join(&name);
-        if fs::read_to_string(&path).unwrap_or_default() != text {
-            fs::write(&path, text)?;
-            outdated.push(name);
-        }
-        Ok(())
-    };
+    let compare = |name: String, text: &str| detector_bench::pages::compare(&deploy.join(name), text);
     // The manifests leave the mode to `kubectl set env`, and need no annotation for Helm.
     let rendered = render(&["mode=null", "crds.keep=false"])?.map_err(anyhow::Error::msg)?;
     for (name, text) in files(&rendered) {
@@ -416,10 +409,6 @@ fn manifests_are_those_of_the_chart() -> Result<()> {
         let name = name.context("a policy without a name")?;
         compare(format!("force/{name}.yaml"), &format!("{header}\n\n{policy}"))?;
     }
-    ensure!(
-        outdated.is_empty(),
-        "out of date in deploy/: {outdated:?}; this test has written them anew from deploy/chart, so commit them"
-    );
     Ok(())
 }
 
@@ -531,6 +520,7 @@ fn owned<const N: usize>(variables: [(&str, &str); N]) -> BTreeMap<String, Strin
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn api_server_accepts_the_chart() -> Result<()> {
     let lab = up(&Options {
         real: 0,
@@ -629,6 +619,7 @@ fn api_server_accepts_the_chart() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn release_in_its_own_namespace_labels_it_and_keeps_the_incidents() -> Result<()> {
     let lab = up(&Options {
         real: 0,

@@ -26,8 +26,7 @@ const VICTIM: &str = "node-1";
 #[ignore = "slow: cargo xtask test --all"]
 fn living_node_behind_a_firewall_keeps_its_pods() -> Result<()> {
     if let Err(error) = require_tcx() {
-        let test = "firewall::living_node_behind_a_firewall_keeps_its_pods";
-        return skipped(test, "tcx", &error.to_string());
+        return skipped("tcx", &error.to_string());
     }
     let lab = up(&Options {
         detector: Some(agents_and_stewards("enforce")),

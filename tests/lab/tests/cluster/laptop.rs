@@ -200,7 +200,6 @@ fn linux_user_checks_watches_and_uninstalls_through_proxies() -> Result<()> {
 fn windows_user_checks_watches_and_uninstalls_through_proxies() -> Result<()> {
     let Some(program) = std::env::var_os("DETECTOR_WINDOWS_CLIENT") else {
         return skipped(
-            "laptop::windows_user_checks_watches_and_uninstalls_through_proxies",
             "the program for Windows",
             "`cargo xtask test --all` builds it on Debian 12 for x86-64, and sets DETECTOR_WINDOWS_CLIENT",
         );

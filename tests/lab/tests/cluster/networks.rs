@@ -44,11 +44,7 @@ fn arrives([from, open_from]: [&UdpSocket; 2], [to, open_to]: [&UdpSocket; 2]) -
 #[ignore = "slow: cargo xtask test --all"]
 fn firewall_closes_only_its_direction_and_port() -> Result<()> {
     if let Err(error) = require_tcx() {
-        return skipped(
-            "networks::firewall_closes_only_its_direction_and_port",
-            "tcx",
-            &error.to_string(),
-        );
+        return skipped("tcx", &error.to_string());
     }
     let (hub, host) = (Namespace::create("hub")?, Namespace::create("host")?);
     Bridge::create(&hub, "10.0.0.1/24")?.connect(&host, "host", "10.0.0.2/24")?;
@@ -73,9 +69,9 @@ fn firewall_closes_only_its_direction_and_port() -> Result<()> {
 }
 
 /// Runs a test in a lab with nginx, if the program of its network is built and the kernel has tcx.
-fn in_lab(test: &str, options: &Options, body: impl FnOnce(&Lab) -> Result<()>) -> Result<()> {
+fn in_lab(options: &Options, body: impl FnOnce(&Lab) -> Result<()>) -> Result<()> {
     if let Err(error) = network::program(options.network).and_then(|_| require_tcx()) {
-        return skipped(&format!("networks::{test}"), "a pod network", &error.to_string());
+        return skipped("a pod network", &error.to_string());
     }
     let lab = up(options)?;
     deploy_nginx(&lab, LIMIT)?;
@@ -86,8 +82,8 @@ fn in_lab(test: &str, options: &Options, body: impl FnOnce(&Lab) -> Result<()>) 
 
 /// A node dies. New connections to its pods are rejected, open ones end, and the pods are replaced. After its boot, all nodes
 /// reach its new pods.
-fn connections_end(test: &str, network: Network) -> Result<()> {
-    in_lab(test, &options(network, &detector(), "lan"), |lab| {
+fn connections_end(network: Network) -> Result<()> {
+    in_lab(&options(network, &detector(), "lan"), |lab| {
         let death = cut_under_calls(lab, VICTIM, Duration::ZERO)?;
         let (cut, mut faults) = (death.cut.started, Vec::new());
         eprintln!(
@@ -135,22 +131,19 @@ fn connections_end(test: &str, network: Network) -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn connections_end_under_bypass() -> Result<()> {
-    connections_end("connections_end_under_bypass", Network::Bypass)
+    connections_end(Network::Bypass)
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn connections_end_under_translation_of_each_packet() -> Result<()> {
-    connections_end(
-        "connections_end_under_translation_of_each_packet",
-        Network::BypassPerPacket,
-    )
+    connections_end(Network::BypassPerPacket)
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn connections_end_under_flannel() -> Result<()> {
-    connections_end("connections_end_under_flannel", Network::Flannel)
+    connections_end(Network::Flannel)
 }
 
 #[test]
@@ -159,7 +152,7 @@ fn gate_stops_pods_in_the_overlay_of_flannel() -> Result<()> {
     let mut options = options(Network::Flannel, &detector(), "lan");
     let stewards = &mut options.detector.as_mut().context("no detector")?.steward_env;
     stewards.push(EnvVar::new("DETECTOR_FORCE", "on"));
-    in_lab("gate_stops_pods_in_the_overlay_of_flannel", &options, |lab| {
+    in_lab(&options, |lab| {
         let (from, _) = network_of_nginx_on(lab, VICTIM)?;
         let (to, address) = network_of_nginx_on(lab, "node-1")?;
         let server = SocketAddr::from((address, 9));
@@ -207,7 +200,7 @@ fn node_with_a_broken_overlay_loses_its_pods() -> Result<()> {
         detector: Some(evacuating(agents_and_stewards("enforce"))),
         ..Options::new(&format!("overlay-{}", std::process::id()))
     };
-    in_lab("node_with_a_broken_overlay_loses_its_pods", &options, |lab| {
+    in_lab(&options, |lab| {
         crowd_nginx(lab, VICTIM, 2, LIMIT)?;
         Sickness::Pods.settle();
         let began = Moment::now();

@@ -27,6 +27,7 @@ spec:
 
 /// An API server refuses a policy with functions or macros that came after its release.
 #[test]
+#[ignore = "required: .ci/run"]
 fn policies_compile_for_the_oldest_kubernetes() -> Result<()> {
     if !has_kubernetes(OLDEST_KUBERNETES) {
         return check_policies(compile_without_a_server);
@@ -88,7 +89,6 @@ fn compile_without_a_server(policies: &str) -> Result<()> {
 fn pods_of_a_dead_node_run_elsewhere() -> Result<()> {
     if !has_kubernetes(OLDEST_KUBERNETES) {
         return skipped(
-            "oldest::pods_of_a_dead_node_run_elsewhere",
             &format!("Kubernetes {OLDEST_KUBERNETES}"),
             "xtask needs micromamba, mamba or conda to install it",
         );

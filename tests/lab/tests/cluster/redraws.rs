@@ -39,7 +39,7 @@ fn run(scene: Scene, change: impl FnOnce(&mut Options)) -> Result<Results> {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn no_connection_fails_while_the_api_server_is_stopped() -> Result<()> {
     run(Scene::WITHOUT_API, |_| {}).map(drop)
 }

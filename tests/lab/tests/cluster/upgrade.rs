@@ -116,11 +116,11 @@ fn roll(lab: &Lab, old: &Path, program: &Path) -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn two_versions_work_together() -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
         let reason = "a shallow clone does not have the released commit";
-        return skipped("upgrade::two_versions_work_together", "previous version", reason);
+        return skipped("previous version", reason);
     };
     ensure!(
         version(&previous)? != version(&detector())?,

@@ -52,7 +52,7 @@ fn check_rejected(from: &Namespace, to: &str) -> Result<()> {
 
 #[test]
 fn pods_are_rejected_until_the_dead_pod_is_heard() -> Result<()> {
-    with_hosts("bypass::pods_are_rejected_until_the_dead_pod_is_heard", |hosts| {
+    with_hosts(|hosts| {
         let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
         let connections = DEAD.map(|to| open(&hosts.pod, to, &listener));
         let mut connections = connections.into_iter().collect::<Result<Vec<_>>>()?;
@@ -114,11 +114,10 @@ fn pods_are_rejected_until_the_dead_pod_is_heard() -> Result<()> {
 
 #[test]
 fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
-    const TEST: &str = "bypass::open_connections_end_only_in_pods_of_this_host";
     if let Err(why) = check_socket_destroy() {
-        return skipped(TEST, "SOCK_DESTROY", &format!("{why:#}"));
+        return skipped("SOCK_DESTROY", &format!("{why:#}"));
     }
-    with_hosts(TEST, |hosts| {
+    with_hosts(|hosts| {
         let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
         let open_all = |from: &Namespace, addresses: &[&str]| {
             let connections = addresses.iter().map(|to| open(from, to, &listener));
@@ -195,11 +194,10 @@ fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
 /// Beside Open vSwitch there are no programs, so nothing else sees the packets of the pod.
 #[test]
 fn connections_stay_if_their_pod_was_heard() -> Result<()> {
-    const TEST: &str = "bypass::connections_stay_if_their_pod_was_heard";
     if let Err(why) = check_socket_destroy() {
-        return skipped(TEST, "SOCK_DESTROY", &format!("{why:#}"));
+        return skipped("SOCK_DESTROY", &format!("{why:#}"));
     }
-    with_hosts(TEST, |hosts| {
+    with_hosts(|hosts| {
         ip(&hosts.host, "link add ovs-system type bridge")?;
         hosts.route_answers(false)?;
         let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
@@ -230,36 +228,29 @@ fn connections_stay_if_their_pod_was_heard() -> Result<()> {
 
 #[test]
 fn programs_follow_a_tunnel_without_ethernet_headers() -> Result<()> {
-    with_hosts(
-        "bypass::programs_follow_a_tunnel_without_ethernet_headers",
-        |hosts| {
-            let agent = start(&hosts.host)?;
-            send_list(&agent, &DEAD.map(|address| (address, New)))?;
-            until("both are rejected", LIMIT, || Ok(agent.status().refused == 2))?;
-            ip(&hosts.host, "link del tunnel0")?;
-            until("the tunnel is gone", LIMIT, || {
-                Ok(agent.status().ebpf_interfaces == ["eth0"])
-            })?;
+    with_hosts(|hosts| {
+        let agent = start(&hosts.host)?;
+        send_list(&agent, &DEAD.map(|address| (address, New)))?;
+        until("both are rejected", LIMIT, || Ok(agent.status().refused == 2))?;
+        ip(&hosts.host, "link del tunnel0")?;
+        until("the tunnel is gone", LIMIT, || {
+            Ok(agent.status().ebpf_interfaces == ["eth0"])
+        })?;
 
-            let _tunnel = open_tun(&hosts.host)?;
-            ip(&hosts.host, "link set tunnel0 up")?;
-            hosts.redirect_to_tunnel()?;
-            until("the new one has the programs", LIMIT, || {
-                Ok(agent.status().ebpf_interfaces == ["eth0", "tunnel0"])
-            })?;
-            DEAD.iter().try_for_each(|to| check_rejected(&hosts.pod, to))
-        },
-    )
+        let _tunnel = open_tun(&hosts.host)?;
+        ip(&hosts.host, "link set tunnel0 up")?;
+        hosts.redirect_to_tunnel()?;
+        until("the new one has the programs", LIMIT, || {
+            Ok(agent.status().ebpf_interfaces == ["eth0", "tunnel0"])
+        })?;
+        DEAD.iter().try_for_each(|to| check_rejected(&hosts.pod, to))
+    })
 }
 
 #[test]
 fn programs_run_behind_gate_and_echo_and_only_beside_a_plugin() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(
-            "bypass::programs_run_behind_gate_and_echo_and_only_beside_a_plugin",
-            "tcx",
-            &why,
-        );
+        return skipped("tcx", &why);
     }
     in_a_net(|net| {
         let host = &net.subject;
@@ -322,61 +313,58 @@ fn programs_run_behind_gate_and_echo_and_only_beside_a_plugin() -> Result<()> {
 /// Each datagram waits for its answer, so that no full queue can drop one.
 #[test]
 fn living_pod_loses_nothing_while_programs_come_and_go() -> Result<()> {
-    with_hosts(
-        "bypass::living_pod_loses_nothing_while_programs_come_and_go",
-        |hosts| {
-            hosts.silence(&DEAD)?;
-            let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
-            let stop = AtomicBool::new(false);
-            let load = |living: &str| {
-                let server = hosts.remote.enter(|| UdpSocket::bind((living, PORT)))??;
-                let client = hosts.pod.enter(|| UdpSocket::bind("[::]:0"))??;
-                client.connect((living, PORT))?;
-                server.set_read_timeout(Some(LIMIT))?;
-                client.set_read_timeout(Some(LIMIT))?;
-                let mut count = 0_u64;
-                while !stop.load(Ordering::Relaxed) {
-                    let mut bytes = [0; 8];
-                    client.send(&count.to_be_bytes())?;
-                    let (_, from) = server.recv_from(&mut bytes).context("a request is lost")?;
-                    server.send_to(&bytes, from)?;
-                    client.recv(&mut bytes).context("an answer is lost")?;
-                    ensure!(bytes == count.to_be_bytes(), "datagram {count} has changed");
-                    if count.is_multiple_of(100) {
-                        open(&hosts.pod, living, &listener)?;
-                    }
-                    count += 1;
+    with_hosts(|hosts| {
+        hosts.silence(&DEAD)?;
+        let listener = hosts.remote.enter(|| TcpListener::bind(("::", PORT)))??;
+        let stop = AtomicBool::new(false);
+        let load = |living: &str| {
+            let server = hosts.remote.enter(|| UdpSocket::bind((living, PORT)))??;
+            let client = hosts.pod.enter(|| UdpSocket::bind("[::]:0"))??;
+            client.connect((living, PORT))?;
+            server.set_read_timeout(Some(LIMIT))?;
+            client.set_read_timeout(Some(LIMIT))?;
+            let mut count = 0_u64;
+            while !stop.load(Ordering::Relaxed) {
+                let mut bytes = [0; 8];
+                client.send(&count.to_be_bytes())?;
+                let (_, from) = server.recv_from(&mut bytes).context("a request is lost")?;
+                server.send_to(&bytes, from)?;
+                client.recv(&mut bytes).context("an answer is lost")?;
+                ensure!(bytes == count.to_be_bytes(), "datagram {count} has changed");
+                if count.is_multiple_of(100) {
+                    open(&hosts.pod, living, &listener)?;
                 }
-                Ok(count)
-            };
-            let change = || {
-                for _ in 0..3 {
-                    let agent = start(&hosts.host)?;
-                    for (scope, ended) in [(New, 0), (All, 2), (New, 0)] {
-                        send_list(&agent, &DEAD.map(|address| (address, scope)))?;
-                        until("the list applies", LIMIT, || {
-                            Ok((agent.status().refused, agent.status().ended) == (2, ended))
-                        })?;
-                        DEAD.iter().try_for_each(|to| check_rejected(&hosts.pod, to))?;
-                    }
-                    drop(agent);
-                    until("the programs are gone", LIMIT, || {
-                        Ok(programs(&hosts.host, "tunnel0", Egress)? == "to_tunnel")
+                count += 1;
+            }
+            Ok(count)
+        };
+        let change = || {
+            for _ in 0..3 {
+                let agent = start(&hosts.host)?;
+                for (scope, ended) in [(New, 0), (All, 2), (New, 0)] {
+                    send_list(&agent, &DEAD.map(|address| (address, scope)))?;
+                    until("the list applies", LIMIT, || {
+                        Ok((agent.status().refused, agent.status().ended) == (2, ended))
                     })?;
+                    DEAD.iter().try_for_each(|to| check_rejected(&hosts.pod, to))?;
                 }
-                anyhow::Ok(())
-            };
-            std::thread::scope(|scope| {
-                let loads = LIVING.map(|living| scope.spawn(move || load(living)));
-                let changed = change();
-                stop.store(true, Ordering::Relaxed);
-                for load in loads {
-                    let count = load.join().ok().context("the load panicked")??;
-                    eprintln!("{count} round trips");
-                    ensure!(count > 0, "there was no load");
-                }
-                changed
-            })
-        },
-    )
+                drop(agent);
+                until("the programs are gone", LIMIT, || {
+                    Ok(programs(&hosts.host, "tunnel0", Egress)? == "to_tunnel")
+                })?;
+            }
+            anyhow::Ok(())
+        };
+        std::thread::scope(|scope| {
+            let loads = LIVING.map(|living| scope.spawn(move || load(living)));
+            let changed = change();
+            stop.store(true, Ordering::Relaxed);
+            for load in loads {
+                let count = load.join().ok().context("the load panicked")??;
+                eprintln!("{count} round trips");
+                ensure!(count > 0, "there was no load");
+            }
+            changed
+        })
+    })
 }

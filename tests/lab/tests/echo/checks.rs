@@ -67,8 +67,7 @@ fn tcp_checks_have_counts_and_times_for_each_target() -> Result<()> {
         let checks = match net.observer.enter(|| TcpCheckCounter::open("kubelet"))? {
             Ok(checks) => checks,
             Err(missing) => {
-                let check = "checks::tcp_checks_have_counts_and_times_for_each_target";
-                return skipped(check, "sock_ops", &missing.reason);
+                return skipped("sock_ops", &missing.reason);
             }
         };
         for address in [v4(2), v6(2)] {
@@ -161,10 +160,9 @@ fn tcp_checks_have_counts_and_times_for_each_target() -> Result<()> {
 #[test]
 fn checks_count_only_connections_of_services() -> Result<()> {
     in_a_net(|net| {
-        let check = "checks::checks_count_only_connections_of_services";
         let groups = match Group::new(format!("detector-checks-{}", std::process::id())) {
             Ok(groups) => groups,
-            Err(why) => return skipped(check, "sock_ops", &format!("{why:#}")),
+            Err(why) => return skipped("sock_ops", &format!("{why:#}")),
         };
         // This name is unique. Otherwise the cgroups of a kubelet of this machine or of another test would be
         // included.
@@ -173,7 +171,7 @@ fn checks_count_only_connections_of_services() -> Result<()> {
         groups.add("agent", std::process::id())?;
         let checks = match net.observer.enter(|| TcpCheckCounter::open("lab-checker"))? {
             Ok(checks) => checks,
-            Err(missing) => return skipped(check, "sock_ops", &missing.reason),
+            Err(missing) => return skipped("sock_ops", &missing.reason),
         };
         checker.kill()?;
         checker.wait()?;

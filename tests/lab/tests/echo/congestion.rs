@@ -78,18 +78,14 @@ fn print_times(whose: &str, queue: &str, times: &[Duration]) {
 
 /// Compares the round trips with a plain queue and with a queue that has priorities. Meanwhile, the host that
 /// `full` returns sends bulk traffic.
-fn compare(
-    check: &str,
-    whose: &str,
-    full: impl Fn(&Net) -> (&Namespace, IpAddr) + Send + Sync,
-) -> Result<()> {
+fn compare(whose: &str, full: impl Fn(&Net) -> (&Namespace, IpAddr) + Send + Sync) -> Result<()> {
     in_a_net(|net| {
         let (_host, _) = net.start(&subject("tc"))?;
         net.prober(v4(3), v4(2))?.warm_up()?;
         let socket = net.observer.enter(|| MeshSocket::bind(PORT))??;
         let (from, to) = full(net);
         if let Err(why) = limit(from, "10mbit", "4mb") {
-            return skipped(check, "tbf", &format!("{why:#}"));
+            return skipped("tbf", &format!("{why:#}"));
         }
         let plain = with_bulk_traffic(from, to, || round_trips(&socket))?;
         print_times(whose, "bfifo", &plain);
@@ -120,20 +116,12 @@ fn compare(
 
 #[test]
 fn echo_leaves_before_bulk_traffic_of_the_subject() -> Result<()> {
-    compare(
-        "congestion::echo_leaves_before_bulk_traffic_of_the_subject",
-        "the subject's",
-        |net| (&net.subject, v4(3)),
-    )
+    compare("the subject's", |net| (&net.subject, v4(3)))
 }
 
 #[test]
 fn probe_leaves_before_bulk_traffic_of_the_observer() -> Result<()> {
-    compare(
-        "congestion::probe_leaves_before_bulk_traffic_of_the_observer",
-        "the observer's",
-        |net| (&net.observer, v4(2)),
-    )
+    compare("the observer's", |net| (&net.observer, v4(2)))
 }
 
 /// This needs IP_RECVERR. Without it, Linux reports a datagram as sent even if the queue dropped it.
@@ -146,11 +134,7 @@ fn datagrams_refused_by_the_queue_count_as_not_sent() -> Result<()> {
         }
         let socket = net.observer.enter(|| MeshSocket::bind(PORT))??;
         if let Err(why) = limit(&net.observer, "8kbit", "3000") {
-            return skipped(
-                "congestion::datagrams_refused_by_the_queue_count_as_not_sent",
-                "tbf",
-                &format!("{why:#}"),
-            );
+            return skipped("tbf", &format!("{why:#}"));
         }
         for to in [v4(2), v6(2)] {
             let to = SocketAddr::new(to, PORT);

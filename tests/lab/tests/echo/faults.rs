@@ -26,13 +26,9 @@ const GUEST: &str = "DETECTOR_GUEST";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Runs `body` with the kernel's log from now on. The check is skipped if this machine is not a guest.
-fn in_a_guest(check: &str, body: impl FnOnce(&mut Log) -> Result<()>) -> Result<()> {
+fn in_a_guest(body: impl FnOnce(&mut Log) -> Result<()>) -> Result<()> {
     if std::env::var_os(GUEST).is_none() {
-        return skipped(
-            &format!("faults::{check}"),
-            "a guest",
-            "it would harm this machine",
-        );
+        return skipped("a guest", "it would harm this machine");
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -125,7 +121,7 @@ fn mounted(body: impl FnOnce(&Path, &str) -> Result<()>) -> Result<()> {
 
 #[test]
 fn failed_file_system_is_reported_until_it_is_gone() -> Result<()> {
-    in_a_guest("failed_file_system_is_reported_until_it_is_gone", |log| {
+    in_a_guest(|log| {
         mounted(|point, device| {
             fs::write(point.join("file"), "well")?;
             ensure!(log.is_quiet()?, "a healthy file system has a problem");
@@ -169,7 +165,7 @@ fn failed_file_system_is_reported_until_it_is_gone() -> Result<()> {
 
 #[test]
 fn process_hung_in_the_kernel_is_reported() -> Result<()> {
-    in_a_guest("process_hung_in_the_kernel_is_reported", |log| {
+    in_a_guest(|log| {
         mounted(|point, _| {
             fs::write("/proc/sys/kernel/hung_task_timeout_secs", "1")?;
             let place = point.display();
@@ -200,7 +196,7 @@ fn process_hung_in_the_kernel_is_reported() -> Result<()> {
 /// A loop device stops answering when the file system of its image is frozen.
 #[test]
 fn disk_that_stops_answering_is_found_until_it_answers() -> Result<()> {
-    in_a_guest("disk_that_stops_answering_is_found_until_it_answers", |_| {
+    in_a_guest(|_| {
         mounted(|point, _| {
             let place = point.display();
             File::create(point.join("disk"))?.set_len(1 << 20)?;
@@ -241,7 +237,7 @@ fn still_hangs() -> Result<HostProblem> {
 
 #[test]
 fn failed_disk_is_reported() -> Result<()> {
-    in_a_guest("failed_disk_is_reported", |log| {
+    in_a_guest(|log| {
         let create = |table: &str| run(&format!("dmsetup create disk --noudevsync --table '{table}'"));
         let read = "busybox dd if=/dev/dm-0 of=/dev/null bs=4k count=1 2>/dev/null";
         create("0 8192 error")?;
@@ -269,7 +265,7 @@ fn ended(mut child: Child) -> Result<()> {
 
 #[test]
 fn host_without_memory_is_reported() -> Result<()> {
-    in_a_guest("host_without_memory_is_reported", |log| {
+    in_a_guest(|log| {
         // The kernel kills this process first.
         let words = "echo 1000 > /proc/self/oom_score_adj; echo; exec cat";
         let mut victim = Command::new("/bin/sh")

@@ -44,13 +44,13 @@ struct Gated<'a> {
     prober: Prober,
 }
 
-fn with_gate(test: &str, echo: &str, body: impl FnOnce(&mut Gated<'_>) -> Result<()> + Send) -> Result<()> {
+fn with_gate(echo: &str, body: impl FnOnce(&mut Gated<'_>) -> Result<()> + Send) -> Result<()> {
     in_a_net(|net| {
         let mut host = net.subject.enter(|| subject(echo).open())??;
         let checked = net.subject.enter(|| host.hooks.check_gate())?;
         if let Some(reason) = no_tcx() {
             assert_eq!(checked.map_err(|(obstacle, _)| obstacle), Err(Obstacle::NoTcx));
-            return skipped(&format!("gate::{test}"), "tcx", &reason);
+            return skipped("tcx", &reason);
         }
         assert_eq!(checked, Ok(()));
         let map = MappedGate::open(Path::new(BPFFS))?.context("no gate")?;
@@ -146,9 +146,10 @@ fn check_connection(from: &Namespace, server: &Namespace, to: SocketAddr, passes
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn grant_opens_and_release_switches_off() -> Result<()> {
     for echo in ["tc", "xdp"] {
-        with_gate("grant_opens_and_release_switches_off", echo, |gated| {
+        with_gate(echo, |gated| {
             let (subject, storage) = (&gated.net.subject, (v4(3), NFS));
             gated.check(subject, storage, true)?;
             gated.expire(true);
@@ -174,8 +175,9 @@ fn grant_opens_and_release_switches_off() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn gate_that_observes_only_counts() -> Result<()> {
-    with_gate("gate_that_observes_only_counts", "tc", |gated| {
+    with_gate("tc", |gated| {
         gated.expire(false);
         gated.check(&gated.net.subject, (v4(3), NFS), true)?;
         ensure!(
@@ -188,8 +190,9 @@ fn gate_that_observes_only_counts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn control_ports_pass_only_for_the_host() -> Result<()> {
-    with_gate("control_ports_pass_only_for_the_host", "tc", |gated| {
+    with_gate("tc", |gated| {
         let Net {
             subject, observer, ..
         } = gated.net;
@@ -210,9 +213,10 @@ fn control_ports_pass_only_for_the_host() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn dns_queries_pass_only_for_the_host() -> Result<()> {
     const QUERY: &[u8] = b"id\x01\0\0\x01\0\0\0\0\0\0\x03api\0\0\x01\0\x01";
-    with_gate("dns_queries_pass_only_for_the_host", "tc", |gated| {
+    with_gate("tc", |gated| {
         let (net, pod) = (gated.net, gated.add_pod()?);
         let by_v4 = net.bind(&net.observer, v4(3), DNS)?;
         let by_v6 = net.bind(&net.observer, v6(3), DNS)?;
@@ -234,8 +238,9 @@ fn dns_queries_pass_only_for_the_host() -> Result<()> {
 
 /// TCP gives up after 8 s if the kernel tells it of each drop, but only after 15 minutes of losses on the wire.
 #[test]
+#[ignore = "required: .ci/run"]
 fn idle_connection_outlasts_a_shut_gate() -> Result<()> {
-    with_gate("idle_connection_outlasts_a_shut_gate", "tc", |gated| {
+    with_gate("tc", |gated| {
         let listener = gated.net.observer.enter(|| TcpListener::bind((v4(3), NFS)))??;
         let mut client = gated.net.subject.enter(|| TcpStream::connect((v4(3), NFS)))??;
         let (mut server, _) = listener.accept()?;
@@ -256,11 +261,11 @@ fn idle_connection_outlasts_a_shut_gate() -> Result<()> {
 
 /// This host has no keeper, which would order a check each second.
 #[test]
+#[ignore = "required: .ci/run"]
 fn link_event_attaches_the_missing_hooks_of_a_gate_that_is_on() -> Result<()> {
     in_a_net(|net| {
         if let Some(reason) = no_tcx() {
-            let test = "gate::link_event_attaches_the_missing_hooks_of_a_gate_that_is_on";
-            return skipped(test, "tcx", &reason);
+            return skipped("tcx", &reason);
         }
         let _host = WatchedHost::start(net, &subject("tc"))?;
         expire(&MappedGate::open(Path::new(BPFFS))?.context("no gate")?, true);
@@ -280,8 +285,9 @@ fn link_event_attaches_the_missing_hooks_of_a_gate_that_is_on() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn pins_that_end_with_the_agent_allow_no_gate() -> Result<()> {
-    with_gate("pins_that_end_with_the_agent_allow_no_gate", "tc", |gated| {
+    with_gate("tc", |gated| {
         let check = || GateWorker::new(None).execute(HookOrder::Check(0), &mut gated.host.hooks);
         let checked = gated.net.subject.enter(check)?;
         assert_eq!(checked, Some(GateInput::Hooks(0, Err(Obstacle::PrivatePins))));
@@ -290,8 +296,9 @@ fn pins_that_end_with_the_agent_allow_no_gate() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn flush_drops_packets_that_wait_behind_the_gate() -> Result<()> {
-    with_gate("flush_drops_packets_that_wait_behind_the_gate", "tc", |gated| {
+    with_gate("tc", |gated| {
         let Net {
             subject, observer, ..
         } = gated.net;
@@ -326,8 +333,9 @@ fn flush_drops_packets_that_wait_behind_the_gate() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn gate_that_is_on_is_neither_moved_nor_removed() -> Result<()> {
-    with_gate("gate_that_is_on_is_neither_moved_nor_removed", "tc", |gated| {
+    with_gate("tc", |gated| {
         let (subject, pins) = (&gated.net.subject, Path::new(BPFFS));
         gated.expire(true);
         ensure!(matches!(gated.host.hooks.detach_gate(), Err(Error::GateIsOn)));

@@ -50,8 +50,7 @@ fn check_interface(net: &Net, interface: &str) -> Result<()> {
 fn bond_answers_instead_of_its_members() -> Result<()> {
     in_a_net(|net| {
         if let Err(why) = ip(&net.subject, "link add bond0 type bond mode active-backup") {
-            let check = "interfaces::bond_answers_instead_of_its_members";
-            return skipped(check, "bonding", &format!("{why:#}"));
+            return skipped("bonding", &format!("{why:#}"));
         }
         enslave(&net.subject, "bond0")?;
         check_interface(net, "bond0")
@@ -71,8 +70,7 @@ fn bridge_answers_instead_of_its_ports() -> Result<()> {
 fn probe_to_another_interfaces_address_gets_an_echo() -> Result<()> {
     in_a_net(|net| {
         if let Err(why) = ip(&net.subject, "link add node0 type dummy") {
-            let check = "interfaces::probe_to_another_interfaces_address_gets_an_echo";
-            return skipped(check, "dummy", &format!("{why:#}"));
+            return skipped("dummy", &format!("{why:#}"));
         }
         add_address(&net.subject, "node0", "10.80.0.2/32")?;
         ip(&net.subject, "link set node0 up")?;

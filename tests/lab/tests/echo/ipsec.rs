@@ -78,8 +78,7 @@ fn encrypted_probes_are_left_to_the_socket() -> Result<()> {
     in_a_net(|net| {
         for (namespace, own, other) in [(&net.subject, 2, 3), (&net.observer, 3, 2)] {
             if let Err(error) = encrypt(namespace, own, other) {
-                let check = "ipsec::encrypted_probes_are_left_to_the_socket";
-                return skipped(check, "ipsec", &format!("{error:#}"));
+                return skipped("ipsec", &format!("{error:#}"));
             }
         }
         let mut host = WatchedHost::start(net, &subject("tc"))?;

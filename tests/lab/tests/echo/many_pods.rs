@@ -26,7 +26,7 @@ fn cpu_time() -> Result<Duration> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn sweep_over_many_pods_delays_no_list() -> Result<()> {
-    with_hosts("many_pods::sweep_over_many_pods_delays_no_list", |hosts| {
+    with_hosts(|hosts| {
         let (mut pods, mut ending, mut staying) = (Vec::new(), Vec::new(), Vec::new());
         for number in 0..PODS {
             let pod = Namespace::create("many")?;

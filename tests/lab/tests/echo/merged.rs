@@ -67,8 +67,7 @@ fn merged_probes_get_one_echo_each() -> Result<()> {
                 // them.
                 let now = counters(net, &host, |_| true)?.kernel(merged);
                 if now == before && !by_socket {
-                    let check = "merged::merged_probes_get_one_echo_each";
-                    return skipped(check, "merged", "the sender's kernel cuts such frames itself");
+                    return skipped("merged", "the sender's kernel cuts such frames itself");
                 }
                 ensure!(
                     now == before + 1 && by_socket,

@@ -220,8 +220,7 @@ fn hidden_hook_moves_to_the_front() -> Result<()> {
 #[test]
 fn hook_returns_to_tcx_when_a_tcx_program_hides_its_filter() -> Result<()> {
     if let Some(why) = no_tcx() {
-        let test = "neighbours::hook_returns_to_tcx_when_a_tcx_program_hides_its_filter";
-        return skipped(test, "tcx", &why);
+        return skipped("tcx", &why);
     }
     in_a_net(|net| {
         // The link cannot be pinned while this directory has its name.
@@ -253,11 +252,7 @@ fn ensure_hidden(net: &Net) -> Result<()> {
 #[test]
 fn program_that_keeps_hiding_the_hook_is_reported() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(
-            "neighbours::program_that_keeps_hiding_the_hook_is_reported",
-            "tcx",
-            &why,
-        );
+        return skipped("tcx", &why);
     }
     in_a_net(|net| {
         let mut host = WatchedHost::start(net, &subject("tc"))?;
@@ -356,8 +351,7 @@ fn agent_names_a_foreign_xdp_program_only_when_it_drops() -> Result<()> {
 #[test]
 fn echo_takes_no_mark_and_no_queue_from_its_probe() -> Result<()> {
     if let Some(why) = no_tcx() {
-        let check = "neighbours::echo_takes_no_mark_and_no_queue_from_its_probe";
-        return skipped(check, "tcx", &why);
+        return skipped("tcx", &why);
     }
     in_a_net(|net| {
         let (_host, _) = net.start(&subject("tc"))?;

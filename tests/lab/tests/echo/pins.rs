@@ -221,7 +221,7 @@ fn echoes_continue_without_an_agent_and_say_since_when() -> Result<()> {
 #[test]
 fn another_program_takes_over_the_link() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped("pins::another_program_takes_over_the_link", "tcx", &why);
+        return skipped("tcx", &why);
     }
     // With another port, the program has other constants. So it is another program, as after an upgrade.
     in_a_net(|net| {
@@ -279,11 +279,7 @@ fn another_program_takes_over_the_link() -> Result<()> {
 #[test]
 fn change_of_the_hook_leaves_one_hook_and_loses_no_echo() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(
-            "pins::change_of_the_hook_leaves_one_hook_and_loses_no_echo",
-            "tcx",
-            &why,
-        );
+        return skipped("tcx", &why);
     }
     in_a_net(|net| {
         // The kernel stops an interface from sending for a moment when this qdisc is added. This test is not
@@ -366,7 +362,7 @@ fn cleanup_leaves_nothing() -> Result<()> {
 #[test]
 fn new_interface_with_an_old_index_gets_a_hook() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped("pins::new_interface_with_an_old_index_gets_a_hook", "tcx", &why);
+        return skipped("tcx", &why);
     }
     in_own_mounts(|| {
         for round in 0..3 {

@@ -249,8 +249,7 @@ fn packet_in_an_nfqueue_survives_takeover_and_changes() -> Result<()> {
         .split(' ')
         .collect();
     if let Err(why) = host.exec(&rule).and_then(|_| host.exec(&["nft", RELEASED_TABLE])) {
-        let test = "refusals::packet_in_an_nfqueue_survives_takeover_and_changes";
-        return skipped(test, "NFQUEUE", &format!("{why:#}"));
+        return skipped("NFQUEUE", &format!("{why:#}"));
     }
     let queue = Netlink::open(&host, NETFILTER)?;
     let about_queue = |list: &[(u16, &[u8])]| [vec![0; 4], attributes(list)].concat();
@@ -387,8 +386,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
             hosts.router.exec(&["nft", &rules])
         };
         if let Err(why) = set_pod(dead4, dead6) {
-            let test = "refusals::silent_clients_behind_the_host_are_reset";
-            return skipped(test, "nft_nat", &format!("{why:#}"));
+            return skipped("nft_nat", &format!("{why:#}"));
         }
         let open_all = |pod: &Namespace, addresses: &[&str]| {
             let listener = pod.enter(|| TcpListener::bind(("::", PORT)))??;
@@ -489,8 +487,7 @@ pub(crate) fn await_error(mut connection: &TcpStream) -> Result<Option<ErrorKind
 #[test]
 fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
     if let Err(why) = check_socket_destroy() {
-        let test = "sockets_of_the_host_to_a_dead_pod_are_closed";
-        return skipped(test, "SOCK_DESTROY", &format!("{why:#}"));
+        return skipped("SOCK_DESTROY", &format!("{why:#}"));
     }
     let hosts = Hosts::create()?;
     let [[dead4, host4, living4, _], [dead6, _, living6, _]] = FAMILIES;
@@ -569,9 +566,8 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
 
 #[test]
 fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()> {
-    let test = "sockets_through_a_service_are_closed_only_if_their_pod_is_dead";
     if let Err(why) = check_socket_destroy() {
-        return skipped(test, "SOCK_DESTROY", &format!("{why:#}"));
+        return skipped("SOCK_DESTROY", &format!("{why:#}"));
     }
     let hosts = Hosts::create()?;
     let [[dead4, _, living4, _], [dead6, _, living6, _]] = FAMILIES;
@@ -592,7 +588,7 @@ fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()
         connections.into_iter().collect::<Result<Vec<_>>>()
     };
     if let Err(why) = set_pod(dead4, dead6) {
-        return skipped(test, "nft_nat", &format!("{why:#}"));
+        return skipped("nft_nat", &format!("{why:#}"));
     }
     let ending = open_all(&hosts.server)?;
     set_pod(living4, living6)?;

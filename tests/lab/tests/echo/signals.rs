@@ -20,13 +20,12 @@ use crate::net::{in_a_net, v4};
 
 /// Runs `body` with the signals of this kernel. The check is skipped if the kernel does not support them.
 fn with_signals(
-    check: &str,
     watched: &[&str],
     body: impl FnOnce(&mut dyn FnMut() -> Vec<KernelSignal>) -> Result<()>,
 ) -> Result<()> {
     let mut signals = KernelSignals::open(watched);
     if let Some(missing) = signals.missing().first() {
-        return skipped(&format!("signals::{check}"), "kprobes", &missing.reason);
+        return skipped("kprobes", &missing.reason);
     }
     // The kernel programs run inside the system call that causes an event. So all signals are there after the
     // call, and no wait is needed.
@@ -38,8 +37,7 @@ fn with_signals(
 fn carrier_program_reports_only_carrier_changes() -> Result<()> {
     in_a_net(|net| {
         net.subject.enter(|| {
-            let check = "carrier_program_reports_only_carrier_changes";
-            with_signals(check, &[], |take_signals| {
+            with_signals(&[], |take_signals| {
                 let runtime = tokio::runtime::Builder::new_current_thread()
                     .enable_all()
                     .build()?;
@@ -86,8 +84,7 @@ fn run_until_end(folder: &Path, name: &str, kill: Option<Kill>) -> Result<u32> {
 #[test]
 fn exit_program_reports_why_a_watched_process_ended() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let check = "exit_program_reports_why_a_watched_process_ended";
-    with_signals(check, &["kubelet"], |take_signals| {
+    with_signals(&["kubelet"], |take_signals| {
         let ends = [
             (Some(Kill::KILL), "signal 9"),
             (Some(Kill::TERM), "signal 15"),
@@ -145,10 +142,9 @@ fn start_one(group: &str) -> Result<bool> {
 
 #[test]
 fn fork_program_reports_which_limit_was_reached() -> Result<()> {
-    let check = "fork_program_reports_which_limit_was_reached";
     let groups = Path::new("/sys/fs/cgroup");
     let (group, limit) = (groups.join("bomb"), Path::new("/proc/sys/kernel/threads-max"));
-    with_signals(check, &[], |take_signals| {
+    with_signals(&[], |take_signals| {
         fs::write(groups.join("cgroup.subtree_control"), "+pids")?;
         fs::create_dir(&group)?;
 

@@ -120,7 +120,7 @@ fn configure_wireguard(host: &Namespace, private: &str, public: &str, last: u8) 
 }
 
 /// Runs a test with two WireGuard devices that lead to each other.
-fn with_wireguard(test: &str, body: fn(&Net) -> Result<()>) -> Result<()> {
+fn with_wireguard(body: fn(&Net) -> Result<()>) -> Result<()> {
     in_a_net(|net| {
         let [of_subject, of_observer] = KEYS;
         for (host, [private, _], [_, public], last) in [
@@ -128,7 +128,7 @@ fn with_wireguard(test: &str, body: fn(&Net) -> Result<()>) -> Result<()> {
             (&net.observer, of_observer, of_subject, 2),
         ] {
             if let Err(why) = ip(host, &format!("link add {DEVICE} type wireguard")) {
-                return skipped(test, "wireguard", &format!("{why:#}"));
+                return skipped("wireguard", &format!("{why:#}"));
             }
             configure_wireguard(host, private, public, last)?;
         }
@@ -229,13 +229,10 @@ fn kernel_answers_on_a_tun_device_without_a_route() -> Result<()> {
 
 #[test]
 fn kernel_answers_on_wireguard() -> Result<()> {
-    with_wireguard("tunnels::kernel_answers_on_wireguard", check_routed)
+    with_wireguard(check_routed)
 }
 
 #[test]
 fn kernel_answers_on_wireguard_without_a_route() -> Result<()> {
-    with_wireguard(
-        "tunnels::kernel_answers_on_wireguard_without_a_route",
-        check_redirected,
-    )
+    with_wireguard(check_redirected)
 }

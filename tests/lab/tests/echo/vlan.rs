@@ -29,11 +29,11 @@ fn add_vlan(namespace: &Namespace, last: u8) -> Result<Option<String>> {
 
 /// Runs a test in a network with VLAN 100 beside the untagged one. The test is skipped if the kernel has no
 /// VLANs.
-fn with_vlan(check: &str, body: impl FnOnce(&Net) -> Result<()> + Send) -> Result<()> {
+fn with_vlan(body: impl FnOnce(&Net) -> Result<()> + Send) -> Result<()> {
     in_a_net(|net| {
         for (namespace, last) in [(&net.subject, 2), (&net.observer, 3)] {
             if let Some(why) = add_vlan(namespace, last)? {
-                return skipped(check, "vlan", &why);
+                return skipped("vlan", &why);
             }
         }
         body(net)
@@ -42,7 +42,7 @@ fn with_vlan(check: &str, body: impl FnOnce(&Net) -> Result<()> + Send) -> Resul
 
 #[test]
 fn members_in_a_vlan_are_answered_there() -> Result<()> {
-    with_vlan("vlan::members_in_a_vlan_are_answered_there", |net| {
+    with_vlan(|net| {
         for choice in ["tc", "clsact"] {
             let host = EchoHost {
                 members: vec![(OBSERVER, tagged(3))],
@@ -64,7 +64,7 @@ fn members_in_a_vlan_are_answered_there() -> Result<()> {
 /// the same. So the hook on the card sees a probe without a tag, but its echo must go back into the VLAN.
 #[test]
 fn echo_restores_a_tag_that_the_card_removed() -> Result<()> {
-    with_vlan("vlan::echo_restores_a_tag_that_the_card_removed", |net| {
+    with_vlan(|net| {
         for choice in ["tc", "clsact", "xdp"] {
             let host = EchoHost {
                 members: vec![
@@ -91,7 +91,7 @@ fn echo_restores_a_tag_that_the_card_removed() -> Result<()> {
 /// would stay with it. So it leaves by the hook of the VLAN.
 #[test]
 fn tagged_probe_through_a_router_gets_an_echo() -> Result<()> {
-    with_vlan("vlan::tagged_probe_through_a_router_gets_an_echo", |net| {
+    with_vlan(|net| {
         let routed = std::net::IpAddr::from([10, 79, 0, 3]);
         net.observer
             .exec(&["ip", "addr", "add", "10.79.0.3/32", "dev", "lo"])?;

@@ -1,10 +1,14 @@
 //! Tests of the frames on the wire: addresses and checksums of an echo.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
+use std::net::Ipv6Addr;
+
 use anyhow::{Context as _, Result, ensure};
 use detector_common::packet::{SIZE, kind};
 use detector_lab::echo::{PORT, probe};
 use detector_lab::frames::Frames;
+use etherparse::PacketBuilder;
+use etherparse::checksum::Sum16BitWords;
 use zerocopy::IntoBytes as _;
 
 use crate::net::{OBSERVER, SUBJECT, in_a_net, subject, v4, v6};
@@ -17,22 +21,17 @@ pub(crate) fn word(bytes: &[u8], at: usize) -> u16 {
     u16::from_be_bytes([bytes[at], bytes[at + 1]])
 }
 
-fn folded(mut sum: u32) -> u16 {
-    while sum > 0xffff {
-        sum = (sum & 0xffff) + (sum >> 16);
-    }
-    u16::try_from(sum).unwrap_or(0)
-}
-
-/// Ones' complement sum (RFC 1071) of an even number of bytes.
-fn sum(bytes: &[u8]) -> u16 {
-    folded(bytes.chunks(2).map(|pair| u32::from(word(pair, 0))).sum())
+/// Ones' complement sum (RFC 1071). Each part has an even number of bytes.
+pub(crate) fn sum(parts: &[&[u8]]) -> u16 {
+    let total = parts
+        .iter()
+        .fold(Sum16BitWords::new(), |sum, part| sum.add_slice(part));
+    !total.ones_complement().to_be()
 }
 
 /// The sum over the pseudo header of a UDP datagram.
 fn pseudo(addresses: &[u8], length: usize) -> u16 {
-    let length = u16::try_from(length).unwrap_or(0);
-    folded(u32::from(sum(addresses)) + u32::from(PROTOCOL_UDP) + u32::from(length))
+    sum(&[addresses, &PROTOCOL_UDP.to_be_bytes(), &length.to_be_bytes()])
 }
 
 /// Offsets in the headers of one address family.
@@ -69,12 +68,11 @@ fn frame(family: Family, to: [u8; 6], from: [u8; 6], hop_limit: u8, with_checksu
 /// Computes the checksum of the IPv4 header again.
 pub(crate) fn renew_checksum(frame: &mut [u8]) {
     frame[24..26].copy_from_slice(&[0, 0]);
-    let checksum = !sum(&frame[14..34]);
+    let checksum = !sum(&[&frame[14..34]]);
     frame[24..26].copy_from_slice(&checksum.to_be_bytes());
 }
 
-/// A frame with a datagram for the port of the echo, between these hardware addresses. The length of
-/// `payload` must be even.
+/// A frame with a datagram for the port of the echo, between these hardware addresses.
 pub(crate) fn frame_of(
     payload: &[u8],
     family: Family,
@@ -82,32 +80,19 @@ pub(crate) fn frame_of(
     hop_limit: u8,
     with_checksum: bool,
 ) -> Vec<u8> {
-    let datagram = 8 + payload.len();
-    let mut bytes = [&to[..], &from[..], &family.ether_type.to_be_bytes()].concat();
-    let length = |n: usize| u16::try_from(n).unwrap_or(0).to_be_bytes();
-    if family.ether_type == IPV4.ether_type {
-        let [high, low] = length(20 + datagram);
-        bytes.extend([
-            0x45, 0, high, low, 0, 0, 0x40, 0, hop_limit, 17, 0, 0, 10, 77, 0, 3, 10, 77, 0, 2,
-        ]);
-        renew_checksum(&mut bytes);
+    let link = PacketBuilder::ethernet2(from, to);
+    let ip = if family.ether_type == IPV4.ether_type {
+        link.ipv4([10, 77, 0, 3], [10, 77, 0, 2], hop_limit)
     } else {
-        let [high, low] = length(datagram);
-        bytes.extend([0x60, 0, 0, 0, high, low, 17, hop_limit]);
-        for last in [3, 2] {
-            bytes.extend([0xfd, 0x77, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, last]);
-        }
-    }
-    bytes.extend(FROM_PORT.to_be_bytes());
-    bytes.extend(PORT.to_be_bytes());
-    bytes.extend(length(datagram));
-    bytes.extend([0, 0]);
-    bytes.extend(payload);
-    if with_checksum {
-        let (from, to) = family.addresses;
-        let total = u32::from(pseudo(&bytes[from..to], datagram)) + u32::from(sum(&bytes[family.udp..]));
-        let checksum = !folded(total);
-        bytes[family.udp + 6..family.udp + 8].copy_from_slice(&checksum.to_be_bytes());
+        let address = |last| Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, last).octets();
+        link.ipv6(address(3), address(2), hop_limit)
+    };
+    let mut bytes = Vec::new();
+    ip.udp(FROM_PORT, PORT)
+        .write(&mut bytes, payload)
+        .expect("a short payload");
+    if !with_checksum {
+        bytes[family.udp + 6..family.udp + 8].fill(0);
     }
     bytes
 }
@@ -145,7 +130,7 @@ fn check_headers(sent: &[u8], echo: &[u8], family: Family) -> Result<()> {
         "the echo's port"
     );
     if family.ether_type == IPV4.ether_type {
-        ensure!(sum(&echo[14..34]) == 0xffff, "the IPv4 header's checksum");
+        ensure!(sum(&[&echo[14..34]]) == 0xffff, "the IPv4 header's checksum");
     }
     Ok(())
 }
@@ -175,8 +160,8 @@ fn echo_has_correct_addresses_and_checksums() -> Result<()> {
                 let checksum = word(&echo, family.udp + 6);
                 if with_checksum {
                     let (from, to) = family.addresses;
-                    let head = u32::from(pseudo(&echo[from..to], 8 + SIZE));
-                    let total = folded(head + u32::from(sum(&echo[family.udp..])));
+                    let head = pseudo(&echo[from..to], 8 + SIZE).to_be_bytes();
+                    let total = sum(&[&head, &echo[family.udp..]]);
                     ensure!(
                         checksum != 0 && total == 0xffff,
                         "{name}: the UDP checksum is {checksum:#x}"

@@ -38,7 +38,7 @@ fn chaos(arguments: &[&str]) -> Result<(Result<String>, Vec<Value>)> {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn three_minutes_of_random_faults() -> Result<()> {
     let (printed, rounds) = chaos(&["--minutes=3", "--seed=1"])?;
     eprintln!("{}", printed?);

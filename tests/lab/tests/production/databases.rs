@@ -40,7 +40,7 @@ pub(crate) fn audit(database: Database<'_>) -> Result<()> {
 
 /// Without this, the other tests could pass because the lab is unable to show a second writer.
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn force_without_a_proof_makes_a_second_writer() -> Result<()> {
     in_lab(None, |lab, storage| {
         let database = Database::deploy(lab, storage, Engine::Postgres, Driver::Attaching)?;
@@ -57,6 +57,7 @@ fn force_without_a_proof_makes_a_second_writer() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn revoking_driver_moves_a_database_after_a_power_cut() -> Result<()> {
     in_lab(Some(&detector()), |lab, storage| {
         let database = Database::deploy(lab, storage, Engine::Postgres, Driver::Revoking)?;
@@ -77,7 +78,7 @@ fn revoking_driver_moves_a_database_after_a_power_cut() -> Result<()> {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn node_that_was_only_cut_off_cannot_write_and_stays_fenced_until_it_boots() -> Result<()> {
     in_lab(Some(&detector()), |lab, storage| {
         let database = Database::deploy(lab, storage, Engine::Postgres, Driver::Revoking)?;
@@ -102,7 +103,7 @@ fn node_that_was_only_cut_off_cannot_write_and_stays_fenced_until_it_boots() -> 
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn volume_without_attach_blocks_the_move_until_the_operator_says_off() -> Result<()> {
     in_lab(Some(&detector()), |lab, storage| {
         let postgres = Database::deploy(lab, storage, Engine::Postgres, Driver::Revoking)?;
@@ -137,7 +138,7 @@ fn volume_without_attach_blocks_the_move_until_the_operator_says_off() -> Result
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn unlisted_driver_waits_for_a_fence_agent_whose_taint_stays() -> Result<()> {
     in_lab(Some(&detector()), |lab, storage| {
         let database = Database::deploy(lab, storage, Engine::Postgres, Driver::Attaching)?;

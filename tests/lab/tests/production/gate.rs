@@ -92,6 +92,7 @@ fn roll(lab: &Lab, program: &Path) -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn host_that_still_reaches_storage_and_clients_stops_itself_and_reboots() -> Result<()> {
     with_gate(|lab, database| {
         let plan = lab.detector_cluster(&["plan", FIRST_NODE])?;
@@ -144,11 +145,7 @@ fn outages_and_drills_leave_no_host_shut() -> Result<()> {
 fn upgrade_rollback_and_uninstall_leave_no_host_shut() -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
         let reason = "a shallow clone does not have the released commit";
-        return skipped(
-            "gate::upgrade_rollback_and_uninstall_leave_no_host_shut",
-            "previous version",
-            reason,
-        );
+        return skipped("previous version", reason);
     };
     with_gate(|lab, database| {
         roll(lab, &detector())?;
@@ -244,7 +241,7 @@ fn paused_stewards_let_the_gate_only_count_and_commands_explain_it() -> Result<(
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --all"]
+#[ignore = "required: .ci/run"]
 fn gate_open_refuses_a_boot_that_may_be_fenced() -> Result<()> {
     with_gate(|lab, database| {
         let program = detector().display().to_string();

@@ -38,6 +38,7 @@ fn released_leases_get_new_leaders_before_they_expire() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn stacked_cluster_with_a_slow_webhook_recovers_and_explain_says_when() -> Result<()> {
     let scenario = Scenario::new(ControlPlane::StackedWithRelease).with_leaders();
     let (lab, outcome) = recover(scenario.with(SLOW_WEBHOOK))?;

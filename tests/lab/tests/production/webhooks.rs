@@ -25,6 +25,7 @@ const STACKED: Scenario = Scenario::new(ControlPlane::Stacked);
 
 /// The webhook also delays the writes that give the pods back.
 #[test]
+#[ignore = "required: .ci/run"]
 fn pods_are_replaced_and_return_despite_a_slow_webhook() -> Result<()> {
     let (lab, outcome) = recover(NEAR.with(SLOW_WEBHOOK))?;
     check_delayed("the creation", outcome.timeline.created)?;

@@ -106,12 +106,7 @@ mod tests {
     fn each_system_call_of_a_chosen_process_counts() {
         if !rustix::process::geteuid().is_root() {
             let reason = "the kernel lets only root count";
-            return skipped(
-                "usage::each_system_call_of_a_chosen_process_counts",
-                "root",
-                reason,
-            )
-            .unwrap();
+            return skipped("root", reason).unwrap();
         }
         let own = getpid();
         let mut counter = SyscallCounter::start([own, Pid::from_raw(1).unwrap()]).unwrap();

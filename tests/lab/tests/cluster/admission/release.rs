@@ -48,6 +48,7 @@ fn create(admin: &Cluster, number: usize) -> Result<(String, Value)> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn release_allows_to_end_only_the_pods_that_an_annotation_covers() -> Result<()> {
     let lab = up(&Options {
         real: 0,

@@ -4,12 +4,13 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use aya::programs::{TestRun as _, TestRunOptions};
 use detector::clock;
 use detector::datapath::RejectPrograms;
 use detector_core::message::refusal_list::RefusalScope;
 use detector_lab::skip::skipped;
+use etherparse::PacketBuilder;
 
 use super::hosts::{CLIENT, DEAD, GO_ON, LIVING};
 use crate::net::no_tcx;
@@ -29,20 +30,15 @@ fn octets(address: &str) -> Result<Vec<u8>> {
 }
 
 fn frame(from: &str, to: &str, protocol: u8, payload: &[u8]) -> Result<Vec<u8>> {
-    let length = u16::try_from(payload.len())?;
-    let header = if to.contains(':') {
-        [
-            &[0x86, 0xdd, 0x60, 0, 0, 0][..],
-            &length.to_be_bytes(),
-            &[protocol, 64],
-        ]
-        .concat()
-    } else {
-        let rest = [0, 0, 0x40, 0, 64, protocol, 0, 0];
-        [&[8, 0, 0x45, 0][..], &(length + 20).to_be_bytes(), &rest].concat()
+    let link = PacketBuilder::ethernet2([2, 0, 0, 0, 0, 2], [2, 0, 0, 0, 0, 1]);
+    let ip = match (from.parse()?, to.parse()?) {
+        (IpAddr::V4(from), IpAddr::V4(to)) => link.ipv4(from.octets(), to.octets(), 64),
+        (IpAddr::V6(from), IpAddr::V6(to)) => link.ipv6(from.octets(), to.octets(), 64),
+        _ => bail!("{from} and {to} have different families"),
     };
-    let hardware = vec![2, 0, 0, 0, 0, 1, 2, 0, 0, 0, 0, 2];
-    Ok([hardware, header, octets(from)?, octets(to)?, payload.to_vec()].concat())
+    let mut frame = Vec::new();
+    ip.write(&mut frame, protocol.into(), payload)?;
+    Ok(frame)
 }
 
 /// A segment from port 1 to port 2 with three bytes of data. Its sequence number is about to wrap.
@@ -53,13 +49,7 @@ fn segment(flags: u8) -> Vec<u8> {
 }
 
 fn is_summed(parts: &[&[u8]]) -> bool {
-    let bytes = parts.concat();
-    let words = bytes
-        .as_chunks()
-        .0
-        .iter()
-        .map(|word| u32::from(u16::from_be_bytes(*word)));
-    words.sum::<u32>().is_multiple_of(0xffff)
+    crate::wire::sum(parts) == 0xffff
 }
 
 fn run(programs: &mut RejectPrograms, frame: &[u8]) -> Result<(i32, Vec<u8>)> {
@@ -76,11 +66,7 @@ fn run(programs: &mut RejectPrograms, frame: &[u8]) -> Result<(i32, Vec<u8>)> {
 #[test]
 fn answers_are_valid_and_other_packets_stay_unchanged() -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(
-            "bypass::frames::answers_are_valid_and_other_packets_stay_unchanged",
-            "tcx",
-            &why,
-        );
+        return skipped("tcx", &why);
     }
     let mut programs = RejectPrograms::load()?;
     for (family, header, icmp, [no_route, no_port]) in

@@ -48,14 +48,14 @@ pub(crate) fn words(namespace: &Namespace, command: &str) -> Result<()> {
     namespace.exec(&command.split(' ').collect::<Vec<_>>()).map(drop)
 }
 
-pub(crate) fn with_hosts(test: &str, body: impl FnOnce(&Hosts) -> Result<()> + Send) -> Result<()> {
+pub(crate) fn with_hosts(body: impl FnOnce(&Hosts) -> Result<()> + Send) -> Result<()> {
     if let Some(why) = no_tcx() {
-        return skipped(test, "tcx", &why);
+        return skipped("tcx", &why);
     }
     in_own_mounts(|| {
         let hosts = Hosts::create()?;
         if let Err(why) = hosts.redirect_to_tunnel() {
-            return skipped(test, "act_mirred", &format!("{why:#}"));
+            return skipped("act_mirred", &format!("{why:#}"));
         }
         hosts.route_answers(false)?;
         let _processes = [&hosts.pod, &hosts.remote]
