@@ -298,39 +298,36 @@ mod tests {
 
     #[test]
     fn kernel_leaves_out_unwanted_connections() {
-        let test = crate::thread::start("conntrack-test", false, |_| {
-            let run = |program, words: &str| {
-                let status = Command::new(program).args(words.split(' ')).status();
-                status.is_ok_and(|status| status.success())
-            };
-            let track = "add table ip t ; add chain ip t c { type filter hook output priority 0 ; } ; \
+        let run = |program, words: &str| {
+            let status = Command::new(program).args(words.split(' ')).status();
+            status.is_ok_and(|status| status.success())
+        };
+        let track = "add table ip t ; add chain ip t c { type filter hook output priority 0 ; } ; \
                          add rule ip t c ct state new";
-            // SAFETY: this only changes the network namespace of this thread. Memory and descriptors stay shared.
-            let has_namespace = unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.is_ok();
-            if !(has_namespace && run("ip", "link set lo up") && run("nft", track)) {
-                let reason = "it cannot track connections in a network namespace of its own";
-                return crate::skip::skipped("root, ip and nft", reason).unwrap();
-            }
-            let servers = [2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
-            let client = UdpSocket::bind("127.0.0.1:0").unwrap();
-            let answering = UdpSocket::bind("127.0.0.2:9").unwrap();
-            for server in servers {
-                client.send_to(b"?", (server, 9)).unwrap();
-            }
-            answering.send_to(b"!", client.local_addr().unwrap()).unwrap();
-            let mut netlink = Netlink::open_netfilter().unwrap();
-            let mut sent_by_kernel = |server, selection| {
-                let [request] = list_requests(&[server].into(), selection).try_into().unwrap();
-                let read = |message: &[u8]| Some(connection(message)?.server);
-                netlink.request_list((GET, NEW), &request, read).unwrap()
-            };
-            let [answered, silent] = servers;
-            assert_eq!(sent_by_kernel(answered, Selection::All), [answered]);
-            let release = rustix::system::uname().release().to_string_lossy().into_owned();
-            if detector_support::diagnosis::version(&release) >= Some((5, 15)) {
-                assert_eq!(sent_by_kernel(silent, Selection::Unanswered), [silent]);
-            }
-        });
-        test.unwrap().join().unwrap();
+        // SAFETY: this only changes the network namespace of this test's thread. Memory and descriptors stay shared.
+        let has_namespace = unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.is_ok();
+        if !(has_namespace && run("ip", "link set lo up") && run("nft", track)) {
+            let reason = "it cannot track connections in a network namespace of its own";
+            return crate::skip::skipped("root, ip and nft", reason).unwrap();
+        }
+        let servers = [2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
+        let client = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let answering = UdpSocket::bind("127.0.0.2:9").unwrap();
+        for server in servers {
+            client.send_to(b"?", (server, 9)).unwrap();
+        }
+        answering.send_to(b"!", client.local_addr().unwrap()).unwrap();
+        let mut netlink = Netlink::open_netfilter().unwrap();
+        let mut sent_by_kernel = |server, selection| {
+            let [request] = list_requests(&[server].into(), selection).try_into().unwrap();
+            let read = |message: &[u8]| Some(connection(message)?.server);
+            netlink.request_list((GET, NEW), &request, read).unwrap()
+        };
+        let [answered, silent] = servers;
+        assert_eq!(sent_by_kernel(answered, Selection::All), [answered]);
+        let release = rustix::system::uname().release().to_string_lossy().into_owned();
+        if detector_support::diagnosis::version(&release) >= Some((5, 15)) {
+            assert_eq!(sent_by_kernel(silent, Selection::Unanswered), [silent]);
+        }
     }
 }
