@@ -167,7 +167,7 @@ impl Scene {
         fault: Fault::CutWithoutApi,
         ..Self::QUIET
     };
-    /// Two nodes die.
+    /// Two of five nodes die.
     pub const TWO_NODES: Self = Self {
         victims: &[Host(2), Host(3)],
         ..Self::QUIET
@@ -247,7 +247,15 @@ impl Scene {
                 self.await_workload(lab)
             })?;
         }
-        lab.restart_stewards()
+        if self.victims.len() == 1 {
+            return lab.restart_stewards();
+        }
+        // Two of the three stewards die in each round. One that moved would also stay in the roster for a minute.
+        while_cordoned(lab, &["node-4", "node-5"], || {
+            lab.restart_stewards()?;
+            lab.kubectl(&["-n", NAMESPACE, "rollout", "status", "deployment/steward"])
+                .map(drop)
+        })
     }
 
     fn victim_names(&self) -> Vec<String> {
