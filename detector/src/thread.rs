@@ -69,23 +69,19 @@ fn raise_priority() -> Scheduling {
 /// # Errors
 /// CAP_SYS_NICE is missing, or no group of the host can be used.
 pub(crate) fn become_fifo(priority: libc::c_int) -> io::Result<()> {
-    set_fifo(priority).or_else(|refused| match enter_root_cpu_group() {
-        Ok(()) => set_fifo(priority),
+    set_scheduler(libc::SCHED_FIFO, priority).or_else(|refused| match enter_root_cpu_group() {
+        Ok(()) => set_scheduler(libc::SCHED_FIFO, priority),
         Err(_) => Err(refused),
     })
 }
 
-fn set_fifo(sched_priority: libc::c_int) -> io::Result<()> {
+/// Gives the calling thread this policy and priority.
+pub(crate) fn set_scheduler(policy: libc::c_int, sched_priority: libc::c_int) -> io::Result<()> {
     let parameter = libc::sched_param { sched_priority };
     // SAFETY: pid 0 is the calling thread, and the kernel only reads the parameter, which lives until the call ends.
     // With SCHED_RESET_ON_FORK, threads that a library may start here are ordinary ones.
-    let done = unsafe {
-        libc::sched_setscheduler(
-            0,
-            libc::SCHED_FIFO | libc::SCHED_RESET_ON_FORK,
-            &raw const parameter,
-        )
-    };
+    let done =
+        unsafe { libc::sched_setscheduler(0, policy | libc::SCHED_RESET_ON_FORK, &raw const parameter) };
     if done == 0 {
         Ok(())
     } else {

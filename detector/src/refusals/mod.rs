@@ -11,6 +11,7 @@ mod namespaces;
 mod network;
 mod ping;
 mod pod_sockets;
+mod priority;
 mod redraw;
 mod rejections;
 mod support;
@@ -35,6 +36,7 @@ use tokio::sync::watch;
 use self::connections::DeadConnections;
 use self::network::PodNetwork;
 use self::pod_sockets::PodSockets;
+use self::priority::Priority;
 use self::rejections::Rejections;
 use crate::netlink::monitor::SAMPLE;
 use crate::netlink::plugin::NetworkPlugin;
@@ -60,6 +62,9 @@ const LINK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which nftables learns of the pods that only the eBPF programs have heard.
 const HEARD_INTERVAL: Duration = Duration::from_millis(100);
 
+/// With more addresses, a change of the table takes too long for a real-time thread.
+const MAX_URGENT: usize = 512;
+
 /// Whether this host refuses connections to dead pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalChoice {
@@ -69,6 +74,19 @@ pub enum RefusalChoice {
     On,
     /// No.
     Off,
+}
+
+/// The options of the [`RefusalThread`].
+#[derive(Clone, Debug)]
+pub struct RefusalOptions {
+    /// Whether it refuses anything.
+    pub choice: RefusalChoice,
+    /// Whether it redraws.
+    pub may_redraw: bool,
+    /// Whether it may have real-time priority while clients wait for it.
+    pub realtime: bool,
+    /// It refuses only the addresses that these ranges cover.
+    pub ranges: PodRanges,
 }
 
 /// Which clients of dead pods this host refuses.
@@ -150,20 +168,20 @@ pub struct RefusalThread {
 }
 
 impl RefusalThread {
-    /// Starts the thread. It refuses only addresses that the ranges cover.
+    /// Starts the thread.
     ///
     /// # Errors
     /// No thread can be started.
-    pub fn start(choice: RefusalChoice, may_redraw: bool, ranges: PodRanges) -> io::Result<Self> {
+    pub fn start(options: RefusalOptions) -> io::Result<Self> {
         let (messages, inbox) = sync_channel(MAILBOX);
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
         let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
         let (caps_sender, caps) = watch::channel(CapCounts::default());
         let (node_addresses, nodes) = watch::channel(Vec::new());
-        thread::start("refusals", false, move |_| match open(choice) {
+        thread::start("refusals", false, move |_| match open(options.choice) {
             Ok(table) => {
-                let queue = if may_redraw {
-                    redraw::start(redraw_sender.clone())
+                let queue = if options.may_redraw {
+                    redraw::start(redraw_sender.clone(), options.realtime)
                 } else {
                     Err("switched off by --redraw".to_owned())
                 };
@@ -173,17 +191,18 @@ impl RefusalThread {
                 }
                 let refusal_loop = RefusalLoop {
                     rejections: Rejections::new(table, queue.ok()),
-                    refusals: Refusals::new(ranges.clone()),
+                    refusals: Refusals::new(options.ranges.clone()),
                     node_addresses: nodes,
                     may_refuse: true,
                     connections: DeadConnections::default(),
-                    pod_sockets: PodSockets::new(ranges),
+                    pod_sockets: PodSockets::new(options.ranges),
                     some_nodes: Vec::new(),
                     network_due: clock::now(),
                     link_events: subscribe(LINKS).ok(),
                     status: sender,
                     redraws: redraw_sender,
                     caps: caps_sender,
+                    priority: Priority::raised(options.realtime),
                 };
                 refusal_loop.run(&inbox);
             }
@@ -277,10 +296,13 @@ struct RefusalLoop {
     status: watch::Sender<RefusalStatus>,
     redraws: watch::Sender<RedrawStatus>,
     caps: watch::Sender<CapCounts>,
+    /// It is raised from the wait for a list until the table has it.
+    priority: Priority,
 }
 
 impl RefusalLoop {
     fn run(mut self, inbox: &Receiver<ToThread>) {
+        self.priority.lower();
         self.follow_network();
         // The addresses that an earlier agent has refused have expired by then.
         let mut due = clock::now() + REFUSED_FOR;
@@ -291,6 +313,7 @@ impl RefusalLoop {
                 .min(self.connections.poll_timeout())
                 .min(self.pod_sockets.poll_timeout());
             let wait = next.since(clock::now()).min(self.poll_interval());
+            self.priority.raise();
             let mut has_changed = match inbox.recv_timeout(wait) {
                 Ok(message) => self.handle(message),
                 Err(RecvTimeoutError::Timeout) => clock::now() >= due,
@@ -298,6 +321,7 @@ impl RefusalLoop {
             };
             while let Ok(message) = inbox.try_recv() {
                 has_changed |= self.handle(message);
+                self.priority.rest();
             }
             has_changed |= self.note_heard();
             if has_changed {
@@ -309,6 +333,7 @@ impl RefusalLoop {
                     }
                 };
             }
+            self.priority.lower();
             self.caps.send_replace(self.refusals.caps().clone());
             self.connections
                 .handle_timeout(&mut self.rejections, clock::now());
@@ -392,6 +417,15 @@ impl RefusalLoop {
         self.refusals.set_can_redraw(can_redraw);
         if self.refusals.is_fresh(now) {
             return Ok(());
+        }
+        if self
+            .refusals
+            .wanted(now)
+            .len()
+            .max(self.refusals.applied().count())
+            > MAX_URGENT
+        {
+            self.priority.lower();
         }
         if self.may_refuse
             && let Some(remaining) = self.rejections.remaining(self.refusals.applied())?

@@ -31,7 +31,7 @@ use detector::netlink::monitor::CarrierMonitor;
 use detector::realtime::agent::{AgentLoop, FromAgent, HooksNotifier};
 use detector::realtime::hooks::{EchoStatus, HooksLoop};
 use detector::realtime::tcp_ping::TcpPinger;
-use detector::refusals::{Coverage, RefusalThread};
+use detector::refusals::{Coverage, RefusalOptions, RefusalThread};
 use detector::signals::tcp_checks::TcpCheckHandle;
 use detector::signals::{KernelSignal, MissingSignal};
 use detector::status::{self, StatusRequest};
@@ -221,7 +221,12 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         signals_missing,
         signals_lost: 0,
         tcp_checks,
-        refusals: RefusalThread::start(config.refusals, common.redraws, common.pod_ranges.clone())?,
+        refusals: RefusalThread::start(RefusalOptions {
+            choice: config.refusals,
+            may_redraw: common.redraws,
+            realtime: common.realtime,
+            ranges: common.pod_ranges.clone(),
+        })?,
         is_leaving: false,
     };
     service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));

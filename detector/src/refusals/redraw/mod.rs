@@ -27,6 +27,7 @@ use self::budget::Budget;
 use self::packet::Packet;
 use self::reentry::Reentry;
 pub(super) use self::rules::write_rules;
+use super::priority::Priority;
 use super::support::check_redraws;
 use crate::netlink::nftables::QueueModule;
 use crate::netlink::queue::{PacketQueue, Queued, Verdict};
@@ -56,9 +57,7 @@ pub struct RedrawStatus {
 }
 
 /// Starts the thread that reads the queue. It ends within a second after the last receiver of the status.
-///
-/// The thread has no real-time priority. Pods decide how much work it gets, and it must not keep `ksoftirqd` from our echoes.
-pub(super) fn start(status: watch::Sender<RedrawStatus>) -> Result<QueueModule, String> {
+pub(super) fn start(status: watch::Sender<RedrawStatus>, realtime: bool) -> Result<QueueModule, String> {
     let module = check_redraws()?;
     let reader = Reader {
         queue: PacketQueue::bind(QUEUE).map_err(|error| {
@@ -69,7 +68,7 @@ pub(super) fn start(status: watch::Sender<RedrawStatus>) -> Result<QueueModule, 
         has_warned: false,
     };
     let thread = thread::start("redraws", false, move |_| {
-        if let Err(error) = reader.run() {
+        if let Err(error) = reader.run(Priority::raised(realtime)) {
             tracing::error!(%error, "cannot read the queue; this host redraws no more until the agent restarts");
             status.send_modify(|status| status.obstacle = Some(format!("cannot read the queue: {error}")));
         }
@@ -86,7 +85,7 @@ struct Reader {
 }
 
 impl Reader {
-    fn run(mut self) -> io::Result<()> {
+    fn run(mut self, mut priority: Priority) -> io::Result<()> {
         let mut busy_at = clock::now();
         while !self.status.is_closed() {
             let mut budget = Budget::new(clock::now());
@@ -104,6 +103,8 @@ impl Reader {
                     }
                     Err(error) => return Err(error),
                 }
+                // Pods decide how much work this thread gets.
+                priority.rest();
             }
             if budget.is_spent() {
                 self.queue.set_open(true)?;

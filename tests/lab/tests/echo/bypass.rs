@@ -11,9 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 use aya::programs::LinkOrder;
 use aya::programs::TcAttachType::{Egress, Ingress};
 use detector::netlink::plugin::NetworkPlugin;
-use detector::refusals::{Coverage, RefusalChoice, RefusalTable, RefusalThread};
+use detector::refusals::{Coverage, RefusalChoice, RefusalTable};
 use detector_core::message::refusal_list::RefusalScope::{All, New};
-use detector_core::pod_ranges::PodRanges;
 use detector_lab::netns::{Namespace, add_address};
 use detector_lab::skip::skipped;
 use detector_lab::wait::until;
@@ -23,6 +22,7 @@ use crate::interfaces::ip;
 use crate::net::{in_a_net, no_tcx, subject, v4};
 use crate::refusals::{
     LIMIT, PATIENCE, PORT, await_error, check_socket_destroy, connect, exchange, open, send_list,
+    start_refusals,
 };
 use crate::tunnels::open_tun;
 
@@ -301,7 +301,7 @@ fn programs_run_behind_gate_and_echo_and_only_beside_a_plugin() -> Result<()> {
         ensure!(order()? == with, "{:?}", order()?);
         drop(agent);
         until("they go with the agent", LIMIT, || Ok(order()? == without))?;
-        let agent = host.enter(|| RefusalThread::start(RefusalChoice::Off, true, PodRanges::default()))??;
+        let agent = host.enter(|| start_refusals(RefusalChoice::Off, true))??;
         until("it is off", LIMIT, || {
             Ok(agent.status().reason.contains("switched off"))
         })?;

@@ -7,14 +7,13 @@ use std::time::Instant;
 use anyhow::{Context, Result, ensure};
 use detector::refusals::{RedrawStatus, RefusalChoice, RefusalThread};
 use detector_core::message::refusal_list::RefusalScope;
-use detector_core::pod_ranges::PodRanges;
 use detector_lab::netns::{Namespace, add_address};
 use detector_lab::wait::until;
 use rustix::process::Uid;
 use rustix::thread::set_thread_uid;
 
 use crate::interfaces::ip;
-use crate::refusals::{FAMILIES, Hosts, LIMIT, PORT, connect, send_list};
+use crate::refusals::{FAMILIES, Hosts, LIMIT, PORT, connect, send_list, start_refusals};
 
 /// An address of each family.
 type Addresses = [&'static str; 2];
@@ -51,7 +50,7 @@ impl Scene {
                 &format!("neigh replace {pod} lladdr {mac} dev s0 nud permanent"),
             )?;
         }
-        let start = || RefusalThread::start(RefusalChoice::Auto, may_redraw, PodRanges::default());
+        let start = || start_refusals(RefusalChoice::Auto, may_redraw);
         let scene = Self {
             agent: hosts.router.enter(start)??,
             _tcp: hosts.server.enter(|| TcpListener::bind(("::", PORT)))??,
@@ -329,8 +328,7 @@ fn rules_of_an_agent_that_has_ended_only_refuse() -> Result<()> {
     }
     let router = &scene.hosts.router;
     ip(router, "link show nfd-redraw")?;
-    scene.agent =
-        router.enter(|| RefusalThread::start(RefusalChoice::Auto, false, PodRanges::default()))??;
+    scene.agent = router.enter(|| start_refusals(RefusalChoice::Auto, false))??;
     until("the tap device has gone", LIMIT, || {
         Ok(ip(router, "link show nfd-redraw").is_err())
     })?;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use detector::refusals::{RefusalChoice, RefusalTable, RefusalThread, cleanup};
+use detector::refusals::{RefusalChoice, RefusalOptions, RefusalTable, RefusalThread, cleanup};
 use detector_core::identity::{IncidentId, MemberId};
 use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 use detector_core::pod_ranges::PodRanges;
@@ -216,7 +216,7 @@ fn address_is_free_again_when_its_new_owner_only_listens() -> Result<()> {
     let _listener = hosts.server.enter(|| TcpListener::bind(("::", PORT)))??;
     let agent = hosts
         .router
-        .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
+        .enter(|| start_refusals(RefusalChoice::Auto, true))??;
     let list = FAMILIES.map(|[server, ..]| (server, RefusalScope::New));
     for (refused, limit) in [(2, LIMIT), (0, 4 * LIMIT)] {
         until(&format!("{refused} addresses are refused"), limit, || {
@@ -344,7 +344,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
         hosts.set_server(false)?;
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
+            .enter(|| start_refusals(RefusalChoice::Auto, true))??;
         send_list(&agent, &[(dead, RefusalScope::New)])?;
         until(
             "the address is refused",
@@ -404,7 +404,7 @@ fn silent_clients_behind_the_host_are_reset() -> Result<()> {
 
         let agent = hosts
             .router
-            .enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
+            .enter(|| start_refusals(RefusalChoice::Auto, true))??;
         let list = |scope| [(dead4, scope), (dead6, scope)];
         send_list(&agent, &list(RefusalScope::New))?;
         until("new connections are refused", LIMIT, || {
@@ -451,6 +451,15 @@ pub(crate) fn check_socket_destroy() -> Result<()> {
     ])?;
     ensure!(connection.take_error()?.is_some(), "ss --kill closes no socket");
     Ok(())
+}
+
+pub(crate) fn start_refusals(choice: RefusalChoice, may_redraw: bool) -> std::io::Result<RefusalThread> {
+    RefusalThread::start(RefusalOptions {
+        choice,
+        may_redraw,
+        realtime: true,
+        ranges: PodRanges::default(),
+    })
 }
 
 /// Sends a steward's list to the agent's thread.
@@ -523,9 +532,7 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
     ];
     hosts.set_server(false)?;
 
-    let agent = hosts
-        .router
-        .enter(|| RefusalThread::start(RefusalChoice::On, true, PodRanges::default()))??;
+    let agent = hosts.router.enter(|| start_refusals(RefusalChoice::On, true))??;
     let list = |scope| [(dead4, scope), (dead6, scope), (paused, RefusalScope::New)];
     send_list(&agent, &list(RefusalScope::New))?;
     until("new connections are refused", LIMIT, || {
@@ -595,9 +602,7 @@ fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()
     let staying = open_all(&hosts.client)?;
     hosts.set_server(false)?;
 
-    let agent = hosts
-        .router
-        .enter(|| RefusalThread::start(RefusalChoice::On, true, PodRanges::default()))??;
+    let agent = hosts.router.enter(|| start_refusals(RefusalChoice::On, true))??;
     send_list(&agent, &[(dead4, RefusalScope::All), (dead6, RefusalScope::All)])?;
     for (connection, _) in &ending {
         let error = await_error(connection)?;

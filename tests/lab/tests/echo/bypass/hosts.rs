@@ -10,7 +10,6 @@ use anyhow::Result;
 use aya::programs::tc::TcAttachOptions;
 use aya::programs::{LinkOrder, SchedClassifier, TcAttachType};
 use detector::refusals::{RefusalChoice, RefusalThread};
-use detector_core::pod_ranges::PodRanges;
 use detector_lab::bpf::{Hook, pin_returning};
 use detector_lab::mounts::{BPFFS, in_own_mounts};
 use detector_lab::netns::{Namespace, add_address};
@@ -19,7 +18,7 @@ use detector_lab::wait::until;
 
 use crate::interfaces::ip;
 use crate::net::no_tcx;
-use crate::refusals::LIMIT;
+use crate::refusals::{LIMIT, start_refusals};
 
 /// The addresses of pods, of both families.
 pub(crate) const CLIENT: [&str; 2] = ["10.9.1.2", "fd09:1::2"];
@@ -174,7 +173,7 @@ impl Hosts {
 
 /// Starts the agent's thread, and waits until it has looked at the network.
 pub(crate) fn start(host: &Namespace) -> Result<RefusalThread> {
-    let agent = host.enter(|| RefusalThread::start(RefusalChoice::Auto, true, PodRanges::default()))??;
+    let agent = host.enter(|| start_refusals(RefusalChoice::Auto, true))??;
     until("the agent can reject connections", LIMIT, || {
         Ok(agent.status().works)
     })?;
