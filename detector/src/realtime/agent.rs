@@ -18,6 +18,7 @@ use super::tcp_ping::TcpPinger;
 use super::{BATCH, MAX_DATAGRAM};
 use crate::clock;
 use crate::datapath::{DatagramResult, Datapath, MIN_CHECK_INTERVAL};
+use crate::refusals::ListSender;
 use crate::thread::Scheduling;
 use detector_core::agent::alive::Announcement;
 use detector_core::agent::{Agent, AgentCommand, AgentEvent, AgentRoster, AgentStatus};
@@ -25,7 +26,7 @@ use detector_core::canary::SharedReceivePath;
 use detector_core::gate::{GateCommand, GateInput};
 use detector_core::gossip::{GossipSnapshot, ReceivedRoster};
 use detector_core::identity::{BootId, MemberId};
-use detector_core::message::{GoodbyeReason, RefusalList};
+use detector_core::message::GoodbyeReason;
 use detector_core::peer_states::PeerStates;
 use detector_core::time::Instant;
 
@@ -65,15 +66,6 @@ pub enum FromAgent {
     RosterRevision(u64),
     /// No probes arrive any more. The Node must get the annotation `alive` for this boot.
     AnnounceAlive(Announcement),
-    /// A steward has sent the addresses of dead pods.
-    RefuseConnections {
-        /// The steward.
-        steward: MemberId,
-        /// Its clock at that time.
-        sent_at: Instant,
-        /// The addresses.
-        list: Box<RefusalList>,
-    },
     /// Work for the gate, unless it is for the thread of the hooks.
     Gate(GateCommand),
     /// An event for the log.
@@ -187,6 +179,8 @@ pub struct AgentLoop {
     pub datapath: Datapath,
     /// Messages to the thread that repairs the hooks.
     pub hooks: HooksNotifier,
+    /// Messages to the thread that refuses connections.
+    pub lists: ListSender,
     /// Id and boot of this host, for the kernel program.
     pub identity: (MemberId, BootId),
     /// Measurements of the receive path. They are read before the kernel maps. So the maps then hold all
@@ -370,14 +364,7 @@ impl AgentLoop {
                     steward,
                     sent_at,
                     list,
-                } => {
-                    let list = Box::new(list);
-                    self.outbox.post(FromAgent::RefuseConnections {
-                        steward,
-                        sent_at,
-                        list,
-                    });
-                }
+                } => self.lists.send(steward, sent_at, list),
                 AgentCommand::Roster(roster) => _ = self.outbox.post(FromAgent::Roster(Box::new(roster))),
                 AgentCommand::RosterRevision(revision) => {
                     self.outbox.post(FromAgent::RosterRevision(revision));

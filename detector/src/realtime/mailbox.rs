@@ -160,6 +160,12 @@ impl<T> Inbox<T> {
         self.receive().ok()
     }
 
+    /// Number of messages dropped so far.
+    #[must_use]
+    pub fn dropped(&self) -> u64 {
+        self.counts.dropped.load(Ordering::Relaxed)
+    }
+
     /// Takes the next message. This can spin until a post is finished, which only an ordinary thread may do.
     fn receive(&self) -> Result<T, TryRecvError> {
         self.queue.try_recv().inspect(|_| self.counts.release())

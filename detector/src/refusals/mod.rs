@@ -20,7 +20,6 @@ mod table;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
 use detector_core::caps::CapCounts;
@@ -30,6 +29,7 @@ use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
 use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::Refusals;
 use detector_core::time::Instant;
+use rustix::event::{PollFd, PollFlags, poll};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -41,6 +41,7 @@ use self::rejections::Rejections;
 use crate::netlink::monitor::SAMPLE;
 use crate::netlink::plugin::NetworkPlugin;
 use crate::netlink::{LINKS, discard_events, subscribe};
+use crate::realtime::mailbox::{Inbox, Outbox, mailbox};
 use crate::{clock, thread};
 
 pub use redraw::RedrawStatus;
@@ -157,14 +158,29 @@ enum ToThread {
     CheckNodes,
 }
 
+/// Takes the lists from the thread of the mesh. On a busy node, the way through tokio could take seconds.
+#[derive(Clone)]
+pub struct ListSender(Outbox<ToThread>);
+
+impl ListSender {
+    /// Passes on a part of a list that a steward has sent.
+    pub fn send(&self, steward: MemberId, sent_at: Instant, list: RefusalList) {
+        self.0.post(ToThread::List {
+            steward,
+            sent_at,
+            list,
+        });
+    }
+}
+
 /// The thread that refuses connections. It ends with this handle.
-#[derive(Debug)]
 pub struct RefusalThread {
-    messages: SyncSender<ToThread>,
     node_addresses: watch::Sender<Vec<IpAddr>>,
     status: watch::Receiver<RefusalStatus>,
     redraws: watch::Receiver<RedrawStatus>,
     caps: watch::Receiver<CapCounts>,
+    /// It is dropped last, which wakes the thread when the status has no reader any more.
+    pub lists: ListSender,
 }
 
 impl RefusalThread {
@@ -173,7 +189,7 @@ impl RefusalThread {
     /// # Errors
     /// No thread can be started.
     pub fn start(options: RefusalOptions) -> io::Result<Self> {
-        let (messages, inbox) = sync_channel(MAILBOX);
+        let (messages, inbox) = mailbox(MAILBOX)?;
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
         let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
         let (caps_sender, caps) = watch::channel(CapCounts::default());
@@ -212,7 +228,7 @@ impl RefusalThread {
             }
         })?;
         Ok(Self {
-            messages,
+            lists: ListSender(messages),
             node_addresses,
             status,
             redraws,
@@ -220,25 +236,10 @@ impl RefusalThread {
         })
     }
 
-    /// Passes on a part of a list that a steward has sent.
-    pub fn handle_list(&self, steward: MemberId, sent_at: Instant, list: RefusalList) {
-        self.post(ToThread::List {
-            steward,
-            sent_at,
-            list,
-        });
-    }
-
     /// Passes on the addresses of all Nodes.
     pub fn set_node_addresses(&self, addresses: Vec<IpAddr>) {
         self.node_addresses.send_replace(addresses);
-        self.post(ToThread::CheckNodes);
-    }
-
-    fn post(&self, message: ToThread) {
-        if let Err(TrySendError::Full(_)) = self.messages.try_send(message) {
-            tracing::warn!("a refusal list is dropped, as too many wait");
-        }
+        self.lists.0.post(ToThread::CheckNodes);
     }
 
     /// The current state.
@@ -296,32 +297,34 @@ struct RefusalLoop {
     status: watch::Sender<RefusalStatus>,
     redraws: watch::Sender<RedrawStatus>,
     caps: watch::Sender<CapCounts>,
-    /// It is raised from the wait for a list until the table has it.
+    /// It is lowered for the work that can take long: to end connections, and to read the pod network.
     priority: Priority,
 }
 
 impl RefusalLoop {
-    fn run(mut self, inbox: &Receiver<ToThread>) {
-        self.priority.lower();
+    fn run(mut self, inbox: &Inbox<ToThread>) {
         self.follow_network();
         // The addresses that an earlier agent has refused have expired by then.
-        let mut due = clock::now() + REFUSED_FOR;
-        loop {
+        let (mut due, mut dropped) = (clock::now() + REFUSED_FOR, 0);
+        while !self.status.is_closed() {
             let next = due
                 .min(self.network_due)
                 .min(self.refusals.next_ping_at())
-                .min(self.connections.poll_timeout())
-                .min(self.pod_sockets.poll_timeout());
+                .min(self.ending_due());
             let wait = next.since(clock::now()).min(self.poll_interval());
             self.priority.raise();
-            let mut has_changed = match inbox.recv_timeout(wait) {
-                Ok(message) => self.handle(message),
-                Err(RecvTimeoutError::Timeout) => clock::now() >= due,
-                Err(RecvTimeoutError::Disconnected) => return,
-            };
-            while let Ok(message) = inbox.try_recv() {
+            let _interrupted = poll(
+                &mut [PollFd::new(inbox, PollFlags::IN)],
+                wait.try_into().ok().as_ref(),
+            );
+            inbox.clear_wakeup();
+            let mut has_changed = clock::now() >= due;
+            while let Some(message) = inbox.take() {
                 has_changed |= self.handle(message);
                 self.priority.rest();
+            }
+            if std::mem::replace(&mut dropped, inbox.dropped()) != dropped {
+                tracing::warn!(dropped, "a refusal list is dropped, as too many wait");
             }
             has_changed |= self.note_heard();
             if has_changed {
@@ -333,13 +336,15 @@ impl RefusalLoop {
                     }
                 };
             }
-            self.priority.lower();
+            self.priority.rest();
             self.caps.send_replace(self.refusals.caps().clone());
-            self.connections
-                .handle_timeout(&mut self.rejections, clock::now());
+            let now = clock::now();
+            if now >= self.ending_due() {
+                self.priority.lower();
+            }
+            self.connections.handle_timeout(&mut self.rejections, now);
             self.follow_network();
-            self.pod_sockets
-                .handle_timeout(&mut self.rejections, clock::now());
+            self.pod_sockets.handle_timeout(&mut self.rejections, now);
             if let Some(address) = self.refusals.poll_ping(clock::now())
                 && let Err(error) = ping::send(address)
             {
@@ -347,6 +352,13 @@ impl RefusalLoop {
                 tracing::debug!(%address, %error, "cannot ping a refused address");
             }
         }
+    }
+
+    /// When connections must be ended next.
+    fn ending_due(&self) -> Instant {
+        self.connections
+            .poll_timeout()
+            .min(self.pod_sockets.poll_timeout())
     }
 
     /// The longest wait until the loop looks at what sends it no message.
@@ -379,6 +391,7 @@ impl RefusalLoop {
         if now < self.network_due && !(has_events && self.rejections.bypassing_pods().is_some()) {
             return;
         }
+        self.priority.lower();
         self.network_due = match self.rejections.follow_network(&self.some_nodes, now) {
             Ok(()) => now + PLUGIN_INTERVAL,
             Err(error) => {

@@ -160,12 +160,19 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         move |_| hooks_loop.run()
     })?;
     let hooks_notifier = HooksNotifier::new(hooks_thread.inbox().clone());
+    let refusals = RefusalThread::start(RefusalOptions {
+        choice: config.refusals,
+        may_redraw: common.redraws,
+        realtime: common.realtime,
+        ranges: common.pod_ranges.clone(),
+    })?;
     let (tell_realtime, has_realtime) = oneshot::channel();
     let mut mesh_thread = WorkerThread::start("mesh", common.realtime, MAILBOX, |inbox, outbox| {
         let agent_loop = AgentLoop {
             agent,
             datapath,
             hooks: hooks_notifier,
+            lists: refusals.lists.clone(),
             identity: (own, boot),
             receive_path,
             socket,
@@ -221,12 +228,7 @@ async fn agent(mut config: AgentConfig) -> anyhow::Result<()> {
         signals_missing,
         signals_lost: 0,
         tcp_checks,
-        refusals: RefusalThread::start(RefusalOptions {
-            choice: config.refusals,
-            may_redraw: common.redraws,
-            realtime: common.realtime,
-            ranges: common.pod_ranges.clone(),
-        })?,
+        refusals,
         is_leaving: false,
     };
     service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));

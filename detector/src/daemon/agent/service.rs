@@ -290,11 +290,6 @@ impl AgentService {
                 );
             }
             FromAgent::Event(AgentEvent::DrillEnded) => tracing::warn!("the test of the detection is over"),
-            FromAgent::RefuseConnections {
-                steward,
-                sent_at,
-                list,
-            } => self.refusals.handle_list(steward, sent_at, *list),
             FromAgent::Event(AgentEvent::PodsStuck(pods)) => self.health.handle_stuck_pods(pods),
             FromAgent::Event(AgentEvent::ControlPath { subject, lost: true }) => tracing::warn!(
                 %subject,

@@ -475,7 +475,7 @@ pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)
         _ => ListKind::Reject,
     };
     for list in RefusalList::split(kind, MemberId(2), IncidentId(1), &addresses) {
-        agent.handle_list(MemberId(1), detector::clock::now(), list);
+        agent.lists.send(MemberId(1), detector::clock::now(), list);
     }
     Ok(())
 }
