@@ -1,15 +1,16 @@
 //! One round of each bench, for `cargo xtask test --all`.
 
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::command::{cargo, run, with_time_limit};
+use crate::command::{run, with_time_limit};
 use crate::stages::{Deadline, Table};
 use crate::workspace::Workspace;
 
 /// Time limit of one bench, with the builds that it needs.
-const LIMIT: Duration = Duration::from_mins(45);
+pub(crate) const LIMIT: Duration = Duration::from_mins(45);
 
 /// The shortest run of each bench. Kubernetes alone is left out, because it takes minutes for each death.
 const ROUNDS: &[&str] = &[
@@ -40,16 +41,16 @@ const ROUNDS: &[&str] = &[
     "tradeoff --rounds 1 --setting 3",
 ];
 
-/// Runs each bench as a user would, in a stage of its own.
+/// A bench as a user would start it.
+pub(crate) fn command(workspace: &Workspace, arguments: &str, limit: Duration) -> Command {
+    with_time_limit(workspace.xtask("bench").args(arguments.split(' ')), limit)
+}
+
+/// Runs each bench in a stage of its own.
 pub(crate) fn run_rounds(workspace: &Workspace, deadline: Deadline, table: &mut Table) {
     for &arguments in ROUNDS {
         table.run_stage("bench", || {
-            let mut bench = cargo();
-            bench
-                .args(["xtask", "bench"])
-                .args(arguments.split(' '))
-                .current_dir(&workspace.root);
-            run(&mut with_time_limit(&bench, deadline.at_most(LIMIT))).context(arguments)?;
+            run(&mut command(workspace, arguments, deadline.at_most(LIMIT))).context(arguments)?;
             Ok(arguments.to_owned())
         });
     }
@@ -60,7 +61,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use clap::{Args, Command};
-    use xtask_options::BenchOptions;
+    use xtask_options::{BenchOptions, FIGURES};
 
     use super::ROUNDS;
 
@@ -73,6 +74,9 @@ mod tests {
             missing.remove(matches.subcommand_name().unwrap_or_default());
         }
         assert!(missing.is_empty(), "{missing:?}");
+        for (_, arguments) in FIGURES {
+            command.clone().try_get_matches_from(arguments.split(' '))?;
+        }
         Ok(())
     }
 }

@@ -6,12 +6,14 @@ use crate::command::run;
 use crate::workspace::Workspace;
 use crate::{kubernetes, test};
 
+/// With this variable, a generator writes its file instead of comparing it.
+const WRITE: &str = "DETECTOR_WRITE_DOCS";
+
 /// Package, test program and filter. The options go into the chart before the manifests come from it.
-const GENERATORS: [(&str, &str, &str); 5] = [
+const GENERATORS: [(&str, &str, &str); 4] = [
     ("detector", "detector", "generated_"),
     ("detector", "detector", "metrics::"),
     ("detector", "contract", "generated_"),
-    ("detector-bench", "detector_bench", "generated_"),
     ("detector-lab", "cluster", "generated_"),
 ];
 
@@ -28,9 +30,21 @@ pub(crate) fn write(workspace: &Workspace) -> Result<()> {
         {
             run(program
                 .command()
-                .env("DETECTOR_WRITE_DOCS", "1")
+                .env(WRITE, "1")
                 .args(["--quiet", "--nocapture", filter]))?;
         }
     }
-    Ok(())
+    write_figures(workspace)
+}
+
+/// Writes only the tables of figures, which need no build of the product.
+pub(crate) fn write_figures(workspace: &Workspace) -> Result<()> {
+    let generator = [
+        "--quiet",
+        "--locked",
+        "--package=detector-bench",
+        "--lib",
+        "generated_",
+    ];
+    run(workspace.cargo("test").args(generator).env(WRITE, "1"))
 }

@@ -184,7 +184,6 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
                 });
             }
         }
-        Bench::Failover(failover) if failover.sick.is_some() => needs.push(Need::AnyCluster),
         Bench::Failover(failover) if failover.networks.is_some() => {
             needs.push(Need::AnyCluster);
             needs.extend(Need::NETWORKS);
@@ -192,9 +191,8 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Chaos(chaos) if chaos.planned.maintenance => {
             needs.extend([Need::AnyCluster, Need::PackagedAddOns]);
         }
-        Bench::Chaos(_) => needs.extend([Need::AnyCluster, Need::Databases]),
-        Bench::Stateful(_) => needs.extend([Need::Cluster, Need::Helm, Need::Databases]),
-        _ => needs.extend(options.bench.needs_cluster().then_some(Need::Cluster)),
+        Bench::Chaos(_) | Bench::Stateful(_) => needs.extend([Need::AnyCluster, Need::Databases]),
+        _ => needs.extend(options.bench.needs_cluster().then_some(Need::AnyCluster)),
     }
     needs.extend(options.bench.needs_guests().then_some(Need::Guests));
     needs.extend(options.bench.needs_peers().then_some(Need::Peers));
@@ -212,6 +210,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     }
     if let Bench::Failover(failover) = &options.bench
         && failover.connections.is_some()
+        && !failover.skip_previous
         && failover.previous_detector.is_none()
         && let Some(detector) = previous::build(workspace, &steps, Profile::Release)?
     {

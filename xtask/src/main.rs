@@ -18,6 +18,7 @@ mod csi_driver;
 mod debian;
 mod docs;
 mod ebpf;
+mod figures;
 mod fuzz;
 mod go;
 mod go_program;
@@ -82,6 +83,8 @@ enum Task {
     Lab(LabOptions),
     /// Measures the detector on this machine
     Bench(BenchOptions),
+    /// Measures all that the README and the page of figures show, in over an hour; a second run resumes
+    Figures,
     /// Writes the generated files: the manual's tables, the chart's options, and the manifests
     Docs,
     /// Searches for input that breaks a rule of tests/fuzz
@@ -94,6 +97,7 @@ impl Task {
         match self {
             Self::Demo(options) if options.needs_cluster() => Level::Databases,
             Self::Demo(_) => Level::Root,
+            Self::Figures => Level::Databases,
             Self::Test(options) => options.level(),
             Self::Lab(options) if matches!(options.verb, LabVerb::Up(_)) => Level::Apt,
             Self::Bench(BenchOptions { bench, .. }) => match bench {
@@ -133,6 +137,7 @@ fn run(task: &Task) -> Result<bool> {
     match task {
         Task::Test(options) => return test::run(&workspace, options),
         Task::Fuzz(options) => return fuzz::run(&workspace, options),
+        Task::Figures => return figures::measure(&workspace),
         Task::Demo(options) => labs::demo(&workspace, options),
         Task::Lab(options) => labs::lab(&workspace, options),
         Task::Bench(options) => labs::bench(&workspace, options),

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -29,8 +28,8 @@ pub(crate) fn build(workspace: &Workspace, steps: &Steps, profile: Profile) -> R
         "release",
         &[RELEASED, profile.directory()].map(str::as_bytes),
     );
-    if entry.find().is_none() && !succeeds(git(workspace).args(["cat-file", "-e", RELEASED])) {
-        let is_shallow = capture(git(workspace).args(["rev-parse", "--is-shallow-repository"]))?;
+    if entry.find().is_none() && !succeeds(workspace.git().args(["cat-file", "-e", RELEASED])) {
+        let is_shallow = capture(workspace.git().args(["rev-parse", "--is-shallow-repository"]))?;
         ensure!(
             is_shallow.trim() == "true",
             "the repository has no commit {RELEASED}; name the last release in {}",
@@ -52,7 +51,8 @@ pub(crate) fn deploy(workspace: &Workspace) -> Result<PathBuf> {
     let folder = entry.find_or_build(|folder| {
         let archive = folder.join("deploy.tar");
         capture(
-            git(workspace)
+            workspace
+                .git()
                 .args(["archive", "--output"])
                 .arg(&archive)
                 .args([RELEASED, "deploy"]),
@@ -66,12 +66,6 @@ pub(crate) fn deploy(workspace: &Workspace) -> Result<PathBuf> {
         .map(drop)
     })?;
     Ok(folder.join("deploy"))
-}
-
-fn git(workspace: &Workspace) -> Command {
-    let mut git = tool("git");
-    git.current_dir(&workspace.root);
-    git
 }
 
 /// Builds the release with its own xtask, and leaves only the detector in the folder.
@@ -90,7 +84,8 @@ fn compile(workspace: &Workspace, profile: Profile, folder: &Path, log: &Log) ->
 
     let archive = scratch.join("sources.tar");
     log.run(
-        git(workspace)
+        workspace
+            .git()
             .args(["archive", "--output"])
             .arg(&archive)
             .arg(RELEASED),

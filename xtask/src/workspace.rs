@@ -62,6 +62,20 @@ impl Workspace {
         cargo
     }
 
+    /// A task of this tool, as a user would start it.
+    pub(crate) fn xtask(&self, task: &str) -> Command {
+        let mut cargo = cargo();
+        cargo.args(["xtask", task]).current_dir(&self.root);
+        cargo
+    }
+
+    /// git in the top directory.
+    pub(crate) fn git(&self) -> Command {
+        let mut git = command::tool("git");
+        git.current_dir(&self.root);
+        git
+    }
+
     /// The folder of the built kernel programs. `.cargo/static.toml` names the same folder.
     pub(crate) fn kernel_programs(&self) -> PathBuf {
         self.root.join("target/kernel-programs")

@@ -4,12 +4,21 @@ use std::num::NonZero;
 use std::process::Command;
 use std::{env, fs, thread};
 
-const DIRTY: &str = "-dirty";
-pub(crate) const UNKNOWN: &str = "unknown";
+use xtask_options::SAMPLES;
 
-/// The commit of this checkout. New samples do not make it dirty, because benches write them there.
+const DIRTY: &str = "-dirty";
+const UNKNOWN: &str = "unknown";
+
+/// The commit of this checkout. New samples and the pages that show them do not make it dirty.
 pub(crate) fn commit() -> String {
-    let changes = git(&["status", "--porcelain", "-uno", ":/", ":!/tests/lab/measured"]);
+    let changes = git(&[
+        "status",
+        "--porcelain",
+        "-uno",
+        ":/",
+        ":!/README.md",
+        &format!(":!/{SAMPLES}"),
+    ]);
     match git(&["rev-parse", "HEAD"]).zip(changes) {
         Some((head, changes)) if changes.is_empty() => head,
         Some((head, _)) => head + DIRTY,

@@ -3,6 +3,7 @@
 //! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 
 mod figures;
+mod samples;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -85,6 +86,17 @@ mod tests {
     #[test]
     fn generated_tables_show_the_stored_samples() -> Result<()> {
         compare_parts(&FIGURES)
+    }
+
+    #[test]
+    fn page_of_figures_stays_short() -> Result<()> {
+        let (page, _) = FIGURES[1];
+        let words = fs::read_to_string(root().join(page))?.split_whitespace().count();
+        assert!(
+            words <= 2_500,
+            "{page} has {words} words: give a bench a line instead of a table"
+        );
+        Ok(())
     }
 
     #[test]

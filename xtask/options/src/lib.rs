@@ -8,6 +8,7 @@ use std::path::PathBuf;
 mod arch;
 mod bench;
 mod demo;
+mod figures;
 mod guests;
 mod lab;
 
@@ -19,6 +20,7 @@ pub use self::bench::{
     SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions,
 };
 pub use self::demo::DemoOptions;
+pub use self::figures::{FIGURES, SAMPLES};
 pub use self::guests::GuestOptions;
 pub use self::lab::{AddOn, LabOptions, LabVerb, MAX_API_DELAY_MS, Network, UpOptions};
 

@@ -62,6 +62,9 @@ pub struct FailoverOptions {
     /// The optimised detector of the last release, for --connections; default: xtask builds it
     #[arg(long, value_name = "FILE", value_parser = absolute_path, requires = "connections")]
     pub previous_detector: Option<PathBuf>,
+    /// Leaves the last release out of --connections
+    #[arg(long, requires = "connections", conflicts_with = "previous_detector")]
+    pub skip_previous: bool,
     /// Time without echoes before a node is declared dead
     #[arg(long, default_value = "lan", value_parser = PROFILES)]
     pub profile: String,

@@ -1,0 +1,169 @@
+//! The stored samples, and how a cell of a table is computed from them.
+
+use anyhow::{Context as _, Result, ensure};
+use xtask_options::{FIGURES, SAMPLES};
+
+use super::root;
+use crate::{Report, Series, Unit, origin};
+
+/// What a cell shows of its samples.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Statistic {
+    P50,
+    Max,
+    /// The median, and the maximum in brackets.
+    P50AndMax,
+    /// The median of times, in seconds.
+    Seconds,
+    Mean,
+    Sum,
+    /// The number of samples.
+    N,
+}
+
+/// The reports of one `cargo xtask figures`.
+#[derive(Debug)]
+pub(super) struct Samples(Report);
+
+impl Samples {
+    pub(super) fn stored() -> Result<Self> {
+        let reports = FIGURES
+            .iter()
+            .map(|(file, _)| Report::read(&root().join(SAMPLES).join(file)));
+        Self::join(reports.collect::<Result<_>>()?).context("run `cargo xtask figures`")
+    }
+
+    /// Fails unless all benches have passed, with one commit on one machine.
+    fn join(reports: Vec<Report>) -> Result<Self> {
+        let first = reports.first().context("there are no samples")?;
+        let mut all = Report::default();
+        (all.commit, all.machine) = (first.commit.clone(), first.machine.clone());
+        ensure!(origin::is_exact(&all.commit), "the commit is {}", all.commit);
+        for report in reports {
+            let bench = &report.bench;
+            ensure!(report.error.is_none(), "the bench {bench} has failed");
+            ensure!(
+                report.machine == all.machine,
+                "the bench {bench} is from another machine"
+            );
+            let mut commits = report
+                .parts
+                .iter()
+                .map(|part| &part.commit)
+                .chain([&report.commit]);
+            ensure!(
+                commits.all(|commit| *commit == all.commit),
+                "the bench {bench} is from another commit"
+            );
+            all.false_verdicts += report.false_verdicts;
+            all.series.extend(report.series);
+        }
+        Ok(Self(all))
+    }
+
+    pub(super) fn report(&self) -> &Report {
+        &self.0
+    }
+
+    /// Formats a statistic of a series. With a `*` in the name, it covers the samples of all series that match.
+    pub(super) fn cell(&self, name: &str, statistic: Statistic) -> Result<String> {
+        let matches = |series: &&Series| match name.split_once('*') {
+            Some((start, end)) => series.name.starts_with(start) && series.name.ends_with(end),
+            None => series.name == name,
+        };
+        let mut matching = self.0.series.iter().filter(matches);
+        let mut series = matching
+            .next()
+            .with_context(|| format!("there is no series {name}"))?
+            .clone();
+        series.samples.extend(matching.flat_map(|other| &other.samples));
+        let text = |figure: Option<f64>| match figure {
+            None => "never".to_owned(),
+            Some(count) if series.unit == Unit::Count => whole_number(count),
+            Some(figure) => number(figure),
+        };
+        Ok(match statistic {
+            Statistic::P50 => text(series.p50()),
+            Statistic::Max => text(series.max()),
+            Statistic::P50AndMax => format!("{} ({})", text(series.p50()), text(series.max())),
+            Statistic::Seconds => text(series.p50().map(|ms| ms / 1e3)) + " s",
+            Statistic::Mean => text(series.mean()),
+            Statistic::Sum => text(Some(series.samples.iter().sum())),
+            Statistic::N => whole_number(series.samples.len() as f64),
+        })
+    }
+}
+
+/// Two digits below 10, and a whole number with separators above.
+fn number(value: f64) -> String {
+    match value {
+        ..0.01 => format!("{value:.3}"),
+        ..0.995 => format!("{value:.2}"),
+        ..10.0 => format!("{value:.1}"),
+        _ => whole_number(value),
+    }
+}
+
+fn whole_number(value: f64) -> String {
+    let mut digits = format!("{:.0}", value.abs());
+    for at in (1..digits.len()).rev().skip(2).step_by(3) {
+        digits.insert(at, ',');
+    }
+    if value <= -1.0 {
+        format!("−{digits}")
+    } else {
+        digits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn report(series: &str, count: usize) -> Report {
+        let mut report = Report::default();
+        "abc".clone_into(&mut report.commit);
+        report.count(series, count);
+        report
+    }
+
+    #[test]
+    fn star_covers_all_clients_and_a_missing_series_is_no_zero() -> Result<()> {
+        let counts = [
+            ("a/pod/failed", 1),
+            ("a/host/failed", 2),
+            ("a/pod/failed_open", 4),
+            ("b/pod/failed", 8),
+        ];
+        let samples = Samples::join(counts.map(|(name, count)| report(name, count)).into())?;
+        assert_eq!(samples.cell("a/*/failed", Statistic::Sum)?, "3");
+        assert!(samples.cell("c/*/failed", Statistic::Sum).is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn page_takes_only_passed_benches_of_one_commit_and_machine() {
+        let flaws: [fn(&mut Report); 3] = [
+            |report| report.commit.push('d'),
+            |report| report.machine.push('d'),
+            |report| report.error = Some(String::new()),
+        ];
+        for flaw in flaws {
+            let mut second = report("b", 1);
+            flaw(&mut second);
+            assert!(Samples::join(vec![report("a", 1), second]).is_err());
+        }
+        let mut dirty = report("a", 1);
+        dirty.commit.push_str("-dirty");
+        assert!(Samples::join(vec![dirty]).is_err());
+    }
+
+    #[test]
+    fn number_keeps_two_digits_and_separates_thousands() {
+        let numbers = [0.003, 0.44, 7.53, 141.8, 1747.7, 342_008.4, 1_234_567.0].map(number);
+        assert_eq!(
+            numbers,
+            ["0.003", "0.44", "7.5", "142", "1,748", "342,008", "1,234,567"]
+        );
+    }
+}

@@ -1,0 +1,30 @@
+//! The runs of `cargo xtask figures`. The manual's tables come from their samples, and from no others.
+
+/// The folder of the stored samples, from the top of the repository.
+pub const SAMPLES: &str = "tests/lab/measured";
+
+/// Each file of samples, and the arguments of `cargo xtask bench` that write it. Together they must stay under 90 minutes
+/// on two cores.
+pub const FIGURES: [(&str, &str); 9] = [
+    ("echo.json", "echo --rounds 5 --seconds 1"),
+    (
+        "peers.json",
+        "peers --peer node-failure-detector,foca --setting tuned --row idle/9,busy/9 --kills 20",
+    ),
+    (
+        "stateful.json",
+        "stateful --only control,storage,default_kubelet,off,gate --kills 3",
+    ),
+    (
+        "production.json",
+        "failover --production webhook_pods,webhook_only_pod,leaders,leaders_released --kills 3",
+    ),
+    ("failover.json", "failover --kills 5 --skip-busy --skip-returns"),
+    ("groups.json", "failover --groups 3"),
+    (
+        "connections.json",
+        "failover --connections --scene quiet,busy,full,without_api,two_of_five,gaps,dns --skip-previous",
+    ),
+    ("detection.json", "detection --load --echo tc --kills 20"),
+    ("overhead.json", "overhead --nodes 9,50 --seconds 10"),
+];
