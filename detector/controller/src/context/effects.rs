@@ -172,9 +172,10 @@ impl Context {
         }
     }
 
-    /// Shows a sick node to the evacuations of the others.
+    /// Shows a sick node to the evacuations of the others. A withheld evacuation neither delays nor allows a real one.
     pub(crate) fn store_sick_node(&mut self, member: MemberId, mut node: SickNode) {
         node.has_turn &= !self.is_dry_run_on(member);
+        node.evacuated_at = node.evacuated_at.filter(|_| self.is_taint_counted(member));
         self.sick.insert(member, node);
     }
 

@@ -499,6 +499,17 @@ fn same_cause_long_after_an_evacuation_is_another_fault_within_the_budget() {
 }
 
 #[test]
+fn withheld_evacuation_allows_no_real_one_for_the_same_cause() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
+        harness.api.update_node("n0", |node| node.is_observed = true);
+    });
+    cluster.sicken("n0", Cause::Storage, 610_000);
+    cluster.sicken("n1", Cause::Storage, 10_000);
+    assert_eq!(cluster.stops("n1"), [Some(Stop::SameCause)]);
+    assert_eq!(cluster.evacuated(), [""; 0]);
+}
+
+#[test]
 fn nodes_with_different_causes_take_turns() {
     let mut cluster = Cluster::new();
     cluster.sicken("n0", Cause::Storage, 0);

@@ -16,7 +16,10 @@ const PODS: [&str; 7] = [
 
 /// `n0` is back, and its two pods are about to return to a ReplicaSet that wants so many. Their slice lags behind.
 fn before_return(replicas: u32) -> RemediationHarness {
-    let mut harness = dead_node(1);
+    return_to(replicas, dead_node(1))
+}
+
+fn return_to(replicas: u32, mut harness: RemediationHarness) -> RemediationHarness {
     harness.replica_set().replicas = replicas;
     harness.run(ms(11_000));
     for (last, pod) in (0..).zip(PODS) {
@@ -106,4 +109,13 @@ fn list_ends_with_another_death_or_the_pause_switch() {
         harness.run(ms(1_000));
         assert_eq!(harness.count("give back"), 0);
     }
+}
+
+/// The Service may then have the pods of two ReplicaSets.
+#[test]
+fn no_pod_is_guessed_during_a_rollout() {
+    let mut harness = dead_node(1);
+    harness.deployment().is_complete = false;
+    let harness = return_to(5, harness);
+    assert_eq!((lists(&harness), harness.count("give back")), (vec![], 2));
 }

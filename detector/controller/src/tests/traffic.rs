@@ -66,6 +66,18 @@ fn mark_that_hangs_delays_the_handovers_only_briefly() {
 }
 
 #[test]
+fn marks_that_keep_arriving_delay_the_handovers_for_three_seconds_at_most() {
+    let mut harness = cluster();
+    for number in 1..=20 {
+        let name = format!("slow-{number}");
+        add_services(&mut harness, &[&name]);
+        harness.api.faults.add(slow_marks(&name, number * 200));
+    }
+    let [_, handovers] = marks_and_handovers(&mut harness, 3_500);
+    assert!(matches!(handovers[..], [3_000..3_030, ..]), "{handovers:?}");
+}
+
+#[test]
 fn last_endpoint_of_a_service_is_handed_over_before_the_marks_of_others() {
     let mut harness = cluster();
     harness.add_workload("single", "n0", 1);
