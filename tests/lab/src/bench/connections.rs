@@ -140,35 +140,42 @@ impl Part {
     fn add(&self, results: &Results, fault: Fault, report: &mut Report) {
         let timeline = &results.timeline;
         report.false_verdicts += timeline.false_verdicts;
-        let mut push = |series: &str, unit, sample: Option<f64>| {
-            if let Some(sample) = sample {
-                report.push(format!("{}/{series}", self.name), unit, sample);
-            }
-        };
-        let count = |count: usize| Some(count as f64);
+        let name = |series: &str| format!("{}/{series}", self.name);
         let is_death = !matches!(fault, Fault::Gap(_));
-        push("verdict", Unit::Ms, timeline.verdict);
+        report
+            .extend(name("verdict"), Unit::Ms, timeline.verdict)
+            .may_be_empty_if(!is_death);
         if is_death {
-            push("pods", Unit::Count, count(timeline.pods));
-            push("agent_knows", Unit::Ms, results.agent_knows);
-            push("endpoints_first", Unit::Ms, timeline.endpoints_first);
-            push("endpoints", Unit::Ms, timeline.endpoints);
-            push("endpoint_returns", Unit::Count, count(results.endpoint_returns));
-            push("created", Unit::Ms, timeline.created);
-            push("ready", Unit::Ms, timeline.ready);
+            report.count(name("pods"), timeline.pods);
+            report.count(name("endpoint_returns"), results.endpoint_returns);
+            for (step, time) in [
+                ("endpoints_first", timeline.endpoints_first),
+                ("endpoints", timeline.endpoints),
+                ("created", timeline.created),
+                ("ready", timeline.ready),
+            ] {
+                report.extend(name(step), Unit::Ms, time);
+            }
+            // The log of an agent in a guest is out of reach.
+            report
+                .extend(name("agent_knows"), Unit::Ms, results.agent_knows)
+                .may_be_empty_if(self.scene == ConnectionScene::Guest);
         }
         for (client, tally) in &results.clients {
-            let mut push = |series: &str, unit, sample| push(&format!("{client}/{series}"), unit, sample);
-            push("sent", Unit::Count, count(tally.sent));
-            push("failed", Unit::Count, count(tally.failed.len()));
-            push("last_failed", Unit::Ms, tally.failed.last().copied());
-            push("delayed", Unit::Count, count(tally.delayed));
-            push("failed_open", Unit::Count, count(tally.failed_open));
+            let name = |series| name(&format!("{client}/{series}"));
+            report.count(name("sent"), tally.sent);
+            report.count(name("failed"), tally.failed.len());
+            report.count(name("delayed"), tally.delayed);
+            report.count(name("failed_open"), tally.failed_open);
+            report
+                .extend(name("last_failed"), Unit::Ms, tally.failed.last().copied())
+                .may_be_empty();
             if let Some(at) = results.agent_knows.filter(|_| is_death) {
-                push("failed_once_known", Unit::Count, count(tally.failed_from(at)));
-                for delay in &tally.added_delays {
-                    push("added_delay", Unit::Ms, Some(*delay));
-                }
+                report.count(name("failed_once_known"), tally.failed_from(at));
+                // kube-proxy can be done before any connection draws a dead pod.
+                report
+                    .add(name("added_delay"), tally.added_delays.clone())
+                    .may_be_empty();
             }
         }
     }
