@@ -312,10 +312,15 @@ impl<'a> Tests<'a> {
 
     /// Runs checks in guests. Their consoles and tables are written to `target/guests`.
     fn run_guests(&mut self, arguments: &[String], built: &Artifacts) -> Stage {
-        let workspace = self.workspace;
+        let (workspace, is_whole) = (self.workspace, self.options.guests.whole);
         let command = || -> Result<Command> {
             let mut command = tool(built.binary("guests")?);
             command.arg("test").args(arguments);
+            let mut echo = tiers::list(built.test(LABS, "echo")?.command())?;
+            echo.retain(|(_, tier)| is_whole || *tier < Tier::Slow);
+            command
+                .arg("--echo-names")
+                .args(echo.iter().map(|(name, _)| name));
             let is_arm64 = arguments.iter().any(|word| word == ARM64);
             let arm64 = is_arm64.then(|| build_for_arm64(workspace)).transpose()?;
             let built = arm64.as_ref().unwrap_or(built);
@@ -323,9 +328,7 @@ impl<'a> Tests<'a> {
                 .arg("--programs")
                 .args(built.binary("guest_init")?.parent());
             for (option, name) in [("--echo-tests", "echo"), ("--mesh-tests", "mesh")] {
-                command
-                    .arg(option)
-                    .arg(&built.test("detector-lab", name)?.executable);
+                command.arg(option).arg(&built.test(LABS, name)?.executable);
             }
             if needs_optimised(arguments) {
                 let steps = workspace.steps()?;

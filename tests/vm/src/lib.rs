@@ -24,7 +24,6 @@ pub mod rootfs;
 
 // Running guests, and their results.
 pub mod cluster;
-mod filters;
 mod gate;
 pub mod guest;
 pub mod machine;

@@ -10,7 +10,6 @@ use detector_lab::cache::Cache;
 use detector_lab::progress::{Event, Progress};
 use xtask_options::Arch;
 
-use crate::filters;
 use crate::kernel::{Kernel, Line};
 use crate::results::checks;
 use crate::rootfs::{Parts, Rootfs};
@@ -33,6 +32,8 @@ pub struct GuestPrograms {
     pub init: PathBuf,
     /// The test program `echo` of tests/lab.
     pub echo: PathBuf,
+    /// The tests of it that run.
+    pub echo_names: Vec<String>,
     /// The test program `mesh` of tests/lab.
     pub mesh: PathBuf,
     /// The detector that these tests start.
@@ -50,7 +51,7 @@ pub struct CheckSelection<'a> {
     pub lines: &'a [Line],
     /// The chosen scenes, by the beginnings of their names. If this is empty, all scenes run.
     pub scenes: &'a [String],
-    /// Whether all checks of the echo run, or only those in which kernels can differ.
+    /// Whether all checks run, or only those in which kernels can differ.
     pub whole: bool,
 }
 
@@ -66,7 +67,7 @@ impl CheckSelection<'_> {
 /// Consoles are kept below `folder`.
 ///
 /// # Errors
-/// If a filter of a scene selects no test, if a kernel cannot be fetched, or if QEMU cannot be started.
+/// If a kernel cannot be fetched, or if QEMU cannot be started.
 pub fn run(
     selection: &CheckSelection<'_>,
     programs: &GuestPrograms,
@@ -74,10 +75,6 @@ pub fn run(
     folder: &Path,
     progress: &mut Progress,
 ) -> Result<Table> {
-    // The check runs the test programs on this machine.
-    if programs.arch == Arch::HOST {
-        filters::check(programs)?;
-    }
     let kernels = selection
         .lines
         .iter()

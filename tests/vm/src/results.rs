@@ -56,6 +56,13 @@ pub fn checks(run: &GuestRun, version: &Version) -> BTreeMap<String, Outcome> {
                 _ = checks.insert("boot".to_owned(), Outcome::Failed(what.clone()));
             }
             GuestMessage::Step(name) => step.clone_from(name),
+            // After a test is renamed, a scene may still have its old name.
+            GuestMessage::Output(line) if line == "running 0 tests" => {
+                checks.insert(
+                    step.clone(),
+                    Outcome::Failed("its filter selects no test".to_owned()),
+                );
+            }
             GuestMessage::Output(line) => {
                 if let Some((name, outcome)) = of_test(line) {
                     checks.insert(format!("{step}: {name}"), outcome);
@@ -208,6 +215,12 @@ mod tests {
         assert!(matches!(&checks["boot"], Outcome::Failed(why) if why.contains("echo")));
         let nothing = super::checks(&run(Vec::new()), &Version::parse("6.1"));
         assert!(matches!(nothing["boot"], Outcome::Failed(_)));
+    }
+
+    #[test]
+    fn step_fails_when_its_filter_selects_no_test() {
+        let checks = checks_of(vec![output("running 0 tests"), GuestMessage::Done], "6.1.0");
+        assert!(matches!(checks["echo"], Outcome::Failed(_)));
     }
 
     #[test]

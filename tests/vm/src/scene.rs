@@ -28,19 +28,6 @@ const FORMAT_LIMIT: Duration = Duration::from_secs(30);
 /// Folder in which a guest mounts this disk.
 const DISK_FOLDER: &str = "/disk";
 
-/// Modules of the echo tests in which kernels can differ. The other modules test routes, queues and
-/// neighbours. They run on this machine at each test run.
-///
-/// An emulated guest uses one CPU, so two guests share the work. Both halves take about the same time.
-#[rustfmt::skip]
-const ESSENTIAL: [&[&str]; 2] = [
-    &["agent::", "answers::", "bypass::", "checks::", "faults::", "gate::", "interfaces::", "ipsec::", "redraws::"],
-    &["pins::", "refusals::", "signals::", "softirqs::", "tunnels::", "untouched::", "vlan::", "wire::", "xdp::"],
-];
-
-/// The key tests in which kernels can differ: what is pinned, and what remains after a boot.
-const ESSENTIAL_KEYS: [&str; 2] = ["key::new_key_causes_no_false_verdict", KEPT];
-
 /// The key test that continues after the next boot.
 const KEPT: &str = "key::key_survives_an_upgrade_a_cleanup_and_a_reboot";
 
@@ -102,18 +89,13 @@ pub(crate) struct Scene {
 }
 
 impl Scene {
-    /// All scenes of the matrix. With `whole`, all echo tests run, not only the essential ones.
+    /// All scenes of the matrix. Without `whole`, only the slow tests of the key run, which cover pins and boots.
     pub(crate) fn all(programs: &GuestPrograms, whole: bool) -> Vec<Self> {
-        let [first, second] = ESSENTIAL;
-        // Emulated CPUs are too slow for many pods.
-        let skips: Vec<_> = first
-            .iter()
-            .chain(&["many_pods::"])
-            .map(|module| format!("--skip={module}"))
-            .collect();
-        let all_others: Vec<_> = skips.iter().map(String::as_str).collect();
-        let echo = |name, filters: &[&str]| {
-            let arguments = [filters, &["--include-ignored", "--test-threads=1"]].concat();
+        // An emulated guest uses one CPU, so two guests share the work.
+        let names: Vec<_> = programs.echo_names.iter().map(String::as_str).collect();
+        let (first, second) = names.split_at(names.len() / 2);
+        let echo = |name, tests: &[&str]| {
+            let arguments = [tests, &["--exact", "--include-ignored", "--test-threads=1"]].concat();
             Self {
                 name,
                 only: None,
@@ -130,12 +112,9 @@ impl Scene {
             folder: PathBuf::from("/"),
             limit_s: STEP_LIMIT.as_secs(),
         };
-        let key = |filters: &[&str], rebooted: bool| {
-            let mut step = programs.step(
-                "key",
-                &programs.mesh,
-                &[filters, &["--include-ignored", "--test-threads=1"]].concat(),
-            );
+        let tiers = if whole { "--include-ignored" } else { "--ignored" };
+        let key = |filter, rebooted: bool| {
+            let mut step = programs.step("key", &programs.mesh, &[filter, tiers, "--test-threads=1"]);
             step.env
                 .insert("DETECTOR_DISKS".to_owned(), DISK_FOLDER.to_owned());
             if rebooted {
@@ -161,7 +140,7 @@ impl Scene {
         };
         vec![
             echo("echo-first-half", first),
-            echo("echo-second-half", if whole { &all_others } else { second }),
+            echo("echo-second-half", second),
             locked_down("lockdown-integrity", "integrity"),
             locked_down("lockdown-confidentiality", "confidentiality"),
             Self {
@@ -170,19 +149,11 @@ impl Scene {
                 parameters: String::new(),
                 disk: true,
                 boots: vec![
-                    vec![
-                        mount.clone(),
-                        key(if whole { &["key::"] } else { &ESSENTIAL_KEYS }, false),
-                    ],
-                    vec![mount, key(&[KEPT], true)],
+                    vec![mount.clone(), key("key::", false)],
+                    vec![mount, key(KEPT, true)],
                 ],
             },
         ]
-    }
-
-    /// The steps of all guests.
-    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.boots.iter().flatten()
     }
 
     /// Whether guests with a kernel of this line run the scene.

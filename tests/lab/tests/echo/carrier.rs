@@ -38,6 +38,7 @@ fn with_carrier(net: &Net, body: impl AsyncFnOnce(&mut CarrierMonitor) -> Result
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn pulled_cable_and_its_return_are_reported() -> Result<()> {
     in_a_net(|net| {
         with_carrier(net, async |carrier| {
@@ -62,6 +63,7 @@ fn pulled_cable_and_its_return_are_reported() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn one_link_with_a_carrier_is_enough() -> Result<()> {
     in_a_net(|net| {
         net.subject

@@ -115,17 +115,20 @@ fn compare(whose: &str, full: impl Fn(&Net) -> (&Namespace, IpAddr) + Send + Syn
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn echo_leaves_before_bulk_traffic_of_the_subject() -> Result<()> {
     compare("the subject's", |net| (&net.subject, v4(3)))
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn probe_leaves_before_bulk_traffic_of_the_observer() -> Result<()> {
     compare("the observer's", |net| (&net.observer, v4(2)))
 }
 
 /// This needs IP_RECVERR. Without it, Linux reports a datagram as sent even if the queue dropped it.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn datagrams_refused_by_the_queue_count_as_not_sent() -> Result<()> {
     in_a_net(|net| {
         let (_host, _) = net.start(&subject("tc"))?;

@@ -35,6 +35,7 @@ fn await_socket(prober: &mut Prober) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn socket_answers_without_a_bpf_file_system() -> Result<()> {
     in_a_net(|net| {
         let host = EchoHost {
@@ -46,6 +47,7 @@ fn socket_answers_without_a_bpf_file_system() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn socket_answers_without_a_route_to_a_member() -> Result<()> {
     in_a_net(|net| {
         let host = EchoHost {
@@ -61,6 +63,7 @@ fn socket_answers_without_a_route_to_a_member() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn interface_with_an_unknown_header_gets_no_hook() -> Result<()> {
     in_a_net(|net| {
         let tun = open_tun(&net.subject)?;
@@ -98,6 +101,7 @@ fn interface_with_an_unknown_header_gets_no_hook() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn probes_get_echoes_while_the_hook_is_removed() -> Result<()> {
     in_a_net(|net| {
         let (_host, _) = net.start(&subject("tc"))?;
@@ -114,6 +118,7 @@ fn probes_get_echoes_while_the_hook_is_removed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn socket_answers_the_members_of_the_earlier_agent() -> Result<()> {
     in_a_net(|net| {
         drop(net.start(&subject("tc"))?);
@@ -133,6 +138,7 @@ fn socket_answers_the_members_of_the_earlier_agent() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn agent_removes_old_hooks_when_echo_is_user() -> Result<()> {
     for choice in ["tc", "clsact", "xdp"] {
         in_a_net(|net| {
@@ -146,6 +152,7 @@ fn agent_removes_old_hooks_when_echo_is_user() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn hooks_follow_the_routes_to_the_members() -> Result<()> {
     in_a_net(|net| {
         let host = EchoHost {

@@ -20,7 +20,7 @@ use detector_lab::skip::skipped;
 use detector_lab::wait::until;
 
 /// Variable that is only set in a guest of the tests.
-const GUEST: &str = "DETECTOR_GUEST";
+pub(crate) const GUEST: &str = "DETECTOR_GUEST";
 
 /// Limit for each wait. The kernel acts at once, or after 1 or 2 s.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -106,6 +106,7 @@ fn while_probing<T>(net: &Net, lost: usize, body: impl FnOnce() -> Result<T>) ->
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn agent_attaches_a_removed_hook_again() -> Result<()> {
     for (choice, what, remove) in removals() {
         in_a_net(|net| {
@@ -138,6 +139,7 @@ fn mode_of(line: &str) -> &str {
 
 /// The agent restores the pins that the next agent needs: the same maps and program, and the host's key.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn agent_restores_removed_pins() -> Result<()> {
     for choice in ["tc", "clsact"] {
         in_a_net(|net| {
@@ -187,6 +189,7 @@ fn agent_restores_removed_pins() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn tc_answers_when_another_program_replaces_xdp() -> Result<()> {
     in_a_net(|net| {
         let pin = Path::new(BPFFS).join("another");
@@ -216,6 +219,7 @@ fn tc_answers_when_another_program_replaces_xdp() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn renamed_or_restarted_interface_keeps_its_hook() -> Result<()> {
     for choice in ["auto", "clsact", "xdp"] {
         in_a_net(|net| {
@@ -238,6 +242,7 @@ fn renamed_or_restarted_interface_keeps_its_hook() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn recreated_interface_gets_a_hook() -> Result<()> {
     for choice in ["auto", "clsact", "xdp"] {
         in_a_net(|net| {
@@ -259,6 +264,7 @@ fn recreated_interface_gets_a_hook() -> Result<()> {
 
 /// The index is the same. Only the missing hook shows that this is another interface.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn recreated_interface_with_the_same_index_gets_a_hook() -> Result<()> {
     for choice in ["auto", "clsact", "xdp"] {
         in_a_net(|net| {
@@ -294,6 +300,7 @@ pub(crate) fn await_kernel_echo(net: &Net) -> Result<()> {
 /// Another program removes the hook as soon as it is back. The agent waits longer before each new try, and
 /// reports how often the hook was lost.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn agent_waits_longer_after_each_loss_of_a_hook() -> Result<()> {
     in_a_net(|net| {
         let mut host = WatchedHost::start(net, &subject("clsact"))?;

@@ -16,6 +16,7 @@ use crate::net::{in_a_net, v4};
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn only_interfaces_with_a_role_are_reported() -> Result<()> {
     in_a_net(|net| {
         let host = &net.subject;

@@ -1,5 +1,7 @@
 //! Tests of the kernel program on real interfaces. A subject and its observer are in namespaces of their
 //! own, on a bridge. The observer sends probes to the subject.
+//!
+//! Guests run all tests that are not slow. So a test is slow if kernels cannot differ in it, as with routes, queues and neighbours.
 #![expect(
     clippy::disallowed_methods,
     reason = "these tests do IO: they wait, and read clocks"

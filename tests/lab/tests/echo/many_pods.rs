@@ -7,11 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use detector_core::message::refusal_list::RefusalScope::{All, New};
 use detector_lab::netns::{Namespace, add_address};
+use detector_lab::skip::skipped;
 use detector_lab::wait::until;
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::bypass::hosts::{DEAD, LIVING, PAUSED, start, with_hosts};
+use crate::faults::GUEST;
 use crate::interfaces::ip;
 use crate::refusals::{LIMIT, PORT, await_error, send_list};
 
@@ -26,6 +28,9 @@ fn cpu_time() -> Result<Duration> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn sweep_over_many_pods_delays_no_list() -> Result<()> {
+    if std::env::var_os(GUEST).is_some() {
+        return skipped("real CPUs", "emulated ones are too slow for so many pods");
+    }
     with_hosts(|hosts| {
         let (mut pods, mut ending, mut staying) = (Vec::new(), Vec::new(), Vec::new());
         for number in 0..PODS {

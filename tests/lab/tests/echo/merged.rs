@@ -36,6 +36,7 @@ fn send_segments_of(socket: &UdpSocket, bytes: usize) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn merged_probes_get_one_echo_each() -> Result<()> {
     const MERGED: usize = 4;
     for choice in ["tc", "xdp"] {
@@ -83,6 +84,7 @@ fn merged_probes_get_one_echo_each() -> Result<()> {
 
 /// Merged probes reach the socket, but they do not count as packets that bypass the hook.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn merged_probes_do_not_count_as_bypass() -> Result<()> {
     const MERGED: usize = 4;
     in_a_net(|net| {

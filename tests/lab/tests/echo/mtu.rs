@@ -60,6 +60,7 @@ fn to(address: IpAddr) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn longest_message_needs_no_fragments_at_the_ipv6_minimum() -> Result<()> {
     with_both(|routed, near, distant| {
         narrow(routed, "1280")?;
@@ -79,6 +80,7 @@ fn longest_message_needs_no_fragments_at_the_ipv6_minimum() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn smaller_mtu_costs_one_message_and_no_probe() -> Result<()> {
     with_both(|routed, near, distant| {
         narrow(routed, "600")?;

@@ -129,6 +129,7 @@ fn set_neighbours(net: &Net) -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn program_after_the_hook_sees_foreign_packets() -> Result<()> {
     for (choice, action) in [("tc", OK), ("tc", SHOT), ("clsact", OK), ("clsact", SHOT)] {
         if choice == "tc" && no_tcx().is_some() {
@@ -154,6 +155,7 @@ fn program_after_the_hook_sees_foreign_packets() -> Result<()> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn program_before_the_hook_stays_when_it_passes_packets() -> Result<()> {
     for choice in ["tc", "clsact"] {
         if choice == "tc" && no_tcx().is_some() {
@@ -185,6 +187,7 @@ fn program_before_the_hook_stays_when_it_passes_packets() -> Result<()> {
 /// Another program ends the chain before the hook, or drops packets. The agent moves the hook in front of it,
 /// and both work.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn hidden_hook_moves_to_the_front() -> Result<()> {
     for (choice, action) in [("tc", OK), ("tc", SHOT), ("clsact", OK), ("clsact", SHOT)] {
         if choice == "tc" && no_tcx().is_some() {
@@ -218,6 +221,7 @@ fn hidden_hook_moves_to_the_front() -> Result<()> {
 
 /// No legacy filter can run before a tcx program, so moving the filter would not help.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn hook_returns_to_tcx_when_a_tcx_program_hides_its_filter() -> Result<()> {
     if let Some(why) = no_tcx() {
         return skipped("tcx", &why);
@@ -250,6 +254,7 @@ fn ensure_hidden(net: &Net) -> Result<()> {
 /// Another program moves in front of the hook again and again. The agent leaves it there in the end, and
 /// names it.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn program_that_keeps_hiding_the_hook_is_reported() -> Result<()> {
     if let Some(why) = no_tcx() {
         return skipped("tcx", &why);
@@ -304,6 +309,7 @@ fn insist(net: &Net, stop: &AtomicBool) -> Result<u32> {
 }
 
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn agent_names_a_foreign_xdp_program_only_when_it_drops() -> Result<()> {
     for choice in ["auto", "xdp"] {
         in_a_net(|net| {
@@ -349,6 +355,7 @@ fn agent_names_a_foreign_xdp_program_only_when_it_drops() -> Result<()> {
 /// A mark or a queue on a received probe has another meaning on a sent echo. Policies route by a mark, and a
 /// receive queue may not exist for sending.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn echo_takes_no_mark_and_no_queue_from_its_probe() -> Result<()> {
     if let Some(why) = no_tcx() {
         return skipped("tcx", &why);

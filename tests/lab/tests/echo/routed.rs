@@ -165,6 +165,7 @@ pub(crate) fn route(namespace: &Namespace, words: &str) -> Result<()> {
 /// Probes come from the hardware address of the first router, but the route back leads through the second
 /// one.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn echo_goes_to_the_router_of_the_route() -> Result<()> {
     for choice in ["tc", "xdp"] {
         in_a_routed_net(|routed| {
@@ -191,6 +192,7 @@ fn echo_goes_to_the_router_of_the_route() -> Result<()> {
 /// Probes arrive at an interface that does not lead back to the observer. It leads back later, first by a
 /// rule, and then as the second hop of the route.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn echo_leaves_by_the_interface_that_leads_back() -> Result<()> {
     in_a_routed_net(|routed| {
         let near = &routed.net.subject;
@@ -224,6 +226,7 @@ fn echo_leaves_by_the_interface_that_leads_back() -> Result<()> {
 /// A host with BGP: it has two interfaces, each with a router behind it. The node's address is on neither of
 /// them.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn loopback_address_is_answered_through_both_interfaces() -> Result<()> {
     in_a_routed_net(|routed| {
         let near = &routed.net.subject;
@@ -259,6 +262,7 @@ fn loopback_address_is_answered_through_both_interfaces() -> Result<()> {
 /// Routers remove the route to a dead host. Probes to it must count as lost. They must not count as unsent
 /// because of a fault of the own host.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn probe_counts_as_sent_when_there_is_no_route() -> Result<()> {
     let alone = Namespace::create("alone")?;
     let socket = alone.enter(|| MeshSocket::bind(PORT))??;
@@ -273,6 +277,7 @@ fn probe_counts_as_sent_when_there_is_no_route() -> Result<()> {
 
 /// Without the compatibility mode, a route names only its nexthop object. FRR installs such routes.
 #[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn hooks_follow_nexthop_objects() -> Result<()> {
     in_a_net(|net| {
         let routed = Routed::create(net)?;

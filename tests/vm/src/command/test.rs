@@ -23,7 +23,7 @@ use crate::kernel::{Kernel, Line};
 use crate::matrix::{self, CheckSelection};
 use crate::mesh;
 use crate::results::Outcome;
-use crate::signal_programs::SignalPrograms;
+use crate::signal_programs::{FIRED_BY, SignalPrograms};
 use crate::table::Table;
 
 /// The options of `guests test`.
@@ -35,6 +35,9 @@ pub struct TestOptions {
     /// The test program `echo` of tests/lab
     #[arg(long, value_name = "PATH")]
     pub echo_tests: PathBuf,
+    /// The tests of it that run
+    #[arg(long, value_name = "NAME", required = true, num_args = 1..)]
+    pub echo_names: Vec<String>,
     /// The test program `mesh` of tests/lab
     #[arg(long, value_name = "PATH")]
     pub mesh_tests: PathBuf,
@@ -145,11 +148,18 @@ pub(super) fn run(options: &TestOptions, folder: &Path) -> Result<ExitCode> {
 
 /// The programs that the guests need.
 fn guest_programs(options: &TestOptions, programs: &BuiltPrograms) -> Result<matrix::GuestPrograms> {
+    for (program, test) in FIRED_BY {
+        ensure!(
+            options.echo_names.iter().any(|name| name == test),
+            "the test {test}, which fires {program}, would not run"
+        );
+    }
     let test_program = |path: &Path| existing(std::path::absolute(path)?);
     Ok(matrix::GuestPrograms {
         arch: options.guests.arch,
         init: programs.init()?,
         echo: test_program(&options.echo_tests)?,
+        echo_names: options.echo_names.clone(),
         mesh: test_program(&options.mesh_tests)?,
         detector: programs.detector().to_owned(),
         others: vec![programs.find("echo_host")?, programs.find("lab")?],
