@@ -14,6 +14,8 @@ use kube::{Api, Client, Config};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
+use crate::wait::runtime;
+
 /// Time limit of calls to the API.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
 /// Validity of a token. No lab runs for longer.
@@ -38,9 +40,7 @@ impl Cluster {
     /// # Errors
     /// Fails if the file is not a kubeconfig.
     pub fn new(kubeconfig: &Path) -> Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let client = runtime.block_on(async {
             let file = Kubeconfig::read_from(kubeconfig)?;
             let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;

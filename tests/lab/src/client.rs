@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, UdpSocket};
@@ -22,6 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use crate::moment::Moment;
 use crate::netns::Namespace;
+use crate::wait::runtime;
 
 /// Interval of the requests.
 pub const PERIOD: Duration = Duration::from_millis(10);
@@ -172,13 +173,6 @@ impl Client {
 /// Fails if the namespace cannot be entered.
 pub fn request(namespace: &Namespace, target: SocketAddr) -> Result<Request> {
     namespace.enter(|| Ok(runtime()?.block_on(send_request(target, LIMIT))))?
-}
-
-fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("a runtime for the client")
 }
 
 fn send(query: Query, targets: &Mutex<Vec<SocketAddr>>, stop: &AtomicBool) -> Result<Vec<Request>> {

@@ -163,6 +163,25 @@ impl Options {
         }
     }
 
+    /// The same with a name that no other process has.
+    #[must_use]
+    pub fn unique(purpose: &str) -> Self {
+        Self::new(&format!("{purpose}-{}", std::process::id()))
+    }
+
+    /// These options with so many real nodes.
+    #[must_use]
+    pub fn with_nodes(self, real: u8) -> Self {
+        Self { real, ..self }
+    }
+
+    /// These options with agents and stewards.
+    #[must_use]
+    pub fn with_detector(mut self, detector: DetectorOptions) -> Self {
+        self.detector = Some(detector);
+        self
+    }
+
     /// These options with a release of Kubernetes, such as `1.30`, and a mode of kube-proxy that it has.
     #[must_use]
     pub fn with_kubernetes(mut self, version: &str) -> Self {

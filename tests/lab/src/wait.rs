@@ -1,8 +1,9 @@
-//! Waits for a condition, with a time limit.
+//! Waits for a condition or a future.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use tokio::runtime::{Builder, Runtime};
 
 /// Interval of the checks.
 const PACE: Duration = Duration::from_millis(25);
@@ -31,4 +32,13 @@ pub fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> Result<bool
 pub(crate) fn pause(interval: Duration, checked: Instant) {
     let longer = (checked.elapsed() * 4).min(LONGEST_PAUSE);
     std::thread::sleep(interval.max(longer));
+}
+
+/// A runtime on the calling thread, so that its sockets stay in the namespace of that thread.
+///
+/// # Errors
+/// Fails if the kernel refuses its file descriptors.
+pub fn runtime() -> Result<Runtime> {
+    let runtime = Builder::new_current_thread().enable_all().build();
+    runtime.context("starting a runtime")
 }

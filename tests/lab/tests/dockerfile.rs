@@ -132,10 +132,7 @@ fn start(archive: &Path) -> Result<Lab> {
         chart: Some(vec!["mode=enforce".to_owned()]),
         ..DetectorOptions::new(&program.with_file_name("detector"), "lan", "enforce")
     };
-    let options = Options {
-        detector: Some(detector),
-        ..Options::new(&format!("dockerfile-{}", std::process::id()))
-    };
+    let options = Options::unique("dockerfile").with_detector(detector);
     let lab = Lab::up(
         &options,
         &Launcher::program(env!("CARGO_BIN_EXE_lab")),

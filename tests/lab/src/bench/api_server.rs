@@ -59,11 +59,9 @@ pub(super) fn run(options: &ApiServerOptions, detector: &Path) -> Result<ExitCod
 
 fn measure(options: &ApiServerOptions, detector: &Path, report: &mut Report) -> Result<()> {
     let mut progress = Progress::terminal();
-    let lab_options = Options {
-        real: HOSTS,
-        detector: Some(DetectorOptions::new(detector, "lan", "enforce")),
-        ..Options::new(&format!("bench-{}", std::process::id()))
-    };
+    let lab_options = Options::unique("bench")
+        .with_nodes(HOSTS)
+        .with_detector(DetectorOptions::new(detector, "lan", "enforce"));
     let lab = Lab::up(&lab_options, &Launcher::this(), &mut progress)?;
     // Without stewards, the objects are created faster: nobody writes the roster again for each group of new Nodes.
     scale_stewards(&lab, 0)?;

@@ -79,10 +79,7 @@ impl Part {
     /// # Errors
     /// Fails if the lab or a round does.
     pub fn measure(&self, launcher: &Launcher, report: &mut Report) -> Result<()> {
-        let mut options = Options {
-            detector: Some(self.detector.clone()),
-            ..Options::new(&format!("connections-{}", std::process::id()))
-        };
+        let mut options = Options::unique("connections").with_detector(self.detector.clone());
         let scene = match self.scene {
             ConnectionScene::Quiet => Scene::QUIET,
             ConnectionScene::Busy => Scene::BUSY,

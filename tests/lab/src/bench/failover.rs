@@ -65,10 +65,8 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
 }
 
 fn measure_in_lab(wanted: &FailoverOptions, detector: &Path, report: &mut Report) -> Result<()> {
-    let options = Options {
-        detector: Some(DetectorOptions::new(detector, &wanted.profile, "enforce")),
-        ..Options::new(&format!("bench-{}", std::process::id()))
-    };
+    let options =
+        Options::unique("bench").with_detector(DetectorOptions::new(detector, &wanted.profile, "enforce"));
     let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
     deploy_nginx(&lab, LIMIT)?;
     let mut bench = FailoverLab {

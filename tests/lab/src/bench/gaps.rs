@@ -64,10 +64,7 @@ fn measure_in_lab(wanted: &FailoverOptions, gaps: usize, detector: &Path, report
         "DETECTOR_ENFORCE_NAMESPACES",
         &format!("kubernetes.io/metadata.name={ENFORCED}"),
     ));
-    let options = Options {
-        detector: Some(options),
-        ..Options::new(&format!("gaps-{}", std::process::id()))
-    };
+    let options = Options::unique("gaps").with_detector(options);
     let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
     measure(&lab, &deploy(&lab)?, gaps, report)?;
     lab.down()

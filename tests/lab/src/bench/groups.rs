@@ -35,11 +35,9 @@ pub(super) fn run(wanted: &FailoverOptions, cuts: usize, detector: &Path) -> Res
         "cut": "from the first action on the first host to the last action on the last one"});
     detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
         LABS.iter().try_for_each(|(nodes, series)| {
-            let options = Options {
-                real: *nodes,
-                detector: Some(DetectorOptions::new(detector, &wanted.profile, "enforce")),
-                ..Options::new(&format!("groups-{}", std::process::id()))
-            };
+            let options = Options::unique("groups")
+                .with_nodes(*nodes)
+                .with_detector(DetectorOptions::new(detector, &wanted.profile, "enforce"));
             let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
             measure(&lab, series, cuts, report)?;
             lab.down()

@@ -57,11 +57,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
 
 fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mut Report) -> Result<()> {
     let ours = evacuating(DetectorOptions::new(detector, &wanted.profile, "enforce"));
-    let options = Options {
-        real: 4,
-        detector: Some(ours),
-        ..Options::new(&format!("sick-{}", std::process::id()))
-    };
+    let options = Options::unique("sick").with_nodes(4).with_detector(ours);
     let lab = Lab::up(&options, &Launcher::this(), &mut Progress::terminal())?;
     deploy_nginx(&lab, LIMIT)?;
     let mut addresses = (0..).map(spare_client);

@@ -13,6 +13,7 @@ use detector::realtime::hooks::{EchoStatus, FromHooks, HooksLoop};
 use detector::realtime::mailbox::{Inbox, mailbox};
 use detector::thread;
 use detector_lab::echo::{EchoHost, HostDatapath};
+use detector_lab::wait::runtime;
 use tokio::sync::watch::channel;
 
 /// Largest size of a UDP datagram.
@@ -30,9 +31,7 @@ fn main() -> Result<()> {
     let members = host.members.iter().map(|(_, address)| *address).collect();
     let (followed_members, known) = channel(Vec::new());
     let followed = update_echo_routes(host.bpffs.clone(), known);
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     thread::start("ways", false, move |_| {
         if let Err(error) = runtime.block_on(followed) {
             eprintln!("echo routes are not updated: {}", error.reason());

@@ -52,7 +52,7 @@ pub(super) fn run(demo: &DemoOptions, detector: &Path) -> Result<ExitCode> {
         detector: Some(detector),
         csi_driver: true,
         quick_node_status: true,
-        ..Options::new(&format!("demo-{}", std::process::id()))
+        ..Options::unique("demo")
     }
     .prefer_kubernetes(demo.kubernetes.as_deref(), &mut progress);
     progress.print(

@@ -105,7 +105,7 @@ pub fn options(detector: &Path, profile: &str) -> Options {
             chart: Some(values.map(str::to_owned).into()),
             ..DetectorOptions::new(detector, profile, "enforce")
         }),
-        ..Options::new(&format!("add-ons-{}", std::process::id()))
+        ..Options::unique("add-ons")
     }
 }
 

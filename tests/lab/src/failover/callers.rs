@@ -27,6 +27,7 @@ use crate::moment::Moment;
 use crate::netns::Namespace;
 use crate::network::Network;
 use crate::processes::tree;
+use crate::wait::runtime;
 use crate::workload::NGINX_PORT;
 
 /// Interval of the requests on a connection that stays open.
@@ -270,9 +271,7 @@ fn call(
     connected: Sender<()>,
     stop: &AtomicBool,
 ) -> Result<Vec<Calls>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     LocalSet::new().block_on(&runtime, async {
         let mut all = Vec::new();
         let direct = servers

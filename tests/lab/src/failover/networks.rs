@@ -29,7 +29,7 @@ pub fn options(network: Network, detector: &Path, profile: &str) -> Options {
     Options {
         network,
         detector: Some(detector),
-        ..Options::new(&format!("networks-{}", std::process::id()))
+        ..Options::unique("networks")
     }
 }
 

@@ -167,7 +167,7 @@ pub fn up(control_plane: ControlPlane, programs: &Programs<'_>, profile: &str) -
             chart: Some(values),
             ..DetectorOptions::new(programs.detector, profile, "enforce")
         }),
-        ..Options::new(&format!("production-{}", std::process::id()))
+        ..Options::unique("production")
     };
     let lab = Lab::up(&options, &programs.launcher, &mut Progress::terminal())?;
     lab.apply(NGINX)?;

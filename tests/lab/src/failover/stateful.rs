@@ -42,7 +42,7 @@ pub fn options(detector: Option<&Path>) -> Options {
             chart: Some(values),
             ..DetectorOptions::new(detector, "lan", "enforce")
         }),
-        ..Options::new(&format!("stateful-{}", std::process::id()))
+        ..Options::unique("stateful")
     }
 }
 

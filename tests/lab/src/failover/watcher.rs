@@ -21,6 +21,7 @@ use crate::api::PodState;
 use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::netns::Namespace;
+use crate::wait::runtime;
 
 /// Delay before an ended watch is started again.
 const AGAIN: Duration = Duration::from_millis(100);
@@ -137,10 +138,7 @@ fn watch(
     stopped: oneshot::Receiver<()>,
 ) -> Result<()> {
     hub.enter(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(async {
+        runtime()?.block_on(async {
             let file = Kubeconfig::read_from(kubeconfig)?;
             let mut config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
             config.proxy_url = None;

@@ -13,7 +13,7 @@ use crate::control::{Request, send_request};
 use crate::failover::gate::host;
 use crate::lab::Lab;
 use crate::processes::{command_line, find_child, find_role, tree};
-use crate::wait::until;
+use crate::wait::{runtime, until};
 
 /// Time limit for a kubelet to end or start, and for an agent to ask why it must end.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -47,10 +47,7 @@ impl Lab {
         self.set_kubelet(name, false)?;
         let init = host(self, name)?.init;
         let has_agent = !find_role(init, "detector", "agent")?.is_empty();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(async {
+        runtime()?.block_on(async {
             // Each boot of a host has a `/run` of its own.
             let socket = format!("/proc/{init}/root{SYSTEMD_SOCKET}");
             let listener = has_agent

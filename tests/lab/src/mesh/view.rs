@@ -13,6 +13,8 @@ use detector_core::verdict::{Hold, Verdict};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::wait::runtime;
+
 /// The part of a steward's status that is needed here.
 #[derive(Debug, Clone, Deserialize)]
 pub struct StewardView {
@@ -141,11 +143,7 @@ impl StewardView {
 /// # Errors
 /// Fails if no process answers, or if the answer is not the expected status.
 pub fn read_status<T: DeserializeOwned>(socket: &Path) -> Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("a runtime for one question")?;
-    let answer = runtime
+    let answer = runtime()?
         .block_on(status::ask(socket, StatusRequest::Status))
         .with_context(|| format!("asking behind {}", socket.display()))?;
     serde_json::from_str(&answer).with_context(|| format!("{answer:?} is not the status that is expected"))

@@ -100,10 +100,7 @@ fn force_allows_the_forced_move_and_nothing_else() -> Result<()> {
 }
 
 fn try_all(force: bool) -> Result<()> {
-    let options = Options {
-        real: 0,
-        ..Options::new(&format!("admission-{}-{}", u8::from(force), std::process::id()))
-    };
+    let options = Options::unique(&format!("admission-{}", u8::from(force))).with_nodes(0);
     let lab = up(&options)?;
     if force {
         apply_with_force(&lab)?;

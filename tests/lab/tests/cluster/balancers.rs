@@ -372,10 +372,7 @@ fn old_policies_get_the_old_writes(lab: &Lab) -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn death_stops_the_traffic_under_current_and_old_policies() -> Result<()> {
-    let lab = up(&Options {
-        detector: Some(agents_and_stewards("enforce")),
-        ..Options::new(&format!("balancers-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("balancers").with_detector(agents_and_stewards("enforce")))?;
     await_alive(&lab, LIMIT)?;
     let strictest = r#"--patch={"spec":{"maxUnavailable":1}}"#;
     lab.kubectl(&["-n", NAMESPACE, "patch", "pdb/steward", strictest])?;

@@ -522,10 +522,7 @@ fn owned<const N: usize>(variables: [(&str, &str); N]) -> BTreeMap<String, Strin
 #[test]
 #[ignore = "required: .ci/run"]
 fn api_server_accepts_the_chart() -> Result<()> {
-    let lab = up(&Options {
-        real: 0,
-        ..Options::new(&format!("chart-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("chart").with_nodes(0))?;
     lab.apply(&foreign_kinds())?;
     lab.kubectl(&["wait", "--for=condition=Established", "crd", "--all"])?;
     let helm = |words: &[&str], values: &[&str]| {
@@ -621,10 +618,7 @@ fn api_server_accepts_the_chart() -> Result<()> {
 #[test]
 #[ignore = "required: .ci/run"]
 fn release_in_its_own_namespace_labels_it_and_keeps_the_incidents() -> Result<()> {
-    let lab = up(&Options {
-        real: 0,
-        ..Options::new(&format!("own-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("own").with_nodes(0))?;
     let helm = |words: &[&str], values: &[&str]| {
         run(lab.helm_command()?, &[words, &["-n", NAME]].concat(), values)?.map_err(anyhow::Error::msg)
     };
@@ -731,10 +725,7 @@ fn switch_force_off(lab: &Lab) -> Result<()> {
 fn agents_work_with_named_capabilities() -> Result<()> {
     let mut detector = agents_and_stewards("observe");
     detector.chart = Some(vec!["agent.privileged=false".to_owned()]);
-    let lab = up(&Options {
-        detector: Some(detector),
-        ..Options::new(&format!("capabilities-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("capabilities").with_detector(detector))?;
     await_alive(&lab, LIMIT)?;
     for host in &lab.state()?.hosts {
         let status = agent_status(&lab, host)?;

@@ -100,10 +100,7 @@ fn record_helm_release(lab: &Lab) -> Result<()> {
 
 /// Starts a lab, and waits until the stewards have published that all nodes are healthy.
 pub(crate) fn start(mode: &str) -> Result<Lab> {
-    let lab = up(&Options {
-        detector: Some(agents_and_stewards(mode)),
-        ..Options::new(&format!("{mode}-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique(mode).with_detector(agents_and_stewards(mode)))?;
     let mut last = None;
     until("status finds no problem", LIMIT, || {
         let status = ask(&lab, &["status"]);

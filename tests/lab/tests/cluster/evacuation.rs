@@ -109,11 +109,7 @@ fn drill(lab: &Lab, victim: &str) -> Result<()> {
 
 fn lab_with_nginx(name: &str) -> Result<Lab> {
     let detector = evacuating(agents_and_stewards("enforce"));
-    let lab = up(&Options {
-        real: 4,
-        detector: Some(detector),
-        ..Options::new(&format!("{name}-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique(name).with_nodes(4).with_detector(detector))?;
     deploy_nginx(&lab, LIMIT)?;
     Ok(lab)
 }

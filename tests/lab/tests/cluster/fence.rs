@@ -32,10 +32,7 @@ fn operator_fences_a_dead_node_and_uninstall_keeps_the_fence() -> Result<()> {
     let mut options = DetectorOptions::new(&detector(), "lan", "enforce");
     let values = ["mode=enforce", "steward.options.force=on"];
     options.chart = Some(values.map(str::to_owned).into());
-    let lab = up(&Options {
-        detector: Some(options),
-        ..Options::new(&format!("fence-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("fence").with_detector(options))?;
     await_alive(&lab, LIMIT)?;
     let manifests = single_pod("default", "db", "any");
     let lines = manifests.lines().filter(|line| !line.contains("nodeSelector"));

@@ -28,10 +28,7 @@ fn living_node_behind_a_firewall_keeps_its_pods() -> Result<()> {
     if let Err(error) = require_tcx() {
         return skipped("tcx", &error.to_string());
     }
-    let lab = up(&Options {
-        detector: Some(agents_and_stewards("enforce")),
-        ..Options::new(&format!("firewall-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("firewall").with_detector(agents_and_stewards("enforce")))?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;
     let (pods, began) = (nginx_on(&lab, VICTIM)?, Moment::now());

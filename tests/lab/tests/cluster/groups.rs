@@ -14,11 +14,9 @@ const RENEWAL_MS: f64 = 10_000.0;
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn two_of_five_are_replaced_after_the_wait_for_their_leases() -> Result<()> {
-    let lab = up(&Options {
-        real: 5,
-        detector: Some(DetectorOptions::new(&detector(), "lan", "enforce")),
-        ..Options::new(&format!("groups-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("groups")
+        .with_nodes(5)
+        .with_detector(DetectorOptions::new(&detector(), "lan", "enforce")))?;
     // The round ends before Kubernetes notices the deaths.
     let timeline = cut_group(&lab, Group { nodes: 2, zones: 3 }, 0, Duration::ZERO)?.timeline;
     ensure!(timeline.tainted > Some(RENEWAL_MS), "{timeline:#?}");

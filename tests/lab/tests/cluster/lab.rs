@@ -263,11 +263,9 @@ pub(crate) fn leaves_nothing(lab: Lab) -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn lab_leaves_nothing_when_its_supervisor_is_killed() -> Result<()> {
-    let lab = up(&Options {
-        real: 1,
-        detector: Some(agents_and_stewards("observe")),
-        ..Options::new(&format!("killed-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("killed")
+        .with_nodes(1)
+        .with_detector(agents_and_stewards("observe")))?;
     // One node has room for one of the three stewards.
     ensure!(running(&lab, "steward", "node-1")?.len() == 1);
     let state = lab.state()?;

@@ -249,10 +249,7 @@ fn start() -> Result<(Lab, [String; 2])> {
     options
         .steward_env
         .push(EnvVar::new("DETECTOR_EVACUATE", "GPUHealthy=False:0"));
-    let lab = up(&Options {
-        detector: Some(options),
-        ..Options::new(&format!("large-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("large").with_detector(options))?;
     // The hub is the default route of all hosts, so probes to the invented addresses end there.
     lab.hub()?
         .exec(&["ip", "route", "add", "blackhole", "198.18.0.0/15"])?;

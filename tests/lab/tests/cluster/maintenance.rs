@@ -109,7 +109,7 @@ fn cold_start(lab: &Lab) -> Result<()> {
 }
 
 fn lab_with_image(name: &str) -> Result<Lab> {
-    let lab = up(&Options::new(&format!("{name}-{}", std::process::id())))?;
+    let lab = up(&Options::unique(name))?;
     lab.install(&DetectorOptions::new(&detector(), "lan", "observe"))?;
     Ok(lab)
 }

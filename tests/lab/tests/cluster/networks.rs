@@ -198,7 +198,7 @@ fn node_with_a_broken_overlay_loses_its_pods() -> Result<()> {
         real: 4,
         network: Network::Flannel,
         detector: Some(evacuating(agents_and_stewards("enforce"))),
-        ..Options::new(&format!("overlay-{}", std::process::id()))
+        ..Options::unique("overlay")
     };
     in_lab(&options, |lab| {
         crowd_nginx(lab, VICTIM, 2, LIMIT)?;

@@ -32,10 +32,9 @@ fn policies_compile_for_the_oldest_kubernetes() -> Result<()> {
     if !has_kubernetes(OLDEST_KUBERNETES) {
         return check_policies(compile_without_a_server);
     }
-    let lab = up(&Options {
-        real: 0,
-        ..Options::new(&format!("policies-{}", std::process::id())).with_kubernetes(OLDEST_KUBERNETES)
-    })?;
+    let lab = up(&Options::unique("policies")
+        .with_kubernetes(OLDEST_KUBERNETES)
+        .with_nodes(0))?;
     check_policies(|policies| lab.apply(policies))?;
     lab.down()
 }
@@ -93,10 +92,9 @@ fn pods_of_a_dead_node_run_elsewhere() -> Result<()> {
             "xtask needs micromamba, mamba or conda to install it",
         );
     }
-    let lab = up(&Options {
-        detector: Some(agents_and_stewards("enforce")),
-        ..Options::new(&format!("oldest-{}", std::process::id())).with_kubernetes(OLDEST_KUBERNETES)
-    })?;
+    let lab = up(&Options::unique("oldest")
+        .with_kubernetes(OLDEST_KUBERNETES)
+        .with_detector(agents_and_stewards("enforce")))?;
     let version = lab.kubectl(&["get", "--raw", "/version"])?;
     ensure!(version.contains(&format!("\"v{OLDEST_KUBERNETES}.")), "{version}");
     deploy_nginx(&lab, LIMIT)?;

@@ -31,7 +31,7 @@ fn start(stack: Stack, values: &[&str]) -> Result<Lab> {
             chart: Some(values.map(str::to_owned).collect()),
             ..DetectorOptions::new(&detector(), "lan", "enforce")
         }),
-        ..Options::new(&format!("platforms-{}", std::process::id()))
+        ..Options::unique("platforms")
     })?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;

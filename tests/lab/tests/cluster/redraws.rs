@@ -16,10 +16,8 @@ const GAP: Scene = Scene::gap(Duration::from_millis(500));
 
 /// Plays the scene in a lab with these options, and fails if a new connection does.
 fn run(scene: Scene, change: impl FnOnce(&mut Options)) -> Result<Results> {
-    let mut options = Options {
-        detector: Some(DetectorOptions::new(&detector(), "lan", "enforce")),
-        ..Options::new(&format!("redraws-{}", std::process::id()))
-    };
+    let mut options =
+        Options::unique("redraws").with_detector(DetectorOptions::new(&detector(), "lan", "enforce"));
     change(&mut options);
     let lab = up(&options)?;
     scene.deploy(&lab)?;

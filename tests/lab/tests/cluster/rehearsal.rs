@@ -78,10 +78,7 @@ fn state(lab: &Lab) -> Result<String> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn check_names_who_refuses_or_delays_a_remediation() -> Result<()> {
-    let lab = up(&Options {
-        detector: Some(agents_and_stewards("observe")),
-        ..Options::new(&format!("rehearsal-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("rehearsal").with_detector(agents_and_stewards("observe")))?;
     deploy_nginx(&lab, LIMIT)?;
     // It accepts connections in the network of the API server, and never answers.
     let mute = lab.with_cluster(|_| Ok(TcpListener::bind("127.0.0.1:0")?))?;

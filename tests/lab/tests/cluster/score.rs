@@ -60,10 +60,7 @@ fn read_score(lab: &Lab) -> Result<Value> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn score_follows_the_tolerations_of_pods() -> Result<()> {
-    let options = Options {
-        detector: Some(agents_and_stewards("observe")),
-        ..Options::new(&format!("score-{}", std::process::id()))
-    };
+    let options = Options::unique("score").with_detector(agents_and_stewards("observe"));
     let lab = up(&options)?;
     for (name, seconds) in TOLERATIONS {
         lab.apply(&manifest(name, seconds))?;
@@ -121,10 +118,7 @@ fn advice_after_gap(lab: &Lab, victim: &str, length: Duration) -> Result<Value> 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn advice_follows_gaps_across_a_restart_of_all_stewards() -> Result<()> {
-    let options = Options {
-        detector: Some(agents_and_stewards("observe")),
-        ..Options::new(&format!("advice-{}", std::process::id()))
-    };
+    let options = Options::unique("advice").with_detector(agents_and_stewards("observe"));
     let lab = up(&options)?;
     await_alive(&lab, LIMIT)?;
     let before = advice_after_gap(&lab, "node-1", Duration::from_millis(600))?;

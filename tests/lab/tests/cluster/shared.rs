@@ -130,7 +130,7 @@ fn start(state: State) -> Result<Lab> {
         detector: Some(agents_and_stewards(mode)),
         // The second API server dies with its node.
         api_servers: 2,
-        ..Options::new(&format!("cluster-{}", std::process::id()))
+        ..Options::unique("cluster")
     })?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;

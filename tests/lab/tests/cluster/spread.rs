@@ -46,11 +46,9 @@ fn serving_nodes(lab: &Lab) -> Result<Vec<String>> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn each_zone_keeps_one_pod() -> Result<()> {
-    let lab = up(&Options {
-        real: 4,
-        detector: Some(agents_and_stewards("enforce")),
-        ..Options::new(&format!("spread-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("spread")
+        .with_nodes(4)
+        .with_detector(agents_and_stewards("enforce")))?;
     while_cordoned(&lab, &[NEIGHBOUR], || {
         lab.apply(SPREAD)?;
         until("each zone has a pod", LIMIT, || {

@@ -126,10 +126,8 @@ fn two_versions_work_together() -> Result<()> {
         version(&previous)? != version(&detector())?,
         "this build has the version of the last release; raise `version` in Cargo.toml"
     );
-    let lab = up(&Options {
-        detector: Some(DetectorOptions::new(&previous, "lan", "enforce")),
-        ..Options::new(&format!("upgrade-{}", std::process::id()))
-    })?;
+    let lab =
+        up(&Options::unique("upgrade").with_detector(DetectorOptions::new(&previous, "lan", "enforce")))?;
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;
     roll(&lab, &previous, &detector()).context("upgrade")?;

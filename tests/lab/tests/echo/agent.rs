@@ -17,7 +17,7 @@ use detector::status::StatusRequest;
 use detector_lab::mesh::{AgentView, DoctorReport, Role, RosterEntry, read_status, roster_text};
 use detector_lab::mounts::BPFFS;
 use detector_lab::process::{Running, ended, wait_for};
-use detector_lab::wait::until;
+use detector_lab::wait::{runtime, until};
 use rustix::mount::{MountFlags, mount_remount};
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 use tempfile::TempDir;
@@ -295,9 +295,7 @@ fn leaving_agent_does_not_restore_removed_hooks() -> Result<()> {
         let _observer = pair.start(OBSERVER, &[])?;
         let mut agent = pair.start(SUBJECT, &[])?;
         pair.await_status(SUBJECT, "that its kernel answers", works_by_kernel)?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let socket = pair.at(&format!("{SUBJECT}.sock"));
         runtime.block_on(detector::status::ask(&socket, StatusRequest::Leave))?;
         // The agent still runs, as it waits for an answer of its steward.

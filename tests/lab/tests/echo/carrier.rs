@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use detector::netlink::monitor::CarrierMonitor;
 use detector_lab::netns::Namespace;
+use detector_lab::wait::runtime;
 
 use crate::net::{Net, in_a_net, v4};
 
@@ -29,12 +30,8 @@ fn set(namespace: &Namespace, interface: &str, state: &str) -> Result<()> {
 
 /// Runs `body` with a carrier monitor in the network of the subject.
 fn with_carrier(net: &Net, body: impl AsyncFnOnce(&mut CarrierMonitor) -> Result<()> + Send) -> Result<()> {
-    net.subject.enter(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(async { body(&mut CarrierMonitor::open()?).await })
-    })?
+    net.subject
+        .enter(|| runtime()?.block_on(async { body(&mut CarrierMonitor::open()?).await }))?
 }
 
 #[test]

@@ -17,7 +17,7 @@ use detector::host::rules::Problem;
 use detector::host::storage::{Storage, describe_hung_task};
 use detector::signals::{KernelSignal, KernelSignals};
 use detector_lab::skip::skipped;
-use detector_lab::wait::until;
+use detector_lab::wait::{runtime, until};
 
 /// Variable that is only set in a guest of the tests.
 pub(crate) const GUEST: &str = "DETECTOR_GUEST";
@@ -30,9 +30,7 @@ fn in_a_guest(body: impl FnOnce(&mut Log) -> Result<()>) -> Result<()> {
     if std::env::var_os(GUEST).is_none() {
         return skipped("a guest", "it would harm this machine");
     }
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
+    let runtime = runtime()?;
     let log = {
         let _inside = runtime.enter();
         KernelLog::open(|_| {})?

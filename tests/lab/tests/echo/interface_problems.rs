@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use detector::host::interfaces::Interfaces;
 use detector::host::rules::Problem;
 use detector::netlink::monitor::InterfaceMonitor;
-use detector_lab::wait::until;
+use detector_lab::wait::{runtime, until};
 
 use crate::interfaces::ip;
 use crate::net::{in_a_net, v4};
@@ -21,9 +21,7 @@ fn only_interfaces_with_a_role_are_reported() -> Result<()> {
     in_a_net(|net| {
         let host = &net.subject;
         ip(host, "link set lo up")?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
+        let runtime = runtime()?;
         let mut monitor = host.enter(|| {
             let _inside = runtime.enter();
             InterfaceMonitor::open()

@@ -14,6 +14,7 @@ use detector::host::rules::Problem;
 use detector::netlink::monitor::CarrierMonitor;
 use detector::signals::{KernelSignal, KernelSignals};
 use detector_lab::skip::skipped;
+use detector_lab::wait::runtime;
 use rustix::process::{Pid, Signal as Kill, kill_process};
 
 use crate::net::{in_a_net, v4};
@@ -38,9 +39,7 @@ fn carrier_program_reports_only_carrier_changes() -> Result<()> {
     in_a_net(|net| {
         net.subject.enter(|| {
             with_signals(&[], |take_signals| {
-                let runtime = tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()?;
+                let runtime = runtime()?;
                 let _inside = runtime.enter();
                 let mut carrier = CarrierMonitor::open()?;
                 ensure!(carrier.set_members(&[v4(3)]), "down before anything happened");

@@ -77,7 +77,7 @@ impl GuestNode {
             real: GUEST.0,
             guests: 1,
             detector: Some(detector),
-            ..Options::new(&format!("guest-{}", std::process::id())).with_kubernetes(DEFAULT_KUBERNETES)
+            ..Options::unique("guest").with_kubernetes(DEFAULT_KUBERNETES)
         };
         let launcher = Launcher::program(programs.lab.to_str().context("a path in UTF-8")?);
         let lab = Lab::up(&options, &launcher, progress)?;

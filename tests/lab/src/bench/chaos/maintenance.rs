@@ -91,10 +91,7 @@ fn measure(
     report: &mut Report,
 ) -> Result<()> {
     let up = |name| {
-        let options = Options {
-            real: NODES,
-            ..Options::new(&format!("{name}-{}", std::process::id()))
-        };
+        let options = Options::unique(name).with_nodes(NODES);
         Lab::up(&options, &Launcher::this(), &mut Progress::terminal())
     };
     let lab = up("maintenance")?;

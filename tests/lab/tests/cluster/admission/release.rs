@@ -50,10 +50,7 @@ fn create(admin: &Cluster, number: usize) -> Result<(String, Value)> {
 #[test]
 #[ignore = "required: .ci/run"]
 fn release_allows_to_end_only_the_pods_that_an_annotation_covers() -> Result<()> {
-    let lab = up(&Options {
-        real: 0,
-        ..Options::new(&format!("admission-release-{}", std::process::id()))
-    })?;
+    let lab = up(&Options::unique("admission-release").with_nodes(0))?;
     lab.apply_deploy()?;
     for file in ["admission.yaml", "force.yaml"] {
         let objects = tempfile::NamedTempFile::new()?;

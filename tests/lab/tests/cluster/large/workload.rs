@@ -24,7 +24,7 @@ use detector_lab::lab::Lab;
 use detector_lab::moment::Moment;
 use detector_lab::pods::incidents;
 use detector_lab::topology::STEWARDS;
-use detector_lab::wait::until;
+use detector_lab::wait::{runtime, until};
 use serde_json::{Value, json};
 
 use super::{MERGE, MOST_NODES, create, name};
@@ -140,12 +140,9 @@ pub(super) fn check_lists(lab: &Lab) -> Result<()> {
         hashes: ["h1", "h3"].map(String::from).into(),
     };
     let kubeconfig = lab.layout().kubeconfig("admin");
-    let counts = lab.hub()?.enter(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(count_pods(&kubeconfig, &[Read::pods_in("default"), some]))
-    })??;
+    let counts = lab
+        .hub()?
+        .enter(|| runtime()?.block_on(count_pods(&kubeconfig, &[Read::pods_in("default"), some])))??;
     let wanted = [PODS + 2, PODS / REPLICA_SETS * 2].map(|pods| pods as usize);
     ensure!(counts == wanted, "{counts:?}");
     Ok(())
