@@ -113,9 +113,11 @@ fn list_ends_with_another_death_or_the_pause_switch() {
 
 /// The Service may then have the pods of two ReplicaSets.
 #[test]
-fn no_pod_is_guessed_during_a_rollout() {
+fn no_pod_is_guessed_during_a_paused_rollout() {
     let mut harness = dead_node(1);
-    harness.deployment().is_complete = false;
-    let harness = return_to(5, harness);
+    let rollout = harness.deployment();
+    (rollout.is_complete, rollout.is_halted) = (false, true);
+    let mut harness = return_to(5, harness);
+    harness.run(ms(400));
     assert_eq!((lists(&harness), harness.count("give back")), (vec![], 2));
 }

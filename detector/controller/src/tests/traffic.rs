@@ -66,15 +66,13 @@ fn mark_that_hangs_delays_the_handovers_only_briefly() {
 }
 
 #[test]
-fn marks_that_keep_arriving_delay_the_handovers_for_three_seconds_at_most() {
+fn mark_that_arrives_renews_the_wait_for_the_others() {
     let mut harness = cluster();
-    for number in 1..=20 {
-        let name = format!("slow-{number}");
-        add_services(&mut harness, &[&name]);
-        harness.api.faults.add(slow_marks(&name, number * 200));
-    }
-    let [_, handovers] = marks_and_handovers(&mut harness, 3_500);
-    assert!(matches!(handovers[..], [3_000..3_030, ..]), "{handovers:?}");
+    add_services(&mut harness, &["slow", "slower"]);
+    harness.api.faults.add(slow_marks("slow", 200));
+    harness.api.faults.add(slow_marks("slower", 450));
+    let [_, handovers] = marks_and_handovers(&mut harness, 900);
+    assert!(matches!(handovers[..], [450..490, _, _, _]), "{handovers:?}");
 }
 
 #[test]
