@@ -25,6 +25,8 @@ pub(super) struct Priority {
     is_allowed: bool,
     /// The thread's CPU time at its last rest, and when that ended.
     rested: (Duration, Instant),
+    /// Its CPU time when it was lowered. Work with ordinary priority needs no rest.
+    lowered_at: Option<Duration>,
 }
 
 impl Priority {
@@ -33,15 +35,20 @@ impl Priority {
         Self {
             is_allowed: realtime && thread::become_fifo(LOWEST).is_ok(),
             rested: (cpu_time(), clock::now()),
+            lowered_at: None,
         }
     }
 
-    pub(super) fn raise(&self) {
-        self.set(libc::SCHED_FIFO, LOWEST);
+    pub(super) fn raise(&mut self) {
+        if let Some(lowered_at) = self.lowered_at.take() {
+            self.set(libc::SCHED_FIFO, LOWEST);
+            self.rested.0 += cpu_time().saturating_sub(lowered_at);
+        }
     }
 
     /// Call it before work that may take long.
-    pub(super) fn lower(&self) {
+    pub(super) fn lower(&mut self) {
+        self.lowered_at.get_or_insert_with(cpu_time);
         self.set(libc::SCHED_OTHER, 0);
     }
 
@@ -53,10 +60,16 @@ impl Priority {
         }
     }
 
+    /// The CPU time with real-time priority since the last rest.
+    fn used(&self) -> Duration {
+        self.lowered_at
+            .unwrap_or_else(cpu_time)
+            .saturating_sub(self.rested.0)
+    }
+
     /// Leaves half of the CPU to others. Call it after each small piece of work.
     pub(super) fn rest(&mut self) {
-        let (used_before, since) = self.rested;
-        let used = cpu_time().saturating_sub(used_before);
+        let ((used_before, since), used) = (self.rested, self.used());
         if self.is_allowed && used >= SLICE {
             std::thread::sleep((used * 2).saturating_sub(clock::now().since(since)));
             self.rested = (used_before + used, clock::now());
@@ -82,8 +95,20 @@ mod tests {
 
     #[test]
     fn option_keeps_the_thread_ordinary() {
-        Priority::raised(false).raise();
+        let mut priority = Priority::raised(false);
+        priority.lower();
+        priority.raise();
         assert!(!is_fifo());
+    }
+
+    #[test]
+    fn work_with_ordinary_priority_delays_no_list() {
+        let mut priority = Priority::raised(false);
+        priority.lower();
+        let until = cpu_time() + SLICE * 100;
+        while cpu_time() < until {}
+        priority.raise();
+        assert!(priority.used() < SLICE * 100);
     }
 
     #[test]
