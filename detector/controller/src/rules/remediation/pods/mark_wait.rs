@@ -25,18 +25,32 @@ pub(super) struct MarkWait {
 
 impl MarkWait {
     /// Notes that the marks still need this number of answers. A late one does not renew a wait that has ended.
-    pub(super) fn update(&mut self, missing: usize, context: &Context) {
+    pub(super) fn update(&mut self, missing: usize, slowness: Duration, now: Instant) {
         let before = std::mem::replace(&mut self.missing, missing);
         if before == 0 {
-            self.began_at = context.now;
+            self.began_at = now;
         }
-        if before == 0 || (before != missing && context.now < self.ends_at) {
-            self.ends_at = (context.now + PATIENCE + context.slowness(1)).min(self.began_at + LONGEST);
+        if before == 0 || (before != missing && now < self.ends_at) {
+            self.ends_at = (now + PATIENCE + slowness).min(self.began_at + LONGEST);
         }
     }
 
     /// Whether the handovers wait now.
     pub(super) fn holds(&self, context: &Context) -> bool {
         self.missing > 0 && !context.reached(self.ends_at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn marks_that_keep_arriving_delay_the_handovers_for_three_seconds_at_most() {
+        let (mut wait, start) = (MarkWait::default(), Instant::default());
+        for (step, missing) in (0..20).zip((1..100).rev()) {
+            wait.update(missing, Duration::ZERO, start + Duration::from_millis(200) * step);
+        }
+        assert_eq!(wait.ends_at, start + Duration::from_secs(3));
     }
 }

@@ -393,7 +393,8 @@ impl NodePods {
             .iter()
             .filter(|work| expects_facts || !work.is_undecided())
             .map(|work| work.awaited_answers(node, context.now));
-        self.mark_wait.update(missing.sum(), context);
+        self.mark_wait
+            .update(missing.sum(), context.slowness(1), context.now);
         if self.mark_wait.holds(context) {
             due.retain(|position| self.pods.get(*position).is_some_and(PodWork::skips_mark_wait));
         }
