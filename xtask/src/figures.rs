@@ -83,20 +83,20 @@ fn collect(
     Ok(has_all)
 }
 
-/// Stores the samples, draws the README's picture, which quotes them, and writes the tables.
+/// Stores the samples, writes the tables, and draws the README's picture, which quotes the samples.
 fn publish(workspace: &Workspace, collected: &Path) -> Result<()> {
     let stored = workspace.root.join(SAMPLES);
     for (file, _) in FIGURES {
         fs::copy(collected.join(file), stored.join(file)).with_context(|| format!("cannot store {file}"))?;
     }
+    docs::write_figures(workspace)?;
     let detector = build::build_detector(workspace, &workspace.steps()?, Profile::Release, Arch::HOST)?;
     let mut demo = workspace.xtask("demo");
     demo.arg("--detector")
         .arg(detector)
         .arg("--svg")
         .arg(stored.join("demo.svg"));
-    run(&mut with_time_limit(&demo, DEMO_LIMIT))?;
-    docs::write_figures(workspace)
+    run(&mut with_time_limit(&demo, DEMO_LIMIT))
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use xtask_options::{Arch, DEFAULT_KUBERNETES, GuestOptions, Network, OLDEST_KUBERNETES};
 
@@ -427,13 +427,15 @@ impl<'a> Tests<'a> {
             &mut self.times,
         )?;
         count.add(ran);
-        // A shallow clone lacks the last release, which the upgrade needs.
-        if options.required && self.previous.is_some() {
-            let missed = tests
-                .iter()
-                .find(|(name, tier)| *tier == Tier::Required && skipped.contains(name));
-            if let Some((test, _)) = missed {
-                bail!("the required test {test} has skipped itself; the lines above say what it needs");
+        for (test, tier) in &tests {
+            // A shallow clone lacks the last release, which the upgrade needs.
+            let is_excused = self.previous.is_none() && test.starts_with("upgrade::");
+            if options.required && *tier == Tier::Required && skipped.contains(test) && !is_excused {
+                eprintln!(
+                    "error: the required test {test} has skipped itself; the lines above say what it needs"
+                );
+                count.skipped -= 1;
+                count.failed += 1;
             }
         }
         Ok(count)

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use detector_bench::{Report, Unit};
 use serde_json::json;
 use xtask_options::{ConnectionScene, FailoverOptions};
@@ -129,12 +129,12 @@ impl Part {
             // The longest period that matters here is kube-proxy's second.
             let results = scene.play(lab, phase(round) / 5)?;
             eprintln!("{} {}: {results}", self.name, round + 1);
-            self.add(&results, scene.fault, report);
+            self.add(&results, scene.fault, report)?;
         }
         Ok(())
     }
 
-    fn add(&self, results: &Results, fault: Fault, report: &mut Report) {
+    fn add(&self, results: &Results, fault: Fault, report: &mut Report) -> Result<()> {
         let timeline = &results.timeline;
         report.false_verdicts += timeline.false_verdicts;
         let name = |series: &str| format!("{}/{series}", self.name);
@@ -145,18 +145,20 @@ impl Part {
         if is_death {
             report.count(name("pods"), timeline.pods);
             report.count(name("endpoint_returns"), results.endpoint_returns);
-            for (step, time) in [
+            let mut steps = vec![
                 ("endpoints_first", timeline.endpoints_first),
                 ("endpoints", timeline.endpoints),
                 ("created", timeline.created),
                 ("ready", timeline.ready),
-            ] {
-                report.extend(name(step), Unit::Ms, time);
-            }
+            ];
             // The log of an agent in a guest is out of reach.
-            report
-                .extend(name("agent_knows"), Unit::Ms, results.agent_knows)
-                .may_be_empty_if(self.scene == ConnectionScene::Guest);
+            if self.scene != ConnectionScene::Guest {
+                steps.push(("agent_knows", results.agent_knows));
+            }
+            for (step, time) in steps {
+                let time = time.with_context(|| format!("the round lacks the step {step}"))?;
+                report.push(name(step), Unit::Ms, time);
+            }
         }
         for (client, tally) in &results.clients {
             let name = |series| name(&format!("{client}/{series}"));
@@ -175,5 +177,6 @@ impl Part {
                     .may_be_empty();
             }
         }
+        Ok(())
     }
 }
