@@ -118,14 +118,14 @@ mod tests {
     }
 
     #[test]
-    fn screen_shows_both_times_of_each_step() -> Result<()> {
-        let text = screen(&timeline(), CLIENTS, &Stock::committed()?);
+    fn screen_shows_both_times_of_each_step() {
+        let stock = Stock::with(&[("verdict", 45_200.0), ("ready", 341_900.0)]);
+        let text = screen(&timeline(), CLIENTS, &stock);
         for end in ["    141 ms    45 s", "   1392 ms   342 s", "   7250 ms"] {
             assert!(text.lines().any(|line| line.ends_with(end)), "{end:?} in\n{text}");
         }
         assert!(text.contains("9 of 344 requests"), "{text}");
         assert!(text.contains("1 of 312 committed rows"), "{text}");
-        Ok(())
     }
 
     #[test]

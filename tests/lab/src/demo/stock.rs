@@ -21,6 +21,16 @@ impl Stock {
         Ok(Self(report))
     }
 
+    /// Results with this one time for each of these steps, in ms.
+    #[cfg(test)]
+    pub(super) fn with(times: &[(&str, f64)]) -> Self {
+        let mut report = Report::new("failover", serde_json::Value::Null);
+        for (step, ms) in times {
+            report.add(format!("stock/{step}"), vec![*ms]);
+        }
+        Self(report)
+    }
+
     /// The median of a series, in ms from the cut. None: stock Kubernetes has no such step.
     pub(super) fn median(&self, step: &str) -> Option<f64> {
         self.0.get(&format!("stock/{step}"))?.p50()
