@@ -118,6 +118,24 @@ enum ConnectionUse {
     Watches,
 }
 
+/// How long a request waits for its answer: a fixed time, or a function of the server's latency.
+pub trait TimeLimit: Send {
+    /// The limit at this latency.
+    fn at(&self, latency: Duration) -> Duration;
+}
+
+impl TimeLimit for Duration {
+    fn at(&self, _: Duration) -> Duration {
+        *self
+    }
+}
+
+impl<F: Fn(Duration) -> Duration + Send> TimeLimit for F {
+    fn at(&self, latency: Duration) -> Duration {
+        self(latency)
+    }
+}
+
 /// One address of an API server or of a load balancer.
 pub struct Server {
     config: kube::Config,
@@ -275,7 +293,7 @@ impl Server {
     ///
     /// # Errors
     /// Why there is no answer. The connection is closed.
-    pub async fn send(&self, turn: Turn, http: &Http, limit: Duration) -> Result<Reply, String> {
+    pub async fn send(&self, turn: Turn, http: &Http, limit: impl TimeLimit) -> Result<Reply, String> {
         let (client, request) = (self.calls(), request(http)?);
         let began = clock::now();
         let exchange = async {
@@ -303,7 +321,12 @@ impl Server {
     ///
     /// # Errors
     /// The same as for [`Self::send`].
-    pub async fn send_with_ping(&self, turn: Turn, http: &Http, limit: Duration) -> Result<Reply, String> {
+    pub async fn send_with_ping(
+        &self,
+        turn: Turn,
+        http: &Http,
+        limit: impl TimeLimit,
+    ) -> Result<Reply, String> {
         let began = clock::now();
         let ping = async {
             tokio::time::sleep(PING_AFTER).await;
@@ -391,10 +414,10 @@ impl Server {
         &self,
         turn: Turn,
         exchange: impl Future<Output = Result<(End, T), kube::Error>>,
-        limit: Duration,
+        limit: impl TimeLimit,
     ) -> Result<T, String> {
         let (renewed, began) = (*self.renewed.borrow(), clock::now());
-        let (problem, is_late) = match tokio::time::timeout(limit, exchange).await {
+        let (problem, is_late) = match self.within(limit, exchange).await {
             Ok(Ok((end, answer))) => {
                 turn.end(end);
                 self.healthy.store(true, Ordering::Relaxed);
@@ -402,7 +425,7 @@ impl Server {
                 return Ok(answer);
             }
             Ok(Err(error)) => (error_with_causes(&error), false),
-            Err(_) => (format!("no answer within {} ms", limit.as_millis()), true),
+            Err(limit) => (format!("no answer within {} ms", limit.as_millis()), true),
         };
         turn.end(if is_late {
             End::Overloaded(None)
@@ -419,9 +442,31 @@ impl Server {
         Err(format!("{}: {problem}", self.address()))
     }
 
+    /// Runs an exchange, or gives the limit that it has exceeded. Slow answers to other requests can raise the limit meanwhile.
+    /// Otherwise a burst that makes the server slow would be cancelled and sent again, with a new handshake for each request.
+    async fn within<T>(
+        &self,
+        limit: impl TimeLimit,
+        exchange: impl Future<Output = T>,
+    ) -> Result<T, Duration> {
+        let (began, mut allowed) = (tokio::time::Instant::now(), limit.at(self.latency()));
+        let mut exchange = std::pin::pin!(exchange);
+        loop {
+            if let Ok(answer) =
+                tokio::time::timeout(allowed.saturating_sub(began.elapsed()), &mut exchange).await
+            {
+                return Ok(answer);
+            }
+            let raised = limit.at(self.latency());
+            if raised <= allowed {
+                return Err(allowed);
+            }
+            allowed = raised;
+        }
+    }
+
     /// How long its slow answers have recently taken.
-    #[must_use]
-    pub fn latency(&self) -> Duration {
+    fn latency(&self) -> Duration {
         (self.latency.lock().unwrap_or_else(PoisonError::into_inner)).at(clock::now())
     }
 

@@ -132,7 +132,7 @@ impl Writer {
         if !self.drive(|machine, now| machine.start_try(*id, now)) {
             return;
         }
-        let limit = tries::time_limit(call, tried, server.latency());
+        let limit = |latency| tries::time_limit(call, tried, latency);
         let sent = match turn {
             Err(reason) => Err(reason),
             // Only a write can hang in a webhook.

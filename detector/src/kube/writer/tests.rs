@@ -229,6 +229,23 @@ async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
 }
 
 #[tokio::test]
+async fn slow_answer_gives_more_time_to_the_tries_that_already_run() {
+    let late = |time| Scenario::Late(time, 404, String::new());
+    let mut bench = bench(vec![late(WRITE_TIMEOUT * 3 / 5), late(WRITE_TIMEOUT * 6 / 5)]).await;
+    for id in [RequestId(1), RequestId(2)] {
+        bench.writer.execute(Request {
+            id,
+            precondition: None,
+            call: Call::Read(Read::Ledger),
+            ..mark(Instant::NEVER)
+        });
+    }
+    for _ in 0..2 {
+        assert_eq!(bench.next_outcome().await, (1, Outcome::Missing));
+    }
+}
+
+#[tokio::test]
 async fn slow_handshake_is_not_part_of_a_try() {
     let handshake = WRITE_TIMEOUT + Duration::from_millis(100);
     let mut bench = bench_with(FakeApiServer::start_slow(handshake, vec![ok()]).await);
