@@ -76,6 +76,16 @@ fn mark_that_arrives_renews_the_wait_for_the_others() {
 }
 
 #[test]
+fn slow_mark_gives_the_others_more_time() {
+    let mut harness = cluster();
+    add_services(&mut harness, &["slow", "slower"]);
+    harness.api.faults.add(slow_marks("slow", 120));
+    harness.api.faults.add(slow_marks("slower", 480));
+    let [_, handovers] = marks_and_handovers(&mut harness, 900);
+    assert!(matches!(handovers[..], [480..520, _, _, _]), "{handovers:?}");
+}
+
+#[test]
 fn last_endpoint_of_a_service_is_handed_over_before_the_marks_of_others() {
     let mut harness = cluster();
     harness.add_workload("single", "n0", 1);

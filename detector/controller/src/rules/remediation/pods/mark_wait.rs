@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::context::Context;
 use detector_core::time::Instant;
 
-/// The wait ends if nothing has advanced for this time. A mark may hang in a webhook that only a replacement brings back.
+/// The wait for the first answer. It is short, because a mark may hang in a webhook that only a replacement brings back.
 const PATIENCE: Duration = Duration::from_millis(300);
 
 /// The longest wait, even while marks arrive.
@@ -31,7 +31,9 @@ impl MarkWait {
             self.began_at = now;
         }
         if before == 0 || (before != missing && now < self.ends_at) {
-            self.ends_at = (now + PATIENCE + slowness).min(self.began_at + LONGEST);
+            // Answers that took long show a busy server, whose answers come in bursts.
+            let patience = PATIENCE + slowness + now.since(self.began_at) * 2;
+            self.ends_at = (now + patience).min(self.began_at + LONGEST);
         }
     }
 
