@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 use std::{env, fmt};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 
 /// Number of tests with each outcome.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
@@ -167,6 +167,17 @@ impl Table {
         has_passed
     }
 
+    /// Fails the run if this filter has found no test, as after a typing error.
+    pub(crate) fn require_match(&mut self, filter: &str) {
+        if self
+            .0
+            .iter()
+            .all(|stage| stage.tests == Count::default() && stage.errors == 0)
+        {
+            self.run_stage("filter", || bail!("no test has `{filter}` in its name"));
+        }
+    }
+
     /// Prints the table and the closing line. Gives true if nothing failed.
     pub(crate) fn print(&self) -> bool {
         print!("\n{}", self.render());
@@ -220,6 +231,20 @@ mod tests {
         );
         assert_eq!(Count::parse("test result: nothing to speak of"), None);
         assert_eq!(Count::parse("test stages::tests::reads ... ok"), None);
+    }
+
+    #[test]
+    fn filter_must_find_a_test() {
+        for (passed, is_success) in [(0, false), (1, true)] {
+            let (mut table, mut units) = (Table::default(), Stage::new("unit tests"));
+            units.add_tests(Count {
+                passed,
+                ..Count::default()
+            });
+            table.add(units);
+            table.require_match("typo");
+            assert_eq!(table.print(), is_success);
+        }
     }
 
     #[test]

@@ -249,6 +249,9 @@ impl<'a> Tests<'a> {
             table.add(self.run_comparison());
             benches::run_rounds(workspace, self.deadline, &mut table);
         }
+        if let Some(filter) = &self.options.filter {
+            table.require_match(filter);
+        }
         println!("\n{}", self.times.render());
         Ok(table.print())
     }
