@@ -32,6 +32,8 @@ const STOCK_ENDPOINTS_LIMIT: Duration = Duration::from_secs(90);
 const STOCK_WHOLE_LIMIT: Duration = Duration::from_secs(450);
 /// Number of cuts without the detector that are measured only until the endpoints are gone.
 const STOCK_ENDPOINTS_CUTS: usize = 5;
+/// Number of late failures that a round prints. Kubernetes alone causes thousands.
+const LATE_SHOWN: usize = 10;
 /// Cuts in each busy series.
 const BUSY_CUTS: usize = 5;
 /// kube-proxy's `minSyncPeriod` by default, and in the series `busy100`, in ms.
@@ -161,7 +163,7 @@ impl FailoverLab<'_> {
         let found = round.cut(goal, limit)?;
         self.false_verdicts += found.timeline.false_verdicts;
         eprintln!("{:>3} {}", self.cuts, line(&found));
-        for (request, before) in &found.late {
+        for (request, before) in found.late.iter().take(LATE_SHOWN) {
             let began = |request: &Request| request.started.ms_since(found.cut.started);
             let same_port = before.as_ref().map_or_else(String::new, |before| {
                 format!(", from the port of one that failed at {:.0} ms", began(before))
@@ -173,6 +175,9 @@ impl FailoverLab<'_> {
                 request.outcome,
                 request.took_ms
             );
+        }
+        if found.late.len() > LATE_SHOWN {
+            eprintln!("    and {} more", found.late.len() - LATE_SHOWN);
         }
         heal(self.lab, &victim, LIMIT)?;
         Ok(found)
