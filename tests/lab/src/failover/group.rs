@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use detector_k8s::view::ZONE;
 
-use super::round::{Goal, Round, RoundResults, await_alive, await_recovery};
+use super::round::{Goal, Round, RoundResults, await_alive, await_recovery, renew_stewards};
 use crate::detector::NAMESPACE;
 use crate::lab::Lab;
 use crate::workload::{NGINX, spread_nginx};
@@ -40,8 +40,7 @@ pub fn cut_group(lab: &Lab, group: Group, number: usize, pause: Duration) -> Res
                 .chain([label.as_str()]),
         ))?;
     }
-    // New stewards know of no earlier death, which would double the recovery time.
-    lab.restart_stewards()?;
+    renew_stewards(lab)?;
     lab.apply(NGINX)?;
     spread_nginx(lab, LIMIT)?;
     await_alive(lab, LIMIT)?;

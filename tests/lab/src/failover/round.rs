@@ -19,7 +19,7 @@ use crate::moment::Moment;
 use crate::pods::{incidents, steward_statuses};
 use crate::topology::STEWARDS;
 use crate::wait::until;
-use crate::workload::nginx_targets;
+use crate::workload::{nginx_targets, while_cordoned};
 
 /// Interval of checks while waiting.
 const PACE: Duration = Duration::from_millis(25);
@@ -264,6 +264,21 @@ pub fn await_alive(lab: &Lab, limit: Duration) -> Result<()> {
             Err(error) => format!("{error:#}"),
         });
         words.collect::<Vec<_>>().join("\n")
+    })
+}
+
+/// Starts new stewards on the first nodes. They know of no earlier death, which would change their waits. Their nodes stay
+/// the same from round to round, because a steward that has moved stays in the roster for a minute.
+pub(super) fn renew_stewards(lab: &Lab) -> Result<()> {
+    let hosts = lab.state()?.hosts;
+    let others = Vec::from_iter(hosts.iter().skip(STEWARDS).map(|host| host.name.as_str()));
+    if others.is_empty() {
+        return lab.restart_stewards();
+    }
+    while_cordoned(lab, &others, || {
+        lab.restart_stewards()?;
+        lab.kubectl(&["-n", NAMESPACE, "rollout", "status", "deployment/steward"])
+            .map(drop)
     })
 }
 

@@ -20,7 +20,7 @@ use self::clients::Clients;
 use self::draws::DrawLog;
 pub use self::tally::Tally;
 use super::gap::Gap;
-use super::round::{await_idle_proxies, await_recovery};
+use super::round::{await_idle_proxies, await_recovery, renew_stewards};
 use super::timeline::endpoint_returns;
 use super::{Timeline, Watcher};
 use crate::add_on::{self, AddOn};
@@ -226,8 +226,7 @@ impl Scene {
         }
     }
 
-    /// Boots the victims, and waits until their pods have returned. New stewards then know of no earlier death, which would
-    /// change their waits.
+    /// Boots the victims, waits until their pods have returned, and starts new stewards.
     ///
     /// # Errors
     /// Fails if a node does not recover.
@@ -247,15 +246,7 @@ impl Scene {
                 self.await_workload(lab)
             })?;
         }
-        if self.victims.len() == 1 {
-            return lab.restart_stewards();
-        }
-        // Two of the three stewards die in each round. One that moved would also stay in the roster for a minute.
-        while_cordoned(lab, &["node-4", "node-5"], || {
-            lab.restart_stewards()?;
-            lab.kubectl(&["-n", NAMESPACE, "rollout", "status", "deployment/steward"])
-                .map(drop)
-        })
+        renew_stewards(lab)
     }
 
     fn victim_names(&self) -> Vec<String> {
