@@ -86,6 +86,21 @@ fn slow_mark_gives_the_others_more_time() {
 }
 
 #[test]
+fn full_node_is_patched_before_its_owners_are_read_unless_a_patch_hangs() {
+    for (effect, first_mark) in [(Effect::Slow(ms(100)), 100..150), (Effect::Hang, 250..300)] {
+        let mut harness = cluster();
+        for team in 0..20 {
+            add_services(&mut harness, &[&format!("team-{team}")]);
+        }
+        let fault = ApiFault::new(Resource::Slices, effect).named("team-7");
+        harness.api.faults.add(fault);
+        let [marks, handovers] = marks_and_handovers(&mut harness, 900);
+        assert!(first_mark.contains(&marks[0]), "{marks:?}");
+        assert_eq!((marks.len(), handovers), (22, vec![marks[21] + 5; 22]));
+    }
+}
+
+#[test]
 fn last_endpoint_of_a_service_is_handed_over_before_the_marks_of_others() {
     let mut harness = cluster();
     harness.add_workload("single", "n0", 1);

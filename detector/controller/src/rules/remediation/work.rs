@@ -151,11 +151,17 @@ impl Work {
                 .patches
                 .min(node.group_wait_end(PATCHES_WAIT, context)),
         ) {
-            patches.add(
-                self.endpoints
-                    .due(&spared.slices, pods, may_repeat, &node.incident, context),
-                &node.incident,
-            );
+            let due = self
+                .endpoints
+                .due(&spared.slices, pods, may_repeat, &node.incident, context);
+            if due.is_empty()
+                && !context
+                    .queue
+                    .is_writing(context.task(&node.incident), &[WriteKind::Slice])
+            {
+                pods.handle_patched(node, context);
+            }
+            patches.add(due, &node.incident);
         }
         if self.is_taint_written {
             pods.step(&spared.pods, node, context);

@@ -12,7 +12,7 @@ use crate::model::schedule::ANSWER_VALID;
 use crate::model::task::{Incident, Moment};
 use crate::rules::shared::failure::FailedNode;
 use detector_core::time::Instant;
-use detector_k8s::call::WriteKind;
+use detector_k8s::call::{Lane, WriteKind};
 use detector_k8s::objects::Pod;
 use detector_k8s::read::Read;
 
@@ -23,6 +23,9 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// Number of objects that a survey reads before they are needed. With the Node and its pods, a hiccup costs three stewards
 /// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
 const MAX_PREFETCHED: usize = 14;
+
+/// Longest time for which reads wait for the patches of a full node. The [wait for the marks](super::mark_wait) outlasts it.
+const PATCHES_FIRST: Duration = Duration::from_millis(250);
 
 /// The kind of write that stalls while these reads fail.
 const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
@@ -36,11 +39,29 @@ pub(crate) struct PodFacts {
     pub(crate) survey: Survey,
     /// Its reads that were not needed yet.
     prefetched: BTreeSet<Read>,
-    /// Whether this steward works on the node. The others need only the namespaces, and their reads would delay its writes.
-    pub(super) needs_all: bool,
+    /// From when on all is read. None: this steward does not work on the node. It then needs only the namespaces, and its other
+    /// reads would delay the writes.
+    all_from: Option<Instant>,
 }
 
 impl PodFacts {
+    /// Asks for all facts. If the node has more EndpointSlices than are patched at once, their patches come first: the API
+    /// server would otherwise share its time between them and three times as many reads and marks.
+    pub(super) fn need_all(&mut self, incident: &Incident, context: &Context) {
+        let is_full = context.slices.on(&incident.node).count() > Lane::Slices(String::new()).width();
+        self.all_from = Some(context.now + if is_full { PATCHES_FIRST } else { Duration::ZERO });
+    }
+
+    /// Whether reads wait for the patches.
+    pub(super) fn awaits_patches(&self, context: &Context) -> bool {
+        self.all_from.is_some_and(|from| !context.reached(from))
+    }
+
+    /// Ends that wait.
+    pub(super) const fn handle_patched(&mut self, now: Instant) {
+        self.all_from = Some(now);
+    }
+
     /// Whether a request for a list is in flight.
     pub(crate) const fn is_listing(&self) -> bool {
         self.listing.is_some()
@@ -97,9 +118,10 @@ impl PodFacts {
                 .iter()
                 .filter_map(owner::likely_reads)
                 .collect();
+            let needs_all = self.all_from.is_some_and(|from| context.reached(from));
             let mut request = |read: &Read| {
                 let is_needed =
-                    self.needs_all || (node.needs_remediation() && matches!(read, Read::Namespace { .. }));
+                    needs_all || (node.needs_remediation() && matches!(read, Read::Namespace { .. }));
                 let may_read = is_needed
                     || self.prefetched.contains(read)
                     || (self.prefetched.len() < MAX_PREFETCHED && self.prefetched.insert(read.clone()));

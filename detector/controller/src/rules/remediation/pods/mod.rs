@@ -393,8 +393,9 @@ impl NodePods {
             .iter()
             .filter(|work| expects_facts || !work.is_undecided())
             .map(|work| work.awaited_answers(node, context.now));
-        self.mark_wait
-            .update(missing.sum(), context.slowness(1), context.now);
+        // The end of the patches counts as an answer.
+        let missing = missing.sum::<usize>() + usize::from(self.facts.awaits_patches(context));
+        self.mark_wait.update(missing, context.slowness(1), context.now);
         if self.mark_wait.holds(context) {
             due.retain(|position| self.pods.get(*position).is_some_and(PodWork::skips_mark_wait));
         }
@@ -624,11 +625,19 @@ impl NodePods {
 
     /// Handles that the ledger names this steward.
     pub(crate) fn start_work(&mut self, node: &FailedNode, context: &mut Context) {
-        self.facts.needs_all = true;
+        self.facts.need_all(&node.incident, context);
         if self.facts.has_fresh_list(context.now) {
             self.read_facts(node, context);
         } else {
             self.facts.list(&node.incident, context);
+        }
+    }
+
+    /// Handles that no patch of an EndpointSlice is due or in flight.
+    pub(crate) fn handle_patched(&mut self, node: &FailedNode, context: &mut Context) {
+        if self.facts.awaits_patches(context) && self.facts.knows_opt_outs() {
+            self.facts.handle_patched(context.now);
+            self.read_facts(node, context);
         }
     }
 
