@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use detector_k8s::call::Lane;
 use detector_k8s::objects::webhook::ServiceName;
 use detector_k8s::objects::{Endpoint, EndpointSlice};
 
@@ -106,6 +107,13 @@ impl SliceIndex {
     pub(crate) fn on<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a EndpointSlice> + use<'a> {
         let keys = self.nodes.get(node).into_iter().flatten();
         keys.filter_map(|key| self.slices.get(key))
+    }
+
+    /// Whether this node is in more EndpointSlices than one namespace patches at once. Its writes can then slow the API server.
+    pub(crate) fn is_full_node(&self, node: &str) -> bool {
+        self.nodes
+            .get(node)
+            .is_some_and(|slices| slices.len() > Lane::Slices(String::new()).width())
     }
 
     /// The EndpointSlices of a Service.

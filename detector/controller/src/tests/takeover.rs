@@ -1,6 +1,7 @@
 //! Tests of several stewards: their order, the takeover, and stewards that die after any single write.
 
 use super::world::{RemediationHarness, id, ms};
+use crate::double::{ApiFault, Effect, Resource};
 use crate::model::api::ApiEvent;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
@@ -65,6 +66,25 @@ fn second_steward_takes_over_after_40_ms() {
     harness.run(ms(15_000));
     assert!(harness.writes.iter().all(|(_, steward, _)| *steward == 1));
     assert_eq!(harness.terminating("n0").len(), 2);
+}
+
+#[test]
+fn slow_renewal_amid_the_patches_of_a_full_node_causes_no_takeover() {
+    let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
+    for name in (0..20).map(|number| format!("service-{number}")) {
+        harness.add_slice(&name, &name, &["n0-web-a", "n1-web-a"]);
+    }
+    harness.run(ms(100));
+    harness.kill_node("n0");
+    harness.run(ms(6));
+    assert_eq!(harness.count("ledger"), 1);
+    harness
+        .api
+        .faults
+        .add(ApiFault::new(Resource::ConfigMaps, Effect::Slow(ms(450))));
+    harness.run(ms(900));
+    let mut writes = harness.tries.iter().filter(|(.., call)| call.is_write());
+    assert_eq!(writes.find(|(_, steward, _)| *steward != 0), None);
 }
 
 /// Runs one death and one recovery. The steward that makes the n-th write dies directly after it. Returns

@@ -271,7 +271,11 @@ impl Ownership {
 
     fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
         // The other steward's renewal may be on its way, behind another write.
-        let due = self.next_step_due(entry, node, context) + context.slowness(2);
+        let mut due = self.next_step_due(entry, node, context) + context.slowness(2);
+        if entry.progress == Progress::Condemned && context.slices.is_full_node(&node.incident.node) {
+            // Its first renewal is among the patches, whose latency no other steward sees.
+            due = due + WRITE_TIMEOUT;
+        }
         // A steward whose own confirmations have failed first leaves the node to the others.
         let others_first_until = node
             .unconfirmed_since

@@ -12,7 +12,7 @@ use crate::model::schedule::ANSWER_VALID;
 use crate::model::task::{Incident, Moment};
 use crate::rules::shared::failure::FailedNode;
 use detector_core::time::Instant;
-use detector_k8s::call::{Lane, WriteKind};
+use detector_k8s::call::WriteKind;
 use detector_k8s::objects::Pod;
 use detector_k8s::read::Read;
 
@@ -45,10 +45,10 @@ pub(crate) struct PodFacts {
 }
 
 impl PodFacts {
-    /// Asks for all facts. If the node has more EndpointSlices than are patched at once, their patches come first: the API
-    /// server would otherwise share its time between them and three times as many reads and marks.
+    /// Asks for all facts. On a full node, the patches of EndpointSlices come first: the API server would otherwise share
+    /// its time between them and three times as many reads and marks.
     pub(super) fn need_all(&mut self, incident: &Incident, context: &Context) {
-        let is_full = context.slices.on(&incident.node).count() > Lane::Slices(String::new()).width();
+        let is_full = context.slices.is_full_node(&incident.node);
         self.all_from = Some(context.now + if is_full { PATCHES_FIRST } else { Duration::ZERO });
     }
 
