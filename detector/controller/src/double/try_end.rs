@@ -20,6 +20,7 @@ pub struct TryEnd {
 
 impl TryEnd {
     /// The end of a try that meets this effect, after `tried` failed ones. `latency` is what the writer has measured.
+    /// The double is stricter than a steward, whose limit also grows during a try.
     #[must_use]
     pub fn of(call: &Call, tried: u32, latency: Duration, effect: Option<&Effect>) -> Self {
         let limit = time_limit(call, tried, latency);

@@ -110,7 +110,7 @@ impl SliceIndex {
     }
 
     /// Whether this node is in more EndpointSlices than one namespace patches at once. Its writes can then slow the API server.
-    pub(crate) fn is_full_node(&self, node: &str) -> bool {
+    pub(crate) fn has_many_on(&self, node: &str) -> bool {
         self.nodes
             .get(node)
             .is_some_and(|slices| slices.len() > Lane::Slices(String::new()).width())

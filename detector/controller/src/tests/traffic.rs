@@ -101,6 +101,19 @@ fn full_node_is_patched_before_its_owners_are_read_unless_a_patch_hangs() {
 }
 
 #[test]
+fn wait_for_the_marks_counts_from_the_end_of_the_wait_for_the_patches() {
+    let mut harness = cluster();
+    for name in (0..20).map(|number| format!("service-{number}")) {
+        harness.add_slice(&name, &name, &["n0-web-a", "n1-web-a"]);
+    }
+    for resource in [Resource::Slices, Resource::PodStatus] {
+        harness.api.faults.add(ApiFault::new(resource, Effect::Hang));
+    }
+    let [_, handovers] = marks_and_handovers(&mut harness, 900);
+    assert!(matches!(handovers[..], [550..580, 550..580]), "{handovers:?}");
+}
+
+#[test]
 fn last_endpoint_of_a_service_is_handed_over_before_the_marks_of_others() {
     let mut harness = cluster();
     harness.add_workload("single", "n0", 1);

@@ -272,7 +272,7 @@ impl Ownership {
     fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
         // The other steward's renewal may be on its way, behind another write.
         let mut due = self.next_step_due(entry, node, context) + context.slowness(2);
-        if entry.progress == Progress::Condemned && context.slices.is_full_node(&node.incident.node) {
+        if entry.progress == Progress::Condemned && context.slices.has_many_on(&node.incident.node) {
             // Its first renewal is among the patches, whose latency no other steward sees.
             due = due + WRITE_TIMEOUT;
         }

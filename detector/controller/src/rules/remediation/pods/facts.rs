@@ -24,7 +24,7 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
 const MAX_PREFETCHED: usize = 14;
 
-/// Longest time for which reads wait for the patches of a full node. The [wait for the marks](super::mark_wait) outlasts it.
+/// Longest time for which reads wait for the patches of EndpointSlices.
 const PATCHES_FIRST: Duration = Duration::from_millis(250);
 
 /// The kind of write that stalls while these reads fail.
@@ -39,22 +39,22 @@ pub(crate) struct PodFacts {
     pub(crate) survey: Survey,
     /// Its reads that were not needed yet.
     prefetched: BTreeSet<Read>,
-    /// From when on all is read. None: this steward does not work on the node. It then needs only the namespaces, and its other
-    /// reads would delay the writes.
+    /// When the reads of all facts may start. None: this steward does not work on the node. It then needs only the namespaces,
+    /// and its other reads would delay the writes.
     all_from: Option<Instant>,
 }
 
 impl PodFacts {
-    /// Asks for all facts. On a full node, the patches of EndpointSlices come first: the API server would otherwise share
+    /// Asks for all facts. If there are many EndpointSlices, their patches come first: the API server would otherwise share
     /// its time between them and three times as many reads and marks.
     pub(super) fn need_all(&mut self, incident: &Incident, context: &Context) {
-        let is_full = context.slices.is_full_node(&incident.node);
-        self.all_from = Some(context.now + if is_full { PATCHES_FIRST } else { Duration::ZERO });
+        let are_many = context.slices.has_many_on(&incident.node);
+        self.all_from = Some(context.now + if are_many { PATCHES_FIRST } else { Duration::ZERO });
     }
 
-    /// Whether reads wait for the patches.
-    pub(super) fn awaits_patches(&self, context: &Context) -> bool {
-        self.all_from.is_some_and(|from| !context.reached(from))
+    /// The latest start of the reads that wait for the patches. None: no read waits.
+    pub(super) fn deferred_until(&self, context: &Context) -> Option<Instant> {
+        self.all_from.filter(|&from| !context.reached(from))
     }
 
     /// Ends that wait.

@@ -393,9 +393,9 @@ impl NodePods {
             .iter()
             .filter(|work| expects_facts || !work.is_undecided())
             .map(|work| work.awaited_answers(node, context.now));
-        // The end of the patches counts as an answer.
-        let missing = missing.sum::<usize>() + usize::from(self.facts.awaits_patches(context));
-        self.mark_wait.update(missing, context.slowness(1), context.now);
+        // No answer is late before its read may start.
+        let from = self.facts.deferred_until(context).unwrap_or(context.now);
+        self.mark_wait.update(missing.sum(), context.slowness(1), from);
         if self.mark_wait.holds(context) {
             due.retain(|position| self.pods.get(*position).is_some_and(PodWork::skips_mark_wait));
         }
@@ -635,7 +635,7 @@ impl NodePods {
 
     /// Handles that no patch of an EndpointSlice is due or in flight.
     pub(crate) fn handle_patched(&mut self, node: &FailedNode, context: &mut Context) {
-        if self.facts.awaits_patches(context) && self.facts.knows_opt_outs() {
+        if self.facts.deferred_until(context).is_some() && self.facts.knows_opt_outs() {
             self.facts.handle_patched(context.now);
             self.read_facts(node, context);
         }
