@@ -9,10 +9,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::command::{command_line, with_time_limit};
 use crate::skips::Skips;
-use crate::stages::{Count, Deadline};
+use crate::stages::Count;
 
-/// Time limit of one test program. Guests with other kernels take longest.
-const TIME_LIMIT: Duration = Duration::from_secs(45 * 60);
 /// Rows in the table of the slowest tests.
 const ROWS: usize = 20;
 
@@ -47,10 +45,10 @@ pub(crate) fn run(
     program: &str,
     command: &Command,
     scratch: &Path,
-    deadline: Deadline,
+    limit: Duration,
     times: &mut Times,
 ) -> Result<(Count, Vec<String>)> {
-    let mut limited = with_time_limit(command, deadline.at_most(TIME_LIMIT));
+    let mut limited = with_time_limit(command, limit);
     let mut skips = Skips::of(&mut limited, scratch)?;
     let mut child = limited
         .stdout(Stdio::piped())
@@ -99,7 +97,7 @@ mod tests {
     use std::time::Duration;
 
     use super::{Times, parse_time, run};
-    use crate::stages::{Count, Deadline};
+    use crate::stages::Count;
 
     fn shell(script: &str) -> Command {
         let mut command = Command::new("sh");
@@ -108,13 +106,12 @@ mod tests {
     }
 
     fn run_shell(script: &str, seconds: u64) -> anyhow::Result<Count> {
-        let deadline = Deadline::after(Duration::from_secs(seconds));
         let scratch = tempfile::tempdir()?;
         run(
             "sh",
             &shell(script),
             scratch.path(),
-            deadline,
+            Duration::from_secs(seconds),
             &mut Times::default(),
         )
         .map(|(count, _)| count)

@@ -60,11 +60,7 @@ pub(crate) struct Deadline(Instant);
 
 impl Deadline {
     pub(crate) fn in_minutes(minutes: u64) -> Self {
-        Self::after(Duration::from_secs(60 * minutes))
-    }
-
-    pub(crate) fn after(time: Duration) -> Self {
-        Self(Instant::now() + time)
+        Self(Instant::now() + Duration::from_mins(minutes))
     }
 
     /// The remaining time, at most `limit`.

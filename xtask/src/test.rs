@@ -426,7 +426,7 @@ impl<'a> Tests<'a> {
             &name,
             &command,
             &self.workspace.target,
-            self.deadline,
+            self.program_limit(),
             &mut self.times,
         )?;
         count.add(ran);
@@ -444,12 +444,18 @@ impl<'a> Tests<'a> {
         Ok(count)
     }
 
+    /// Time limit of the next test program. With their slow tests, the labs of `cluster` take over an hour.
+    fn program_limit(&self) -> Duration {
+        let minutes = if self.options.all { 150 } else { 45 };
+        self.deadline.at_most(Duration::from_mins(minutes))
+    }
+
     fn run_program(&mut self, name: &str, command: &Command) -> Result<Count> {
         runner::run(
             name,
             command,
             &self.workspace.target,
-            self.deadline,
+            self.program_limit(),
             &mut self.times,
         )
         .map(|(count, _)| count)
