@@ -201,6 +201,9 @@ impl Remediator {
             }
             JudgeEvent::Outage { members, extent } => {
                 if self.context.outage.set(members, *extent, now) {
+                    for (member, _) in members {
+                        self.remediations.touch(*member);
+                    }
                     self.remediations.touch_all();
                 }
             }

@@ -10,6 +10,7 @@ use crate::model::task::Incident;
 use crate::rules::remediation::NodeRemediation;
 use crate::rules::remediation::endpoints::Patches;
 use crate::rules::remediation::recovery::Deaths;
+use crate::rules::remediation::redraws::Redraws;
 use crate::rules::rule::Subject;
 use crate::rules::shared::planned;
 use crate::rules::table::Rules;
@@ -29,6 +30,7 @@ const MAX_OPEN_LISTS: usize = 128;
 pub(crate) struct Remediations {
     by_member: BTreeMap<MemberId, NodeRemediation>,
     pub(crate) rules: Rules,
+    redraws: Redraws,
     /// When the next step of each member is due.
     timers: BTreeMap<MemberId, Instant>,
     /// The members to check again.
@@ -83,8 +85,9 @@ impl Remediations {
         self.dirty.extend(due.map(|(&subject, _)| subject));
     }
 
-    /// Schedules all remediations.
+    /// Schedules all remediations and redraws.
     pub(crate) fn touch_all(&mut self) {
+        self.dirty.extend(self.redraws.members());
         self.dirty.extend(self.by_member.keys());
     }
 
@@ -127,10 +130,14 @@ impl Remediations {
     fn watch(&mut self, member: MemberId, context: &mut Context) {
         let incident = self.incident_of(member, context);
         let failure = self.by_member.get_mut(&member).map(|remediation| {
-            remediation.redraws.update(&remediation.node, context);
             remediation.note_off_taint(context);
             &mut remediation.node
         });
+        self.redraws.update(
+            &incident,
+            failure.as_ref().is_some_and(|node| node.is_dead()),
+            context,
+        );
         self.rules
             .step_cut_off(&mut Subject { incident, failure }, context);
     }
@@ -150,6 +157,11 @@ impl Remediations {
             }
         }
         let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
+        self.redraws.update(
+            &incident,
+            failure.as_ref().is_some_and(|node| node.is_dead()),
+            context,
+        );
         let mut subject = Subject { incident, failure };
         let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
         if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
@@ -204,8 +216,7 @@ impl Remediations {
             let node = &remediation.node;
             let is_concerned =
                 node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
-            let is_reused =
-                remediation.rejections.handle_slice(&slice) | remediation.redraws.handle_slice(&slice);
+            let is_reused = remediation.rejections.handle_slice(&slice);
             if is_reused || serves_webhook || is_concerned {
                 self.dirty.insert(subject);
             }
@@ -213,6 +224,7 @@ impl Remediations {
                 remediation.try_again(context);
             }
         }
+        self.dirty.extend(self.redraws.handle_slice(&slice));
         context.slices.insert(slice);
     }
 
@@ -252,6 +264,7 @@ impl Remediations {
         let mut remediation = NodeRemediation::new(incident, at, context);
         if let Some(old) = self.by_member.remove(&subject) {
             remediation.continue_from(old, context);
+            self.redraws.forget(subject);
         }
         self.by_member.insert(subject, remediation);
     }

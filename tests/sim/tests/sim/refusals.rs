@@ -168,3 +168,24 @@ fn agents_redraw_for_a_group_while_stewards_wait_for_its_leases() {
         }
     });
 }
+
+/// The others then lose most of their subjects. They raise no suspicion, and tell the API server that they live.
+#[test]
+fn agents_redraw_without_a_break_for_exactly_half_of_the_nodes() {
+    seeds::each(16, |seed| {
+        let setup = Setup {
+            replicas: Some(12),
+            ..Setup::new(seed, 6)
+        };
+        let mut cluster = settled(setup, 0.0);
+        let pods: BTreeSet<_> = (3..6)
+            .flat_map(|host| addresses(&cluster, &format!("n{host}")))
+            .collect();
+        (3..6).for_each(|host| cluster.at(SETTLED, Fault::Crash(host)));
+        for ms in (500..12_000).step_by(20) {
+            cluster.run(SETTLED + ms * MS);
+            let refused = cluster.refused_by(0);
+            assert!(refused.keys().eq(&pods), "after {ms} ms: {refused:?}");
+        }
+    });
+}

@@ -6,7 +6,7 @@ mod leases;
 mod ownership;
 mod pods;
 pub(crate) mod recovery;
-mod redraws;
+pub(super) mod redraws;
 mod rejections;
 mod work;
 
@@ -22,7 +22,6 @@ use crate::rules::remediation::endpoints::Patches;
 use crate::rules::remediation::ownership::{Activity, Ownership};
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::recovery::Recovery;
-use crate::rules::remediation::redraws::NodeRedraws;
 use crate::rules::remediation::rejections::NodeRejections;
 use crate::rules::remediation::work::Work;
 use crate::rules::shared::failure::off::OffTaint;
@@ -49,7 +48,6 @@ pub(crate) struct NodeRemediation {
     work: Option<Work>,
     pods: NodePods,
     pub(crate) rejections: NodeRejections,
-    pub(crate) redraws: NodeRedraws,
     recovery: Recovery,
     /// Whether the Node itself had our taint when it last had none that says Off.
     is_off_ordered: bool,
@@ -64,7 +62,6 @@ impl NodeRemediation {
             work: None,
             pods: NodePods::default(),
             rejections: NodeRejections::default(),
-            redraws: NodeRedraws::default(),
             recovery: Recovery::default(),
             is_off_ordered: false,
         }
@@ -267,7 +264,6 @@ impl NodeRemediation {
         }
         self.recovery.observe(&self.node, context);
         self.remediate(patches, context);
-        self.redraws.update(&self.node, context);
         self.note_off_taint(context);
     }
 

@@ -14,8 +14,9 @@ use crate::know::slices::reused_in;
 use crate::model::schedule::ANSWER_VALID;
 use crate::model::task::Incident;
 use crate::rules::group::kubelets::may_end_hold;
-use crate::rules::shared::failure::FailedNode;
 use detector_core::caps::Cap;
+use detector_core::identity::MemberId;
+use detector_core::judge::Extent;
 use detector_core::message::refusal_list::{ListKind, REFUSED_FOR, RefusalScope, RefusedAddress, max_hosts};
 use detector_core::time::Instant;
 use detector_k8s::objects::EndpointSlice;
@@ -27,11 +28,9 @@ const LIST_SPACING: Duration = Duration::from_millis(50);
 /// Pause after a failed list.
 const LIST_RETRY: Duration = Duration::from_secs(1);
 
-/// The redraws for one node.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct NodeRedraws {
-    silence: Option<Silence>,
-}
+/// The redraws for all nodes. They need no remediation: if half of the nodes are silent, the others may not even suspect them.
+#[derive(Debug, Default)]
+pub(crate) struct Redraws(BTreeMap<MemberId, Silence>);
 
 /// The endpoints that had traffic when a silence began. kube-proxy may use them for long after they have left their slices.
 #[derive(Clone, Debug, Default)]
@@ -45,40 +44,52 @@ struct Silence {
     list_at: Option<Instant>,
 }
 
-impl NodeRedraws {
-    /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now.
-    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
-        self.silence.as_mut().is_some_and(|silence| {
-            let reused = reused_in(slice, &silence.pods);
-            silence.pods.retain(|address, _| !reused.contains(address));
-            !reused.is_empty()
-        })
+impl Redraws {
+    /// The members that are silent.
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.0.keys().copied()
     }
 
-    /// Tells the agents for which addresses they redraw, if this has changed.
-    pub(crate) fn update(&mut self, node: &FailedNode, context: &mut Context) {
-        let wanted = self.wanted(node, context);
+    /// Forgets the endpoints of a member.
+    pub(crate) fn forget(&mut self, member: MemberId) {
+        self.0.remove(&member);
+    }
+
+    /// Handles a new state of an EndpointSlice. Returns the members that have lost an address to another pod.
+    pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> Vec<MemberId> {
+        let changed = self.0.iter_mut().filter_map(|(&member, silence)| {
+            let reused = reused_in(slice, &silence.pods);
+            silence.pods.retain(|address, _| !reused.contains(address));
+            (!reused.is_empty()).then_some(member)
+        });
+        changed.collect()
+    }
+
+    /// Tells the agents for which addresses of a node they redraw, if this has changed.
+    pub(crate) fn update(&mut self, incident: &Incident, is_dead: bool, context: &mut Context) {
+        let wanted = self.wanted(incident, is_dead, context);
         // After a pause of this steward, its verdicts may be old. An end would also take back the lists of the others.
         if wanted.is_empty() || context.reached(context.mesh.stale_until) {
-            context.tell_agents(ListKind::Redraw, &node.incident, wanted);
+            context.tell_agents(ListKind::Redraw, incident, wanted);
         }
     }
 
-    fn wanted(&mut self, node: &FailedNode, context: &mut Context) -> Vec<RefusedAddress> {
-        let (incident, subject) = (&node.incident, node.incident.subject);
-        let is_silent = node.is_dead() || context.outage.holds(subject);
+    fn wanted(&mut self, incident: &Incident, is_dead: bool, context: &mut Context) -> Vec<RefusedAddress> {
+        let subject = incident.subject;
+        let is_silent = is_dead || context.outage.holds(subject);
         if !context.config.settings.redraws || !is_silent || !context.is_known(subject) {
-            self.silence = None;
+            self.forget(subject);
             return Vec::new();
         }
         let silence = self
-            .silence
-            .get_or_insert_with(|| Silence::begin(incident, context));
+            .0
+            .entry(subject)
+            .or_insert_with(|| Silence::begin(incident, context));
         if silence.pods.is_empty() || context.reached(silence.began_at + REFUSED_FOR) {
             silence.pods.clear();
             return Vec::new();
         }
-        if !is_allowed(node, context) {
+        if !is_allowed(subject, is_dead, context) {
             return Vec::new();
         }
         silence.remove_opt_outs(incident, context);
@@ -93,11 +104,16 @@ impl NodeRedraws {
 }
 
 /// Whether this steward may shift the traffic of this silent node.
-fn is_allowed(node: &FailedNode, context: &Context) -> bool {
-    let subject = node.incident.subject;
+fn is_allowed(subject: MemberId, is_dead: bool, context: &Context) -> bool {
     let awaits_leases =
         may_end_hold(context) && !context.outage.has_living_kubelet && !context.mesh.is_vouched(subject);
-    (node.is_dead() || awaits_leases) && context.hold_of(subject).is_none() && !context.is_cut_off()
+    // With half of the nodes silent, the others take turns at saying that they live. A steward that hears them is not cut off.
+    let is_cut_off = if context.outage.extent == Extent::UpToHalf {
+        !context.reached(context.mesh.deaf_until)
+    } else {
+        context.is_cut_off()
+    };
+    (is_dead || awaits_leases) && context.hold_of(subject).is_none() && !is_cut_off
 }
 
 impl Silence {
