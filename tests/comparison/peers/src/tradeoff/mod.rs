@@ -34,8 +34,8 @@ use crate::usage::Reading;
 
 /// Number of nodes in each mesh. Each node is then observed by all others.
 const NODES: u8 = 9;
-/// Time limit for all nodes to meet.
-const JOIN_LIMIT: Duration = Duration::from_secs(60);
+/// Time limit for all nodes to meet. If a busy start splits foca's mesh, it calls the other part only every 65 s.
+const JOIN_LIMIT: Duration = Duration::from_secs(140);
 /// Wait after the start. All detectors then know their round trips.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Each mesh gets the trace so much later than the one before, so that their suspicions do not compete for the processors.
