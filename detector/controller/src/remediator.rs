@@ -312,7 +312,7 @@ impl Remediator {
             ApiEvent::Restored => self.context.handle_restored_api(),
             ApiEvent::Paused(value) => self.handle_pause_switch(value.as_deref()),
             ApiEvent::Answered { id, tries, outcome } => {
-                if let Some(call) = self.context.queue.end(id, &outcome, now) {
+                if let Some(call) = self.context.queue.end(id, tries, &outcome, now) {
                     self.context.queue.report_end(&call, tries, &outcome, now);
                     self.store_answer(id, call, tries, outcome);
                 }
@@ -671,7 +671,7 @@ impl Remediator {
         }
         for (id, call) in writes {
             let outcome = Outcome::Done(self.context.apply_dry_run(id, &call));
-            let Some(pending) = self.context.queue.end(id, &outcome, self.context.now) else {
+            let Some(pending) = self.context.queue.end(id, 1, &outcome, self.context.now) else {
                 continue;
             };
             if let Purpose::Ledger(_) = pending.purpose {

@@ -373,6 +373,28 @@ fn hanging_handover_is_cancelled_when_the_node_is_heard() {
 }
 
 #[test]
+fn return_is_recorded_although_the_removal_of_the_taint_had_no_answer() {
+    for late in [600, 3_000, 8_000, 40_000] {
+        let mut harness = death_with([]);
+        harness.run(ms(1_000));
+        let fault = ApiFault::new(Resource::Nodes, Effect::Late(ms(late)));
+        harness.api.faults.add(fault);
+        harness.verdict("n0", Verdict::Alive, None);
+        harness.run(ms(100));
+        harness.good("n0", 50);
+        let returns = |harness: &RemediationHarness| {
+            let steps = steps(&harness.stewards[0]);
+            steps.iter().filter(|step| **step == Step::Returned).count()
+        };
+        harness.run(ms(late - 100));
+        assert_eq!(returns(&harness), 0, "{late} ms");
+        harness.run(ms(90_000));
+        assert!(!harness.api.nodes["n0"].is_tainted(), "{late} ms");
+        assert_eq!(returns(&harness), 1, "{late} ms");
+    }
+}
+
+#[test]
 fn late_removal_of_the_taint_does_not_reach_a_new_death() {
     let mut harness = death_with([]);
     harness.run(ms(1_000));

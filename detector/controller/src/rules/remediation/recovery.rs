@@ -124,15 +124,17 @@ impl Recovery {
         }
     }
 
-    /// Records the return of the node, if this steward has just removed the taint.
+    /// Records the return of the node, if this steward has just removed the taint. If that write had no answer, the Node
+    /// shows its result.
     pub(crate) fn observe(&mut self, node: &FailedNode, context: &mut Context) {
         let incident = &node.incident;
         let (task, kind) = (context.task(incident), WriteKind::Untaint);
-        if context
-            .queue
-            .last(task, kind, &incident.node)
-            .is_some_and(|last| last.end == End::Done)
-        {
+        let shows_removal = !node.needs_remediation()
+            && !context.is_gone(incident.subject)
+            && !context.nodes.has_taint(incident.subject, OwnTaint::Dead)
+            && !context.queue.is_writing(task, &[kind]);
+        let last = context.queue.last(task, kind, &incident.node);
+        if last.is_some_and(|last| last.end == End::Done || (last.may_have_arrived && shows_removal)) {
             context.queue.take_ended(task, &[kind]);
             self.check_endpoints_at = Some(context.after(CHECK_ENDPOINTS_AFTER));
             context.record(incident, Step::Returned);

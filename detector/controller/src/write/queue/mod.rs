@@ -334,7 +334,13 @@ impl Queue {
     }
 
     /// Takes a call that has ended. A write keeps its Event only if it has succeeded.
-    pub(crate) fn end(&mut self, id: RequestId, outcome: &Outcome, now: Instant) -> Option<Pending> {
+    pub(crate) fn end(
+        &mut self,
+        id: RequestId,
+        tries: u32,
+        outcome: &Outcome,
+        now: Instant,
+    ) -> Option<Pending> {
         let (mut pending, moment) = (self.pending.remove(&id)?, self.moment(now));
         if let Purpose::Write {
             task,
@@ -356,11 +362,14 @@ impl Queue {
                     continue;
                 };
                 let pause = attempts.counts.pause_after(kind, end);
+                let may_have_arrived = end.may_have_arrived(tries)
+                    || attempts.last.as_ref().is_some_and(|last| last.may_have_arrived);
                 attempts.in_flight = None;
                 attempts.last = Some(Ended {
                     kind,
                     pod: pod.take(),
                     end,
+                    may_have_arrived,
                     outcome: outcome.clone(),
                     moment,
                     retry_at: pause.map_or(Instant::NEVER, |pause| now + pause),

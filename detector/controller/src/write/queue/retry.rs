@@ -45,6 +45,14 @@ impl End {
             Outcome::GaveUp(_) | Outcome::Stale => Self::Failed,
         }
     }
+
+    /// Whether one of so many tries may have been executed. A rejection speaks only for the last of them.
+    pub(super) const fn may_have_arrived(self, tries: u32) -> bool {
+        match self {
+            Self::Done | Self::Failed => tries > 0,
+            Self::Conflict | Self::Missing | Self::Refused => tries > 1,
+        }
+    }
 }
 
 /// The numbers of writes of one kind to one object that have ended: all, and those since the last success.

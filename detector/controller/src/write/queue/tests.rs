@@ -32,7 +32,7 @@ fn sends(queue: &mut Queue, write: Write, now: Instant) -> bool {
 
 /// Ends the last call, and returns whether its Event is due.
 fn end(queue: &mut Queue, outcome: &Outcome, now: Instant) -> bool {
-    let pending = queue.end(queue.last_call, outcome, now).unwrap();
+    let pending = queue.end(queue.last_call, 1, outcome, now).unwrap();
     matches!(pending.purpose, Purpose::Write { event: Some(_), .. })
 }
 
@@ -74,7 +74,7 @@ fn write_that_rests_on_a_list_is_repeated_only_by_a_later_one() {
     let first = list(&mut queue);
     assert!(sends(&mut queue, write(kind).based_on(first), START));
     let (id, during) = (queue.last_call, list(&mut queue));
-    queue.end(id, &Outcome::Conflict, START);
+    queue.end(id, 1, &Outcome::Conflict, START);
     assert!(!sends(&mut queue, write(kind).based_on(during), START));
     assert!(queue.next_list(TASK, &[kind], during).is_some());
     let later = list(&mut queue);
@@ -102,7 +102,7 @@ fn cancelled_write_has_no_event_and_does_not_end_its_successor() {
     queue.cancel(TASK, |_, _| true);
     assert_eq!(queue.commands.back(), Some(&Command::Cancel(first)));
     assert!(sends(&mut queue, write(kind), START));
-    let cancelled = queue.end(first, &done, START).unwrap();
+    let cancelled = queue.end(first, 1, &done, START).unwrap();
     assert!(matches!(cancelled.purpose, Purpose::Write { event: None, .. }));
     assert!(queue.is_writing(TASK, &[kind]));
     assert!(end(&mut queue, &done, START));

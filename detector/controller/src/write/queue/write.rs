@@ -123,6 +123,8 @@ pub(crate) struct Ended {
     /// The pod that it was for.
     pub(crate) pod: Option<PodRef>,
     pub(crate) end: End,
+    /// Whether the API server may have executed this write, or an earlier one that it repeats.
+    pub(crate) may_have_arrived: bool,
     pub(crate) outcome: Outcome,
     pub(crate) moment: Moment,
     /// When it may be repeated. [`Instant::NEVER`]: not while its rule runs.
