@@ -53,9 +53,10 @@ fn run(command: &mut Command) -> Result<String> {
     process::output(command, BUILD_LIMIT)
 }
 
-/// A buildah that keeps all its files in this directory.
+/// A buildah that keeps all its files in this directory. Its PID namespace ends the compilers if it is killed.
 fn buildah(folder: &Path) -> Command {
-    let mut buildah = Command::new("buildah");
+    let mut buildah = Command::new("unshare");
+    buildah.args(["--pid", "--kill-child", "--mount-proc", "buildah"]);
     buildah.arg("--storage-driver=vfs").env("TMPDIR", folder);
     buildah.arg("--root").arg(folder.join("storage"));
     buildah.arg("--runroot").arg(folder.join("run"));
