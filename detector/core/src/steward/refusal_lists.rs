@@ -93,12 +93,22 @@ impl RefusalListSender {
             return messages;
         }
         self.due_at = now + PAUSE;
+        // A host with redraws is silent. After the loss of a zone, such hosts would take a third of all messages.
+        let silent = self.refused.get(&ListKind::Redraw);
+        let is_silent = |agent| {
+            let since = silent.and_then(|hosts| hosts.get(&agent));
+            since.is_some_and(|&at| now.since(at) < REFUSED_FOR)
+        };
         for list in &mut self.open {
             while messages.len() < BATCH
                 && let Some(agent) = list.agents.pop()
             {
-                let parts = list.parts.iter().cloned();
-                messages.extend(parts.map(|part| (agent, Message::RefusalList(part))));
+                // The verdict may be mistaken, so an end goes to all.
+                let parts = list
+                    .parts
+                    .iter()
+                    .filter(|part| part.is_end() || !is_silent(agent));
+                messages.extend(parts.map(|part| (agent, Message::RefusalList(part.clone()))));
             }
         }
         self.open.retain(|list| !list.agents.is_empty());
@@ -168,6 +178,22 @@ mod tests {
     }
 
     #[test]
+    fn silent_host_gets_only_ends_until_it_is_back() {
+        let mut sender = RefusalListSender::default();
+        let mut receivers = |kind, subject, parts| {
+            sender.start((kind, MemberId(subject)), parts, agents(3), START);
+            Vec::from_iter(send_all(&mut sender).iter().map(|(agent, _)| agent.0))
+        };
+        let end = |kind, subject| RefusalList::split(kind, MemberId(subject), IncidentId(1), &[]);
+        assert_eq!(receivers(ListKind::Redraw, 2, list(2, 1)), [3, 1]);
+        assert_eq!(receivers(ListKind::Reject, 9, list(9, 1)), [3, 1]);
+        for (kind, subject) in [(ListKind::Reject, 9), (ListKind::Redraw, 2)] {
+            assert_eq!(receivers(kind, subject, end(kind, subject)), [3, 2, 1]);
+        }
+        assert_eq!(receivers(ListKind::Reject, 9, list(9, 1)), [3, 2, 1]);
+    }
+
+    #[test]
     fn number_of_refused_hosts_is_limited() {
         let mut sender = RefusalListSender::default();
         let count = 5_000;
@@ -199,8 +225,8 @@ mod tests {
             parts.iter_mut().for_each(|part| part.kind = ListKind::Redraw);
             sender.start((ListKind::Redraw, MemberId(subject)), parts, agents(5_000), START);
         };
-        (1..=20).for_each(|subject| redraw(&mut sender, subject));
-        for subject in [20, 21] {
+        (6_001..=6_020).for_each(|subject| redraw(&mut sender, subject));
+        for subject in [6_020, 6_021] {
             sender.start(
                 (ListKind::Reject, MemberId(subject)),
                 list(subject, 1),
@@ -208,7 +234,7 @@ mod tests {
                 START,
             );
         }
-        redraw(&mut sender, 20);
+        redraw(&mut sender, 6_020);
         let sent = send_all(&mut sender);
         let is_refusal = |(_, message): &&(_, Message)| matches!(message, Message::RefusalList(list) if list.kind == ListKind::Reject);
         assert_eq!(sent.iter().take_while(is_refusal).count(), 2 * 5_000);
