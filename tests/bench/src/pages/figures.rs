@@ -156,7 +156,7 @@ fn lookups() -> Result<String> {
     let samples = Samples::stored()?;
     let sum = |count| samples.cell(&format!("connections/dns/ours/*/{count}"), Sum);
     Ok(format!(
-        "Of {} queries, {} failed, and {} of these were sent once the agent knew.\n",
+        "Of {} queries, {} failed, including {} sent after the agent knew of the death.\n",
         sum("sent")?,
         sum("failed")?,
         sum("failed_once_known")?
