@@ -466,7 +466,8 @@ impl Server {
     }
 
     /// How long its slow answers have recently taken.
-    fn latency(&self) -> Duration {
+    #[must_use]
+    pub fn latency(&self) -> Duration {
         (self.latency.lock().unwrap_or_else(PoisonError::into_inner)).at(clock::now())
     }
 

@@ -132,7 +132,10 @@ impl Writer {
         if !self.drive(|machine, now| machine.start_try(*id, now)) {
             return;
         }
-        let limit = |latency| tries::time_limit(call, tried, latency);
+        // Only a first try follows the latency while it runs. An election of etcd outlasts that try, loses the next one, and
+        // ends with slow answers to reads. These must not prolong the wait for the lost write.
+        let fixed = (tried > 0).then(|| server.latency());
+        let limit = |latency| tries::time_limit(call, tried, fixed.unwrap_or(latency));
         let sent = match turn {
             Err(reason) => Err(reason),
             // Only a write can hang in a webhook.

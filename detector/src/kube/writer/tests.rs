@@ -79,6 +79,15 @@ fn delete(may_be_late: bool) -> Request {
     }
 }
 
+fn read_of_ledger(id: RequestId) -> Request {
+    Request {
+        id,
+        precondition: None,
+        call: Call::Read(Read::Ledger),
+        ..mark(Instant::NEVER)
+    }
+}
+
 struct Bench {
     double: FakeApiServer,
     remediator: Remediator,
@@ -233,16 +242,30 @@ async fn slow_answer_gives_more_time_to_the_tries_that_already_run() {
     let late = |time| Scenario::Late(time, 404, String::new());
     let mut bench = bench(vec![late(WRITE_TIMEOUT * 3 / 5), late(WRITE_TIMEOUT * 6 / 5)]).await;
     for id in [RequestId(1), RequestId(2)] {
-        bench.writer.execute(Request {
-            id,
-            precondition: None,
-            call: Call::Read(Read::Ledger),
-            ..mark(Instant::NEVER)
-        });
+        bench.writer.execute(read_of_ledger(id));
     }
     for _ in 0..2 {
         assert_eq!(bench.next_outcome().await, (1, Outcome::Missing));
     }
+}
+
+#[tokio::test]
+async fn slow_answer_gives_no_more_time_to_a_second_try() {
+    let late = |time| Scenario::Late(time, 404, String::new());
+    let failure = Scenario::Answer(500, String::new());
+    let mut bench = bench(vec![
+        failure,
+        late(WRITE_TIMEOUT * 3),
+        late(WRITE_TIMEOUT * 3 / 5),
+    ])
+    .await;
+    bench.writer.execute(read_of_ledger(RequestId(1)));
+    bench.await_requests(2).await;
+    assert_eq!(
+        bench.outcome(read_of_ledger(RequestId(2))).await,
+        (1, Outcome::Missing)
+    );
+    assert_eq!(bench.next_outcome().await, (3, Outcome::Missing));
 }
 
 #[tokio::test]
