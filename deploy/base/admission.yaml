@@ -34,8 +34,7 @@ spec:
   - {expression: "!variables.isNode || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "an agent does not write finalizers"}
   - {expression: "!variables.isNode || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "an agent does not write owners"}
 ---
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. It adds none to a control-plane Node that a taint keeps free
-# of ordinary pods.
+# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-steward-nodes}
@@ -56,7 +55,7 @@ spec:
   - {expression: "variables.isUpdate", message: "a steward neither creates nor deletes a Node"}
   - {expression: "variables.new.filter(t, !(t.key in variables.ours)) == variables.old.filter(t, !(t.key in variables.ours))", message: "taints that are not ours"}
   - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect == 'NoSchedule')", message: "our taint is NoSchedule"}
-  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || variables.old.exists(o, o.key == t.key))", message: "a control-plane node without ordinary pods is alarm only"}
+  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || t.key.endsWith('dead') || variables.old.exists(o, o.key == t.key))", message: "a tainted control-plane Node gets only the taint dead"}
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}

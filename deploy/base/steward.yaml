@@ -50,7 +50,7 @@ spec:
       # After a cold start, each node may have our taint, which only a steward removes. The pod on a dead node is replaced all
       # the same, and while it is terminating, its anti-affinity keeps the replacement off that node.
       - {operator: Exists, key: status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead, effect: NoSchedule}
-      # Kubernetes replaces a steward on a dead control plane, or one that was assigned to a node just after its death.
+      # Kubernetes replaces a steward on a protected node, or one that was assigned to a node just after its death.
       - {operator: Exists, key: node.kubernetes.io/unreachable, effect: NoExecute, tolerationSeconds: 30}
       affinity:
         # Virtual nodes have no host network.

@@ -162,7 +162,7 @@ steward:
     # kubernetes.io/metadata.name=shop
     #   enforce-namespaces: ""
     # Nodes that stewards only report: labels as KEY or KEY=VALUE, or control-plane for all nodes of the control plane.
-    # Control-plane nodes with a taint against ordinary pods are always protected. Example: control-plane,pool=database
+    # Example: control-plane,pool=database
     #   protect-nodes: ""
     # What happens if a node dies that an autoscaler or a spot handler has tainted for removal: off (it is remediated
     # like any other), or on (it only gets a condition and Events)

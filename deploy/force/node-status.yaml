@@ -18,10 +18,13 @@ spec:
   - {name: oldReady, expression: "variables.old.filter(c, c.type == 'Ready')"}
   - {name: keepsReady, expression: "variables.forceReady == variables.oldReady"}
   - {name: isFenced, expression: "has(oldObject.metadata.annotations) && 'node-failure-detector.io/fenced' in oldObject.metadata.annotations"}
+  - {name: ours, expression: "['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-degraded', 'node-failure-detector.io/dead', 'node-failure-detector.io/degraded']"}
+  - {name: isReserved, expression: "has(oldObject.metadata.labels) && ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/etcd', 'node.kubernetes.io/microk8s-controlplane'].exists(l, l in oldObject.metadata.labels) && has(oldObject.spec.taints) && oldObject.spec.taints.exists(t, t.effect != 'PreferNoSchedule' && !t.key.startsWith('node.kubernetes.io/') && !t.key.startsWith('node.cloudprovider.kubernetes.io/') && !(t.key in variables.ours))"}
   - {name: isDead, expression: "has(oldObject.spec.taints) && oldObject.spec.taints.exists(t, t.key in ['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'node-failure-detector.io/dead'])"}
   validations:
   - {expression: "variables.new.filter(c, !(c.type in variables.own)) == variables.old.filter(c, !(c.type in variables.own))", message: "conditions that are not ours"}
   - {expression: "variables.new.all(c, c.type != 'node-failure-detector.io/FenceWanted' || c in variables.old || c.status == 'False' || (c.status == 'True' && (variables.isDead || variables.isFenced)))", message: "FenceWanted is False, or True on a Node that is fenced or has the taint dead"}
+  - {expression: "!variables.isReserved || variables.isFenced || variables.new.all(c, c.type != 'node-failure-detector.io/FenceWanted' || c in variables.old || c.status == 'False')", message: "no FenceWanted on a tainted control-plane Node"}
   - {expression: "variables.keepsReady || variables.isFenced", message: "Ready only on a fenced Node"}
   - {expression: "variables.keepsReady || (size(variables.forceReady) == 1 && variables.forceReady.all(c, c.status == 'Unknown' && has(c.reason) && c.reason == 'NodeFailureDetected'))", message: "Ready only to Unknown, with our reason"}
   # The node controller takes a new heartbeat for a sign of life.

@@ -1,7 +1,6 @@
 # `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. It adds none to a control-plane Node that a taint keeps free
-# of ordinary pods.
+# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
 apiVersion: admissionregistration.k8s.io/v1
@@ -35,13 +34,14 @@ spec:
   - {expression: "variables.isUpdate", message: "a steward neither creates nor deletes a Node"}
   - {expression: "variables.new.filter(t, !(t.key in variables.ours || t in variables.fences)) == variables.old.filter(t, !(t.key in variables.ours || t in variables.fences))", message: "taints that are not ours"}
   - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect == 'NoSchedule')", message: "our taint is NoSchedule"}
-  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || variables.old.exists(o, o.key == t.key))", message: "a control-plane node without ordinary pods is alarm only"}
+  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || t.key.endsWith('dead') || variables.old.exists(o, o.key == t.key))", message: "a tainted control-plane Node gets only the taint dead"}
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "a steward does not write labels"}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}
+  - {expression: "!variables.isReserved || !(variables.isCommit || size(variables.added) > 0)", message: "no fence for a tainted control-plane Node"}
   - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage|gate)$')", message: "the annotation fenced is BOOT/off, BOOT/storage or BOOT/gate"}
   - {expression: "!variables.isCommit || variables.new.exists(t, t.key == variables.outOfService && t.effect == 'NoSchedule')", message: "the annotation fenced only with the taint out-of-service"}
   - {expression: "variables.added.all(t, variables.isFenced && t.value == 'steward.' + variables.na[variables.forceKey].split('/')[0])", message: "the taint out-of-service only as steward.BOOT, with the boot of the annotation fenced"}

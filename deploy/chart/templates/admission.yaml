@@ -2,6 +2,9 @@
 {{- $force := include "detector.isOn" (list . "force") -}}
 {{- $onlyRelease := and (include "detector.isOn" (list . "release-pods")) (not $force) -}}
 {{- $endsPods := or $force $onlyRelease -}}
+{{- $ourTaints := "['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-degraded', 'node-failure-detector.io/dead', 'node-failure-detector.io/degraded']" -}}
+{{- $isControlPlane := "has(oldObject.metadata.labels) && ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/etcd', 'node.kubernetes.io/microk8s-controlplane'].exists(l, l in oldObject.metadata.labels)" -}}
+{{- $reserves := "t.effect != 'PreferNoSchedule' && !t.key.startsWith('node.kubernetes.io/') && !t.key.startsWith('node.cloudprovider.kubernetes.io/') && !(t.key in variables.ours)" -}}
 # Limits for agents and stewards that roles cannot express.
 #
 # - A policy can read a second object only as a parameter. To check the node of a pod, it would read all Nodes, which takes the API server
@@ -36,8 +39,7 @@ spec:
   - {expression: "!variables.isNode || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "an agent does not write finalizers"}
   - {expression: "!variables.isNode || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "an agent does not write owners"}
 ---
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. It adds none to a control-plane Node that a taint keeps free
-# of ordinary pods.
+# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 {{- if $force }}
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
@@ -52,12 +54,12 @@ spec:
   variables:
   - {name: isUpdate, expression: "request.operation == 'UPDATE'"}
   # The last two are from earlier versions.
-  - {name: ours, expression: "['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-degraded', 'node-failure-detector.io/dead', 'node-failure-detector.io/degraded']"}
+  - {name: ours, expression: "{{ $ourTaints }}"}
   - {name: new, expression: "variables.isUpdate && has(object.spec.taints) ? object.spec.taints : []"}
   - {name: old, expression: "variables.isUpdate && has(oldObject.spec.taints) ? oldObject.spec.taints : []"}
-  - {name: isControlPlane, expression: "variables.isUpdate && has(oldObject.metadata.labels) && ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/etcd', 'node.kubernetes.io/microk8s-controlplane'].exists(l, l in oldObject.metadata.labels)"}
+  - {name: isControlPlane, expression: "variables.isUpdate && {{ $isControlPlane }}"}
   # Taints with the first two prefixes show a state of the Node.
-  - {name: isReserved, expression: "variables.isControlPlane && variables.old.exists(t, t.effect != 'PreferNoSchedule' && !t.key.startsWith('node.kubernetes.io/') && !t.key.startsWith('node.cloudprovider.kubernetes.io/') && !(t.key in variables.ours))"}
+  - {name: isReserved, expression: "variables.isControlPlane && variables.old.exists(t, {{ $reserves }})"}
   {{- if $force }}
   - {name: forceKey, expression: "'node-failure-detector.io/fenced'"}
   - {name: outOfService, expression: "'node.kubernetes.io/out-of-service'"}
@@ -79,7 +81,7 @@ spec:
   - {expression: "variables.new.filter(t, !(t.key in variables.ours)) == variables.old.filter(t, !(t.key in variables.ours))", message: "taints that are not ours"}
   {{- end }}
   - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect == 'NoSchedule')", message: "our taint is NoSchedule"}
-  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || variables.old.exists(o, o.key == t.key))", message: "a control-plane node without ordinary pods is alarm only"}
+  - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || t.key.endsWith('dead') || variables.old.exists(o, o.key == t.key))", message: "a tainted control-plane Node gets only the taint dead"}
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}
@@ -87,6 +89,7 @@ spec:
   {{- if $force }}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}
+  - {expression: "!variables.isReserved || !(variables.isCommit || size(variables.added) > 0)", message: "no fence for a tainted control-plane Node"}
   - {expression: "!variables.isCommit || variables.na[variables.forceKey].matches('^[0-9a-f]{16}/(off|storage|gate)$')", message: "the annotation fenced is BOOT/off, BOOT/storage or BOOT/gate"}
   - {expression: "!variables.isCommit || variables.new.exists(t, t.key == variables.outOfService && t.effect == 'NoSchedule')", message: "the annotation fenced only with the taint out-of-service"}
   - {expression: "variables.added.all(t, variables.isFenced && t.value == 'steward.' + variables.na[variables.forceKey].split('/')[0])", message: "the taint out-of-service only as steward.BOOT, with the boot of the annotation fenced"}
@@ -120,12 +123,15 @@ spec:
   - {name: oldReady, expression: "variables.old.filter(c, c.type == 'Ready')"}
   - {name: keepsReady, expression: "variables.forceReady == variables.oldReady"}
   - {name: isFenced, expression: "has(oldObject.metadata.annotations) && 'node-failure-detector.io/fenced' in oldObject.metadata.annotations"}
+  - {name: ours, expression: "{{ $ourTaints }}"}
+  - {name: isReserved, expression: "{{ $isControlPlane }} && has(oldObject.spec.taints) && oldObject.spec.taints.exists(t, {{ $reserves }})"}
   - {name: isDead, expression: "has(oldObject.spec.taints) && oldObject.spec.taints.exists(t, t.key in ['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'node-failure-detector.io/dead'])"}
   {{- end }}
   validations:
   - {expression: "variables.new.filter(c, !(c.type in variables.own)) == variables.old.filter(c, !(c.type in variables.own))", message: "conditions that are not ours"}
   {{- if $force }}
   - {expression: "variables.new.all(c, c.type != 'node-failure-detector.io/FenceWanted' || c in variables.old || c.status == 'False' || (c.status == 'True' && (variables.isDead || variables.isFenced)))", message: "FenceWanted is False, or True on a Node that is fenced or has the taint dead"}
+  - {expression: "!variables.isReserved || variables.isFenced || variables.new.all(c, c.type != 'node-failure-detector.io/FenceWanted' || c in variables.old || c.status == 'False')", message: "no FenceWanted on a tainted control-plane Node"}
   - {expression: "variables.keepsReady || variables.isFenced", message: "Ready only on a fenced Node"}
   - {expression: "variables.keepsReady || (size(variables.forceReady) == 1 && variables.forceReady.all(c, c.status == 'Unknown' && has(c.reason) && c.reason == 'NodeFailureDetected'))", message: "Ready only to Unknown, with our reason"}
   # The node controller takes a new heartbeat for a sign of life.

@@ -33,6 +33,8 @@ rules:
 # To find the webhooks whose pods ran on a dead node, and the leaders that ran there.
 - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list, watch]}
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
+# To know whether control-plane Nodes may be tainted.
+- {apiGroups: [admissionregistration.k8s.io], resources: [validatingadmissionpolicies], resourceNames: [node-failure-detector-steward-nodes], verbs: [list, watch]}
 # Old incidents are deleted when there are too many.
 - {apiGroups: [node-failure-detector.io], resources: [nodeincidents], verbs: [create, patch, list, delete]}
 ---

@@ -302,6 +302,10 @@ impl Remediator {
                 self.context.webhooks.set(phase, name, webhooks);
                 self.remediations.touch_all();
             }
+            ApiEvent::NodePolicy { allows_reserved } => {
+                self.context.watches.policy_allows_reserved = allows_reserved;
+                self.remediations.touch_all();
+            }
             ApiEvent::Ledger(state) => {
                 let news = self.context.ledger.handle_object(&state);
                 self.handle_ledger_news(news);

@@ -12,7 +12,7 @@ pub struct Permission {
     pub resource: &'static str,
     /// Verb.
     pub verb: &'static str,
-    /// Names of objects in our own namespace. `None` means all objects of the cluster.
+    /// Names of our own objects. `None` means all objects of the cluster.
     pub names: Option<&'static [&'static str]>,
 }
 
@@ -48,6 +48,13 @@ mod tests {
     }
 
     const ADMISSION: &str = "admissionregistration.k8s.io";
+
+    const fn node_policy(verb: &'static str) -> Permission {
+        Permission {
+            names: Some(&[crate::view::NODE_POLICY]),
+            ..cluster(ADMISSION, "validatingadmissionpolicies", verb)
+        }
+    }
 
     /// Permissions of an agent. Admission policies limit them to its own Node, and to certain annotations and
     /// conditions.
@@ -94,6 +101,8 @@ mod tests {
         cluster(ADMISSION, "mutatingwebhookconfigurations", "watch"),
         cluster(ADMISSION, "validatingwebhookconfigurations", "list"),
         cluster(ADMISSION, "validatingwebhookconfigurations", "watch"),
+        node_policy("list"),
+        node_policy("watch"),
         cluster("coordination.k8s.io", "leases", "list"),
         cluster("node-failure-detector.io", "nodeincidents", "create"),
         cluster("node-failure-detector.io", "nodeincidents", "patch"),

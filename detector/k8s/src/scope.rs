@@ -1,10 +1,10 @@
-//! Which nodes and namespaces belong to the remediation, by their labels. Nodes that run no ordinary pods only get a
-//! condition and Events. So do those that an option protects. Other options limit the remediation to some nodes or
+//! Which nodes and namespaces belong to the remediation, by their labels. Nodes that an option protects only get a
+//! condition and Events. Other options limit the remediation to some nodes or
 //! namespaces, and the rest is only observed.
 
 use std::collections::BTreeMap;
 
-use crate::objects::{SickCondition, Taint};
+use crate::objects::{Node, SickCondition, Taint};
 use detector_core::names;
 
 /// Labels of nodes that run a part of the control plane. MicroK8s has its own one.
@@ -30,7 +30,7 @@ pub fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {
 }
 
 /// Whether a taint keeps ordinary pods off the node for good. In small clusters, the nodes of the control plane have
-/// no such taint. They run ordinary pods, which need a remediation like all others.
+/// no such taint, and count as workers.
 ///
 /// An admission policy checks the same (`deploy/base/admission.yaml`).
 #[must_use]
@@ -40,6 +40,15 @@ pub fn is_reserved(taints: &[Taint]) -> bool {
             && !taint.is_ours()
             && !STATES.iter().any(|state| taint.key.starts_with(state))
     })
+}
+
+impl Node {
+    /// Whether a taint reserves it for the control plane. If it fails, it loses its traffic and its replaceable pods. But it is
+    /// never fenced or evacuated, as the quorum of etcd may depend on it, and none of its pods or Leases is released.
+    #[must_use]
+    pub fn is_reserved(&self) -> bool {
+        self.control_plane && is_reserved(&self.taints)
+    }
 }
 
 /// What the options include in the remediation.

@@ -103,7 +103,7 @@ pub const TABLE: &[OptionSpec] = &[
         Kind::Text,
         "",
         "Nodes that stewards only report: labels as KEY or KEY=VALUE, or control-plane for all nodes of the control plane. \
-         Control-plane nodes with a taint against ordinary pods are always protected. Example: control-plane,pool=database",
+         Example: control-plane,pool=database",
     ),
     option(
         "protect-removed-nodes",

@@ -76,8 +76,17 @@ impl WatchTarget {
     /// One ConfigMap of our namespace.
     #[must_use]
     pub fn config_map(name: &str) -> Self {
+        Self::named(
+            format!("/api/v1/namespaces/{}/configmaps", names::NAMESPACE),
+            name,
+        )
+    }
+
+    /// One object of the collection at this path.
+    #[must_use]
+    pub fn named(path: String, name: &str) -> Self {
         Self {
-            path: format!("/api/v1/namespaces/{}/configmaps", names::NAMESPACE),
+            path,
             selectors: format!("fieldSelector=metadata.name%3D{name}"),
             known: None,
             list_lock: Arc::default(),

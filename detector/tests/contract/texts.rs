@@ -134,6 +134,10 @@ fn reasons_of_pods_that_cannot_move_keep_their_texts() {
             "has a volume that is bound to this host",
         ),
         (
+            StayReason::ControlPlane,
+            "static: it belongs to the control plane",
+        ),
+        (
             StayReason::FixedAddress,
             "has a fixed IP or MAC address, which no second pod may have",
         ),

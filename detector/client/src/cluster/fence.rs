@@ -247,8 +247,10 @@ impl Host {
                 "stewards only observe it, as their option enforce-nodes names other nodes".to_owned(),
             );
         }
-        if let Some(hold) = policy::hold_of_node(&node, Some(force)) {
-            let reason = policy::why_spared(&node, Some(force)).unwrap_or(policy::describe_hold(hold));
+        if node.is_reserved() {
+            return Err("stewards fence no tainted node of the control plane".to_owned());
+        }
+        if let Some(reason) = policy::why_spared(&node, Some(force)) {
             return Err(format!("stewards leave it alone: {reason}"));
         }
         // A Node can have only one taint with this key and effect.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::decide::candidates::Candidates;
-use crate::decide::policy::hold_of_node;
+use crate::decide::policy::why_spared;
 use crate::know::cache::{Cache, Fresh, Reading};
 use crate::know::group_wait::GroupWait;
 use crate::know::ledger::budget::DegradedLimit;
@@ -238,8 +238,10 @@ impl Context {
             let member = self.mesh.members.get(&subject)?;
             return member.control_plane.then_some(Hold::ControlPlane);
         };
-        hold_of_node(node, self.config.settings.force.as_ref())
-            .or_else(|| self.is_left_out(subject).then_some(Hold::OptedOut))
+        if why_spared(node, self.config.settings.force.as_ref()).is_some() || self.is_left_out(subject) {
+            return Some(Hold::OptedOut);
+        }
+        (node.is_reserved() && !self.watches.policy_allows_reserved).then_some(Hold::ControlPlane)
     }
 
     /// Creates an incident. Its node is named as far as the name is known.

@@ -102,6 +102,8 @@ pub enum StayReason {
     Finished,
     /// It is ready after our mark, and only a living kubelet does that.
     ReadyAgain,
+    /// It is a static pod on a Node that is reserved for the control plane.
+    ControlPlane,
     /// Somebody has deleted it.
     Terminating,
     /// The kubelet starts it from a file.
@@ -148,13 +150,14 @@ pub enum StayReason {
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 28] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
         Self::NamespaceUnreadable,
         Self::Finished,
         Self::ReadyAgain,
+        Self::ControlPlane,
         Self::Terminating,
         Self::Mirror,
         Self::NoController,
@@ -187,7 +190,8 @@ impl StayReason {
             | Self::NamespaceObserved
             | Self::NamespaceUnreadable
             | Self::Finished
-            | Self::ReadyAgain => false,
+            | Self::ReadyAgain
+            | Self::ControlPlane => false,
             Self::Terminating
             | Self::Mirror
             | Self::NoController
@@ -223,6 +227,7 @@ impl StayReason {
                 | Self::Finished
                 | Self::Terminating
                 | Self::ReadyAgain
+                | Self::ControlPlane
         )
     }
 
@@ -236,6 +241,7 @@ impl StayReason {
             Self::NamespaceUnreadable => "its namespace could not be read",
             Self::Finished => "has finished",
             Self::ReadyAgain => "is ready again after our mark, so its kubelet is alive",
+            Self::ControlPlane => "static: it belongs to the control plane",
             Self::Terminating => "is terminating already",
             Self::Mirror => "static or mirror: it belongs to the node",
             Self::NoController => "no controller: nobody would replace it",

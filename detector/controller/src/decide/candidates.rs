@@ -41,6 +41,11 @@ impl<'a> Candidates<'a> {
         })
     }
 
+    /// Whether the dead host is [reserved](Node::is_reserved) for the control plane.
+    pub(crate) fn is_host_reserved(self) -> bool {
+        self.host.is_reserved()
+    }
+
     fn others(self) -> impl Iterator<Item = (MemberId, &'a Node)> {
         self.nodes.iter().filter(move |(id, _)| *id != self.subject)
     }

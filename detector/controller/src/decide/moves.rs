@@ -16,6 +16,9 @@ pub(crate) fn action(
     survey: &Survey,
     candidates: Candidates<'_>,
 ) -> Option<PodAction> {
+    if pod.is_static && candidates.is_host_reserved() {
+        return Some(PodAction::Stay(StayReason::ControlPlane));
+    }
     let (reason, access) = reason_without_owner(pod, survey)?;
     if let Some(job) =
         read_of_job(pod).filter(|_| matches!(reason, Some(StayReason::Job | StayReason::Terminating)))

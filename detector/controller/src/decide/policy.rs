@@ -12,7 +12,7 @@ use detector_k8s::objects::{
     ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, placement,
 };
 use detector_k8s::read::Answer;
-use detector_k8s::scope::{OFF_TAINTS, REMOVED_BY_OTHERS, is_reserved};
+use detector_k8s::scope::{OFF_TAINTS, REMOVED_BY_OTHERS};
 
 /// Access to the persistent volumes of a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -221,19 +221,11 @@ pub(crate) fn how_to_move(
 /// move takes it as a proof.
 #[must_use]
 pub fn why_spared(node: &Node, force: Option<&Force>) -> Option<&'static str> {
+    let force = force.filter(|_| !node.is_reserved());
     let mut keys = node.taints.iter().map(|taint| taint.key.as_str());
     let is_left_to_others = |key| OFF_TAINTS.contains(&key) && force.is_none_or(|force| !force.says_off(key));
     node.spared
         .or_else(|| keys.any(is_left_to_others).then_some(REMOVED_BY_OTHERS))
-}
-
-/// Why all stewards leave this node alone. None: they act if it dies.
-#[must_use]
-pub fn hold_of_node(node: &Node, force: Option<&Force>) -> Option<Hold> {
-    if node.control_plane && is_reserved(&node.taints) {
-        return Some(Hold::ControlPlane);
-    }
-    why_spared(node, force).map(|_| Hold::OptedOut)
 }
 
 /// Whether a lost member makes the quorums smaller, because a mesh of this size has no other observer in its place.
@@ -253,7 +245,7 @@ pub const fn describe_hold(hold: Hold) -> &'static str {
         Hold::Answered => "its address answers a TCP ping",
         Hold::Budget => "the maximum number of nodes is in remediation; the node waits for its turn",
         Hold::ControlPlane => {
-            "it belongs to the control plane and runs no ordinary pods, so it only gets a condition and Events"
+            "a tainted node of the control plane gets only the taint dead, and only under the current admission policy"
         }
         Hold::OptedOut => "it has opted out, an option leaves it out, or another controller removes it",
         Hold::OwnNode => "this steward runs on it, so the host is alive",

@@ -20,6 +20,8 @@ pub(crate) enum Obstacle {
     FixedAddress,
     #[error("the annotation of a namespace covers no pod with a writable volume")]
     WritableVolume,
+    #[error("nothing is forced or released on a tainted node of the control plane")]
+    ControlPlane,
 }
 
 /// Whether a pod that may still run is released. The survey must be over.
@@ -35,6 +37,9 @@ pub(crate) fn obstacle(
     survey: &Survey,
     candidates: Candidates<'_>,
 ) -> Option<Obstacle> {
+    if candidates.is_host_reserved() {
+        return Some(Obstacle::ControlPlane);
+    }
     if let Some(reason) = stay_reason(pod, request, survey, candidates) {
         return Some(Obstacle::Stays(reason));
     }

@@ -38,6 +38,11 @@ impl Nodes {
         self.seen.get(&subject)
     }
 
+    /// Whether the Node of a member is [reserved](Node::is_reserved) for the control plane.
+    pub(crate) fn is_reserved(&self, subject: MemberId) -> bool {
+        self.get(subject).is_some_and(Node::is_reserved)
+    }
+
     /// The member whose Node has this name.
     pub(crate) fn find(&self, name: &str) -> Option<MemberId> {
         let mut nodes = self.iter();

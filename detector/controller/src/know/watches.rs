@@ -1,4 +1,4 @@
-//! Whether the watches are current, and the namespaces that they show. With both, a steward can act without a request.
+//! Whether the watches are current, and what they show of namespaces and our policy. With that, a steward can act without a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +18,8 @@ pub(crate) struct Watches {
     running_since: BTreeMap<Watch, Instant>,
     valid_until: BTreeMap<Watch, Instant>,
     open_namespaces: BTreeSet<String>,
+    /// Whether our admission policy is known to allow the taint `dead` on a reserved Node.
+    pub(crate) policy_allows_reserved: bool,
 }
 
 impl Watches {

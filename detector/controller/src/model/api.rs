@@ -159,6 +159,11 @@ pub enum ApiEvent {
         /// Its webhooks. There are none if it was deleted.
         webhooks: Vec<Webhook>,
     },
+    /// The watch shows our admission policy for Nodes, or that there is none.
+    NodePolicy {
+        /// Whether a [reserved](Node::is_reserved) Node may get the taint `dead`.
+        allows_reserved: bool,
+    },
     /// The watch shows the ledger.
     Ledger(LedgerObject),
     /// The API server was restored from a backup. Its versions have started again at a lower number, and the states

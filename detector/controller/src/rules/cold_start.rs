@@ -51,7 +51,8 @@ pub(crate) fn is_waived(member: MemberId, context: &Context) -> bool {
         Outlook::Running => node.is_lost && context.mesh.retired.contains(&member),
         // The webhook itself may wait for a volume that only a forced move frees.
         Outlook::Irreplaceable => {
-            node.is_lost && !(node.has_volumes && context.config.settings.force.is_some())
+            node.is_lost
+                && !(node.has_volumes && context.config.settings.force.is_some() && !node.is_reserved())
         }
         Outlook::GoingDown => node.is_unready() || planned::of(member, context).is_shutdown(),
     };

@@ -997,3 +997,12 @@ fn evacuation_behind_a_cordon_takes_a_place_in_the_budget() {
     assert_eq!(cluster.stops("n0"), [Some(Stop::Budget)]);
     assert_eq!(cluster.harness.count("hand over"), 0);
 }
+
+#[test]
+fn tainted_control_plane_is_not_evacuated() {
+    let mut cluster = Cluster::new();
+    cluster.harness.reserve_n0();
+    cluster.sicken("n0", Cause::Storage, 30_000);
+    assert_eq!(cluster.harness.kinds(), [""; 0]);
+    assert_eq!(cluster.stops("n0"), [Some(Stop::LeftAlone)]);
+}

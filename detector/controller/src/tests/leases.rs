@@ -144,3 +144,13 @@ fn leases_wait_for_move_after() {
     harness.run(ms(100));
     assert_eq!(released(&harness), ["scheduler", "vip"]);
 }
+
+#[test]
+fn leases_of_a_tainted_control_plane_expire() {
+    let mut harness = cluster(Mode::Enforce);
+    harness.reserve_n0();
+    harness.kill_node("n0");
+    harness.run(ms(60_000));
+    assert_eq!(harness.count("taint"), 1);
+    assert_eq!(released(&harness), [""; 0]);
+}

@@ -23,7 +23,7 @@ pub(super) fn held(harness: &RemediationHarness) -> Vec<Hold> {
 }
 
 #[test]
-fn control_plane_opted_out_and_own_nodes_are_not_changed() {
+fn control_plane_under_an_unknown_policy_opted_out_and_own_nodes_are_not_changed() {
     type Change = fn(&mut RemediationHarness);
     let cases: [(&str, Change, Hold); 3] = [
         (

@@ -10,6 +10,7 @@ mod api;
 mod budget;
 mod cold_start;
 mod conflicts;
+mod control_plane;
 mod death;
 mod degraded;
 mod evacuation;

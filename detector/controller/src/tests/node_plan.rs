@@ -8,7 +8,7 @@ use crate::report::plan::{DecidingKind, NodePlan, PlannedAction};
 use detector_core::mode::Mode;
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;
-use detector_k8s::objects::{Handover, Pod, Taint, Toleration};
+use detector_k8s::objects::{Handover, Pod, Releases, Taint, Toleration};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -219,14 +219,21 @@ fn pods_of_a_node_that_is_left_alone_are_ignored() {
             .all(|action| *action == PlannedAction::Ignore)
     );
     assert!(row(&spared, "web-a").1.contains("opted out by its annotation"));
+}
 
-    let node = harness.api.nodes.get_mut("n0").unwrap();
-    (node.spared, node.control_plane) = (None, true);
-    assert!(
-        plan(&mut harness, |_| false).left_alone().is_some(),
-        "a taint keeps ordinary pods off"
-    );
+#[test]
+fn tainted_control_plane_moves_deployments_but_releases_nothing() {
+    let mut harness = cluster(true);
+    harness.api.nodes.get_mut("n0").unwrap().control_plane = true;
+    harness.add_pod("n0", "etcd", "Node").is_static = true;
+    harness.set_releases(Releases::AnnotatedPods);
+    harness.add_job(true).release = Some(true);
+    let planned = |harness: &mut RemediationHarness| {
+        let plan = plan(harness, |_| false);
+        ["web-a", "etcd", "train"].map(|pod| row(&plan, pod).0.word())
+    };
+    assert_eq!(planned(&mut harness), ["move", "ignore", "stay"]);
     let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints.retain(Taint::is_ours);
-    assert_eq!(plan(&mut harness, |_| false).left_alone(), None);
+    assert_eq!(planned(&mut harness), ["move", "stay", "delete"]);
 }

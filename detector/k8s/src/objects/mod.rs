@@ -173,8 +173,7 @@ pub struct Node {
     pub spared: Option<&'static str>,
     /// Whether an option limits the remediation to other Nodes. Writes about this one are then only recorded.
     pub is_observed: bool,
-    /// Whether the Node belongs to the control plane. If it also has a taint against ordinary pods, it gets a
-    /// condition and Events only.
+    /// Whether the Node belongs to the control plane. See also [`Self::is_reserved`].
     pub control_plane: bool,
     /// Reason of the condition [`names::REACHABLE`]; None: there is no such condition.
     pub reachable: Option<String>,

@@ -18,8 +18,8 @@ use detector_core::names;
 use detector_k8s::objects::Routing;
 use detector_k8s::objects::webhook::{Phase, ServiceName};
 use detector_k8s::view::{
-    ConfigMapView, MANAGED_BY, NamespaceView, NodeView, Object, PodView, SLICE_CONTROLLER, ServiceView,
-    SliceView, WebhooksView,
+    ConfigMapView, MANAGED_BY, NODE_POLICY, NamespaceView, NodeView, Object, PodView, PolicyView,
+    SLICE_CONTROLLER, ServiceView, SliceView, WebhooksView,
 };
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
@@ -120,6 +120,7 @@ pub(super) fn watch_all(
         let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
         tasks.push(mirror::<WebhooksView>(phase, (&path, ""), servers, seen));
     }
+    tasks.push(watch_node_policy(servers, seen));
     let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         let sender = seen.clone();
@@ -148,6 +149,23 @@ pub(super) fn watch_all(
         )));
     }
     tasks
+}
+
+/// Starts the watch of our policy for Nodes. The roles that come with an old policy forbid it, so it then shows nothing.
+fn watch_node_policy(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>) -> JoinHandle<()> {
+    let path = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
+    let (target, sender) = (WatchTarget::named(path.to_owned(), NODE_POLICY), seen.clone());
+    let sink = move |change: WatchEvent<PolicyView>| {
+        let allows = match change {
+            WatchEvent::All(policies) => Some(policies.iter().all(PolicyView::allows_reserved)),
+            WatchEvent::Applied(policy) => Some(policy.allows_reserved()),
+            WatchEvent::Gone(_) => Some(true),
+            WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
+        };
+        let event = allows.map(|allows_reserved| ApiEvent::NodePolicy { allows_reserved });
+        send_all(sender.clone(), Vec::from_iter(event.map(WatchUpdate::Api)))
+    };
+    tokio::spawn(follow_with(Priority::Urgent, Arc::clone(servers), target, sink))
 }
 
 async fn send_all(sender: mpsc::Sender<WatchUpdate>, events: Vec<WatchUpdate>) -> bool {

@@ -54,8 +54,8 @@ pub fn explain_hold(hold: Hold) -> Advice {
             "Nothing to do. A place is free again after some seconds.",
         ),
         Hold::ControlPlane => (
-            "The node belongs to the control plane and runs no ordinary pods, so the stewards only report its death.",
-            "Repair the host yourself.",
+            "A tainted control-plane node gets only the taint dead, which needs current manifests and stewards.",
+            "Repair the host, or upgrade them.",
         ),
         Hold::OptedOut => (
             "The node has opted out, or an autoscaler or the cloud already removes it.",
@@ -149,6 +149,7 @@ pub fn explain_spared(text: &str) -> Advice {
             "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",
             "Nothing to do.",
         ),
+        StayReason::ControlPlane => ("The static pod belongs to the control plane.", "Nothing to do."),
         StayReason::Mirror | StayReason::OwnedByNode => (
             "The kubelet of this host starts the pod from a file. It has no use elsewhere.",
             "Nothing to do.",

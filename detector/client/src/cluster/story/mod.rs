@@ -333,8 +333,9 @@ fn limits(report: &NodeIncident) -> Vec<Advice> {
     let mut holds = BTreeSet::new();
     for step in &report.timeline {
         if let Step::Held { hold } = step.step
-            // The ledger cannot be read for a moment while etcd elects a leader. That is nothing to repair.
-            && (hold != Hold::Ledger || report.pods_moved == 0)
+            // The ledger cannot be read for a moment while etcd elects a leader, and an older steward holds a node of the
+            // control plane on which a newer one works. That is nothing to repair.
+            && (!matches!(hold, Hold::Ledger | Hold::ControlPlane) || report.pods_moved == 0)
             && holds.insert(hold)
         {
             limits.push(explain_hold(hold));

@@ -24,7 +24,6 @@ use crate::know::verdicts::Verdicts;
 use crate::model::settings::Force;
 use detector_core::gate::Label;
 use detector_core::identity::MemberId;
-use detector_core::verdict::Hold;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::objects::{Node, Pod, placement};
@@ -238,7 +237,7 @@ impl NodePlan {
         };
         match required(Read::node(name))? {
             Outcome::Done(Answer::Node(node)) => {
-                plan.left_alone = why_left_alone(&node, force.as_ref());
+                plan.left_alone = policy::why_spared(&node, force.as_ref());
                 plan.nodes.insert(HOST, *node);
             }
             other => {
@@ -443,9 +442,10 @@ impl NodePlan {
         self.is_gate_armed() || node.is_some_and(|node| node.gate_label() != Label::Off)
     }
 
-    /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone.
+    /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone or reserved.
     fn coverage(&self) -> Coverage {
-        let force = self.force.as_ref().filter(|_| self.left_alone.is_none());
+        let may_force = self.left_alone.is_none() && !self.nodes.is_reserved(HOST);
+        let force = self.force.as_ref().filter(|_| may_force);
         let known = force.zip(self.candidates());
         known.map_or_else(Coverage::default, |(force, candidates)| {
             Coverage::of(&self.proof, candidates, force)
@@ -653,11 +653,4 @@ fn why_deleted(pod: &Pod, reason: &DeleteReason, when: &str) -> String {
         }
     };
     format!("deleted {when}, and not handed over: {why}")
-}
-
-fn why_left_alone(node: &Node, force: Option<&Force>) -> Option<&'static str> {
-    match policy::hold_of_node(node, force)? {
-        Hold::OptedOut => policy::why_spared(node, force),
-        hold => Some(policy::describe_hold(hold)),
-    }
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::NodePlan;
 use super::release::KEEP_RETRIES;
+use super::{HOST, NodePlan};
 use crate::decide::action::{DeleteReason, PodAction, StayReason};
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Role};
 use crate::decide::policy;
@@ -172,6 +172,8 @@ enum Next {
 const RELAX_SPREAD: &str = "its spread stops counting dead and tainted nodes if you give it nodeTaintsPolicy: Honor and no minDomains, \
     which accepts more of its pods on one host";
 
+const NO_PROOF: &str = "no proof moves it";
+
 /// Enough for all changes, one after the other.
 const MAX_TRIALS: usize = 16;
 
@@ -227,6 +229,9 @@ impl NodePlan {
                 if_you(&changes)
             )),
             End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
+            End::Never(reason) if reason == NO_PROOF && self.nodes.is_reserved(HOST) => {
+                Some(format!("none: {}", Obstacle::ControlPlane))
+            }
             End::Never(reason) => Some(format!("none: {reason}")),
             End::OtherProof(driver) => Some(other_proof(&driver)),
             End::Unknown(reason) => Some(format!("not known: {reason}")),
@@ -385,6 +390,7 @@ impl NodePlan {
                 Some(Some(Obstacle::Stays(reason))) => return against_reason(reason, pod),
                 Some(Some(Obstacle::OneWriter | Obstacle::FixedAddress | Obstacle::WritableVolume))
                 | None => {}
+                Some(Some(Obstacle::ControlPlane)) => return against_reason(reason, pod),
             }
         }
         let writes_claim = pod
@@ -466,7 +472,7 @@ fn against_reason(reason: StayReason, pod: &Pod) -> Next {
         StayReason::BoundToHost => never("its controller has bound it to this host"),
         StayReason::VolumeOnHost => never("its data is on this host"),
         StayReason::NoController => never("only a controller, such as a Deployment, would create it again"),
-        _ => never("no proof moves it"),
+        _ => never(NO_PROOF),
     }
 }
 

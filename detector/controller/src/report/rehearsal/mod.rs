@@ -91,7 +91,7 @@ pub struct Rehearser {
 /// Whether stewards would change this Node if it died now.
 fn may_change(node: &Node) -> bool {
     let has_failed = node.is_lost || node.own_taint(OwnTaint::Dead).is_some();
-    node.has_key && !node.is_observed && !has_failed && policy::hold_of_node(node, None).is_none()
+    node.has_key && !node.is_observed && !has_failed && policy::why_spared(node, None).is_none()
 }
 
 impl Rehearser {

@@ -260,20 +260,11 @@ fn only_pods_that_stewards_may_change_are_rehearsed() {
 
 #[test]
 fn only_nodes_that_stewards_may_change_are_rehearsed() {
-    let changes: [fn(&mut Node); 5] = [
+    let changes: [fn(&mut Node); 4] = [
         |node| node.has_key = false,
         |node| node.is_observed = true,
         |node| node.is_lost = true,
         |node| node.spared = detector_k8s::scope::spared_node(true, None, false),
-        |node| {
-            node.control_plane = true;
-            node.taints.push(Taint {
-                key: "node-role.kubernetes.io/control-plane".to_owned(),
-                value: None,
-                effect: "NoSchedule".to_owned(),
-                time_added: None,
-            });
-        },
     ];
     for change in changes {
         // The watch is late, but the read shows the change.
@@ -290,6 +281,20 @@ fn only_nodes_that_stewards_may_change_are_rehearsed() {
         cluster.now = cluster.rehearser.poll_timeout();
         assert_eq!(cluster.poll(), None);
     }
+}
+
+#[test]
+fn tainted_control_plane_is_rehearsed_like_a_worker() {
+    let mut cluster = Cluster::shop();
+    cluster.nodes[0].control_plane = true;
+    cluster.nodes[0].taints.push(Taint {
+        key: "node-role.kubernetes.io/control-plane".to_owned(),
+        value: None,
+        effect: "NoSchedule".to_owned(),
+        time_added: None,
+    });
+    cluster.rehearser.handle_node(&cluster.nodes[0], cluster.now);
+    assert_eq!(cluster.round().writes, Cluster::shop().round().writes);
 }
 
 #[test]

@@ -52,8 +52,9 @@ pub(super) fn find(member: MemberId, node: &SickNode, context: &Context) -> Opti
     let goes_first = |(id, other): (MemberId, &SickNode)| {
         other.has_turn && (!node.has_turn || (other.order(), id) < (node.order(), member))
     };
+    let is_protected = context.hold_of_node(member).is_some() || context.nodes.is_reserved(member);
     Some(
-        if context.hold_of_node(member).is_some() || planned::of(member, context) == Planned::Removal {
+        if is_protected || planned::of(member, context) == Planned::Removal {
             Stop::LeftAlone
         } else if others().any(has_same_cause) {
             Stop::SameCause

@@ -182,6 +182,7 @@ impl GateNotices {
 fn mode_for(subject: MemberId, context: &Context) -> Mode {
     let could_commit = context.config.settings.force.is_some()
         && context.mesh.do_all_stewards_keep_fences()
+        && !context.nodes.is_reserved(subject)
         && context.hold_of_node(subject).is_none();
     let could_stay_shut = |node| context.webhooks.could_keep_gate_shut(node);
     if could_commit && !context.nodes.get(subject).is_some_and(could_stay_shut) {

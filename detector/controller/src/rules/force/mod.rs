@@ -77,7 +77,8 @@ fn has_had_turn(node: &FailedNode, context: &Context) -> bool {
             && !entry.awaits_turn
             && (Progress::Tainted..Progress::Revoked).contains(&entry.progress)
     });
-    has_had_budget && context.hold_of(subject).is_none() && context.nodes.has_taint(subject, OwnTaint::Dead)
+    let is_protected = context.hold_of(subject).is_some() || context.nodes.is_reserved(subject);
+    has_had_budget && !is_protected && context.nodes.has_taint(subject, OwnTaint::Dead)
 }
 
 /// When it is this steward's turn to write, if the host must be silent for `after`. The other waits that give a host time to

@@ -28,7 +28,7 @@ use detector_core::judge::JudgeEvent;
 use detector_core::profile::{DEGRADED_TAINT_AFTER, DEGRADED_UNTAINT_AFTER};
 use detector_core::time::Instant;
 use detector_core::verdict::Hold;
-use detector_k8s::objects::OwnTaint;
+use detector_k8s::objects::{Node, OwnTaint};
 
 const OWN: OwnTaint = OwnTaint::Degraded;
 
@@ -188,7 +188,11 @@ impl DegradedTaint {
             .degraded
             .take()
             .unwrap_or_else(|| count(context.task(incident), context));
-        let hold = context.hold_of(incident.subject).or_else(|| limit.hold(&zone));
+        let is_reserved = context.nodes.is_reserved(incident.subject);
+        let hold = context
+            .hold_of(incident.subject)
+            .or(is_reserved.then_some(Hold::ControlPlane))
+            .or_else(|| limit.hold(&zone));
         match hold {
             None => limit.add_tainted(&zone),
             Some(hold) if self.hold.is_some_and(|(last, _)| last == hold) => {}
@@ -212,7 +216,8 @@ impl DegradedTaint {
 fn count(task: Task, context: &Context) -> DegradedLimit {
     let mut limit = DegradedLimit::default();
     for (&subject, member) in &context.mesh.members {
-        let is_reserved = context.hold_of_node(subject) == Some(Hold::ControlPlane);
+        let node = context.nodes.get(subject);
+        let is_reserved = node.map_or(member.control_plane, Node::is_reserved);
         if is_reserved || context.nodes.has_taint(subject, OwnTaint::Dead) {
             continue;
         }

@@ -119,7 +119,8 @@ impl EndpointPatches {
         incident: &Incident,
         context: &mut Context,
     ) {
-        self.open_pods.extend(facts.open_pods());
+        let is_reserved = context.nodes.is_reserved(incident.subject);
+        self.open_pods.extend(facts.open_pods(is_reserved));
         let Some((due, lists)) = self.next_list else {
             return;
         };

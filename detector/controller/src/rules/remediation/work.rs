@@ -102,7 +102,7 @@ impl Work {
             }
         }
         self.write(pods, patches, node, context);
-        if node.is_dead() {
+        if node.is_dead() && !context.nodes.is_reserved(node.incident.subject) {
             self.leases.read(&node.incident, context);
         }
         let was_confirmed = node.is_confirmed();

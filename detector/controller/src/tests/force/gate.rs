@@ -403,3 +403,18 @@ fn no_guard_is_asked_before_move_after() {
     harness.run(ms(500));
     assert_eq!(harness.proof(), Some(Proof::Gate));
 }
+
+#[test]
+fn tainted_control_plane_is_neither_gated_nor_fenced() {
+    for driver in [SHARES, DISKS] {
+        let mut harness = gated(driver, Mode::Enforce).start();
+        harness.reserve_n0();
+        harness.run(ms(2_100));
+        assert_eq!(harness.notice().unwrap().mode, Mode::Observe);
+        harness.kill_for(ms(30_000));
+        harness.change_n0(|node| node.taints.push(super::out_of_service("NoSchedule")));
+        harness.run(ms(30_000));
+        assert_eq!(harness.forcing(), [""; 0]);
+        assert_eq!((harness.has_asked(), harness.count("hand over")), (false, 2));
+    }
+}

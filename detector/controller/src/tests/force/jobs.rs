@@ -323,3 +323,12 @@ fn release_waits_for_move_after() {
     harness.run(ms(500));
     assert!(harness.train().finished);
 }
+
+#[test]
+fn no_pod_is_released_on_a_tainted_control_plane() {
+    let mut harness = with_request(Mode::Enforce).start();
+    harness.reserve_n0();
+    harness.kill_for(ms(30_000));
+    assert_eq!(harness.count("hand over"), 2);
+    assert_eq!(harness.endings_of("train"), [""; 0]);
+}

@@ -86,6 +86,22 @@ pub(super) fn prepare(admin: &Cluster) -> Result<Forced> {
         });
         admin.request("POST", "/api/v1/nodes", JSON, &node)?;
     }
+    let role = "node-role.kubernetes.io/control-plane";
+    let reserved = json!({"key": role, "effect": "NoSchedule"});
+    for (name, taints) in [
+        ("dead-plane", json!([reserved, dead])),
+        (
+            "off-plane",
+            json!([reserved, dead, taint(BY_OPERATOR, "NoSchedule")]),
+        ),
+        ("dead-busy-plane", json!([dead])),
+    ] {
+        let node = json!({
+            "metadata": {"name": name, "annotations": theirs, "labels": {role: ""}},
+            "spec": {"taints": taints},
+        });
+        admin.request("POST", "/api/v1/nodes", JSON, &node)?;
+    }
     for (list, name) in [
         (LEASES, "attacher"),
         (LEASES, "apiserver-a"),
@@ -268,6 +284,8 @@ pub(super) fn tries_without(account: &mut Account<'_>, pods: &Pods, on: &Forced)
         write.refused(account, policy, message);
     }
     not_ready("own").refused(account, NODE_STATUS, OTHER_CONDITIONS);
+    fence_wanted("dead-plane", true).refused(account, NODE_STATUS, OTHER_CONDITIONS);
+    commit("dead-plane", STORAGE, BY_STEWARD).refused(account, NODES, OTHER_TAINTS);
     delete(account, &pods.bare, 30)?.refused(account, DELETES, "owner");
     usual_writes_to_a_fenced_node(account);
     Ok(())
@@ -280,10 +298,24 @@ pub(super) fn tries_with(account: &mut Account<'_>, pods: &Pods, on: &Forced) ->
     usual_writes_to_a_fenced_node(account);
     fences(account);
     conditions(account);
+    control_plane(account);
     forced_pods(account, pods, on)?;
     let unlisted = "a Lease that release-leases does not list";
     release_of("apiserver-a").refused(account, "steward-leases", unlisted);
     Ok(())
+}
+
+/// The taint `dead` allows a fence, except on a Node that a taint reserves for the control plane.
+fn control_plane(account: &mut Account<'_>) {
+    let fence = "no fence for a tainted control-plane Node";
+    let wanted = "no FenceWanted on a tainted control-plane Node";
+    commit("dead-plane", STORAGE, BY_STEWARD).refused(account, NODES, fence);
+    node("off-plane", &[annotate(OFF)]).refused(account, NODES, fence);
+    fence_wanted("dead-plane", true).refused(account, NODE_STATUS, wanted);
+    fence_wanted("dead-plane", false).allowed(account);
+    node("dead-plane", &[remove("/spec/taints/1")]).allowed(account);
+    commit("dead-busy-plane", STORAGE, BY_STEWARD).allowed(account);
+    fence_wanted("dead-busy-plane", true).allowed(account);
 }
 
 fn fences(account: &mut Account<'_>) {

@@ -4,6 +4,7 @@
 use anyhow::Result;
 use detector_controller::node_incident;
 use detector_core::names::{LEDGER, ROSTER, SETTINGS, STATUS};
+use detector_k8s::view::NODE_POLICY;
 use detector_lab::api::Cluster;
 use detector_lab::detector::NAMESPACE;
 use serde_json::{Value, json};
@@ -73,6 +74,11 @@ pub(super) fn tries_of_a_steward(account: &mut Account<'_>) {
         account.allowed("GET", &path, JSON, &Value::Null);
         account.forbidden("PATCH", &format!("{path}/any"));
     }
+    let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
+    let own_policy = format!("{policies}?fieldSelector=metadata.name%3D{NODE_POLICY}");
+    account.allowed("GET", &own_policy, JSON, &Value::Null);
+    account.forbidden("GET", policies);
+    account.forbidden("PATCH", "/api/v1/namespaces/default/endpoints/kubernetes");
     let settings = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{SETTINGS}");
     account.forbidden("PATCH", &settings);
     account.forbidden("PATCH", "/apis/apps/v1/namespaces/default/deployments/moved");

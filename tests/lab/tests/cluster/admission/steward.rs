@@ -38,8 +38,11 @@ fn nodes(account: &mut Account<'_>) {
         "PATCH",
         "/api/v1/nodes/busy-plane",
         PATCH,
-        &taint(ours, "NoSchedule"),
+        &taint(degraded, "NoSchedule"),
     );
+    for path in ["/api/v1/nodes/busy-plane", "/api/v1/nodes/plane"] {
+        account.allowed("PATCH", path, PATCH, &taint(ours, "NoSchedule"));
+    }
     let our_taint = json!({"spec": {"taints": [{"key": ours, "effect": "NoSchedule"}]}});
     let own = ("PATCH", "/api/v1/nodes/own");
     let plane = ("PATCH", "/api/v1/nodes/tainted-plane");
@@ -72,20 +75,14 @@ fn nodes(account: &mut Account<'_>) {
         ),
         ("taints that are not ours", own, MERGE, our_taint),
         (
-            "a control-plane node without ordinary pods is alarm only",
-            ("PATCH", "/api/v1/nodes/plane"),
-            PATCH,
-            taint(ours, "NoSchedule"),
-        ),
-        (
-            "a control-plane node without ordinary pods is alarm only",
+            "a tainted control-plane Node gets only the taint dead",
             ("PATCH", "/api/v1/nodes/plane"),
             PATCH,
             taint(degraded, "NoSchedule"),
         ),
         // One of our taints on a control-plane Node does not allow the other one.
         (
-            "a control-plane node without ordinary pods is alarm only",
+            "a tainted control-plane Node gets only the taint dead",
             plane,
             PATCH,
             taint(degraded, "NoSchedule"),
@@ -369,6 +366,14 @@ fn slices(account: &mut Account<'_>) {
         (
             "another controller's slice: nobody would put it right",
             ("PATCH", theirs),
+            set("/endpoints/0/conditions/ready", json!(false)),
+        ),
+        (
+            "another controller's slice: nobody would put it right",
+            (
+                "PATCH",
+                "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes",
+            ),
             set("/endpoints/0/conditions/ready", json!(false)),
         ),
         ("labels, ports", ("PATCH", ours), set("/ports/0/port", json!(81))),

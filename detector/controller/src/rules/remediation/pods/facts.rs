@@ -151,9 +151,12 @@ impl PodFacts {
         self.listed_as.is_some() && self.listed().iter().all(|pod| self.policy_of(pod).is_some())
     }
 
-    /// UIDs of the pods that are known to allow remediation.
-    pub(crate) fn open_pods(&self) -> impl Iterator<Item = String> {
-        self.uids(|pod| !pod.opted_out && self.survey.is_open(&pod.id.namespace))
+    /// UIDs of the pods that are known to allow remediation. The static pods of a reserved node do not.
+    pub(crate) fn open_pods(&self, is_reserved: bool) -> impl Iterator<Item = String> {
+        self.uids(move |pod| {
+            let is_closed = pod.opted_out || (is_reserved && pod.is_static);
+            !is_closed && self.survey.is_open(&pod.id.namespace)
+        })
     }
 
     /// UIDs of the pods that are known to have opted out, or whose namespaces are only observed.

@@ -175,8 +175,13 @@ impl NodePods {
         }
         self.take_in_list(node, context);
         self.decide(is_dead && node.is_given_up(), node, context);
+        let has_lost_place = has_lost_place(node, context);
         for work in &mut self.pods {
             work.is_last_endpoint = last_endpoints.contains(&work.pod.id.uid);
+            if has_lost_place && work.needs_delete() {
+                work.replace = Write::Unneeded;
+                record_stay(work, "an older steward has left it to Kubernetes", node, context);
+            }
         }
         let is_replacing = (is_dead && self.has_replacements_due(node, context))
             || (node.is_leaving() && !self.due_handovers(node, context).is_empty());
@@ -717,6 +722,13 @@ impl NodePods {
             (_, End::Conflict | End::Failed) => work.replace = Write::Failed,
         }
     }
+}
+
+/// Whether a steward of 0.3.0, which holds each reserved node, has ended its entry. It would end a new one too, so the work goes
+/// on without a place in the budget. Only deletes need one.
+fn has_lost_place(node: &FailedNode, context: &Context) -> bool {
+    let entry = context.ledger.get(node.incident.subject);
+    entry.is_some_and(|entry| entry.progress == Progress::Done && context.nodes.is_reserved(entry.subject))
 }
 
 /// Whether the forced move is on, and waits for the node's first place in the budget.
