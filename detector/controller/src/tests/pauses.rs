@@ -252,3 +252,20 @@ fn pause_deletes_no_pod_that_an_earlier_silence_has_handed_over() {
         assert_eq!(harness.terminating("n0").contains(&"n0-tools-0"), is_deleted);
     }
 }
+
+/// Another steward has just patched them, in a gap that this one has missed.
+#[test]
+fn endpoints_that_lag_behind_their_pods_raise_no_alarm() {
+    for (lag, has_alarm) in [(2_000, false), (6_000, true)] {
+        let mut harness = cluster(1_000);
+        harness.pause(300, 1_000);
+        harness.good("n0", 10_000);
+        harness.run(ms(11_500));
+        assert!(!harness.endpoint("web-n0").0 && are_ready(&harness)[0]);
+        harness.run(ms(lag));
+        harness.add_slice("", "web-n0", &["n0-web-a", "n0-web-b"]);
+        harness.add_slice("replicas", "replicas", &["n0-replica", "n1-web-a"]);
+        harness.run(ms(20_000));
+        assert_eq!(!harness.stewards[0].alarms.is_empty(), has_alarm, "{lag}");
+    }
+}

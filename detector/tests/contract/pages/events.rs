@@ -33,7 +33,7 @@ const EVENTS: &[[&str; 4]] = &[
     ["LeaseReleased", "Warning", "Node", "The Lease of a dead [leader](../remediation.md#leaders), or one in the `force-lease-namespaces`, was released."],
     ["NodeReturned", "Normal", "Node", "The node has recovered, and no longer has the taint `dead`."],
     ["NodeReturnedUnheard", "Warning", "Node", "The taint `dead` was removed because Kubernetes finds the node healthy. Its agent or its port is still missing two minutes after the Node became Ready, so its next death may go unnoticed."],
-    ["EndpointsMissing", "Warning", "Node", "12 s after `NodeReturned`, endpoints are still not ready. Restart these pods."],
+    ["EndpointsMissing", "Warning", "Node", "15 s after `NodeReturned`, endpoints are still not ready. Restart these pods."],
     ["TaintWaived", "Normal", "Node", "Our taint was removed from a node that is down, because it could block a [cold start](../maintenance.md#cold-starts)."],
     ["NodeTainted", "Warning", "Node", "The taint `degraded` was set."],
     ["NodeUntainted", "Normal", "Node", "The taint `degraded` was removed."],

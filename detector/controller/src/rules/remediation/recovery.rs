@@ -25,6 +25,9 @@ use detector_k8s::read::Read;
 /// pods to ready, and the EndpointSlice controller has done the same with their endpoints.
 const CHECK_ENDPOINTS_AFTER: Duration = Duration::from_secs(12);
 
+/// A check that fails is repeated once after this time, because it may have met the patches of a new gap.
+const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(3);
+
 /// The unannounced deaths of each member within [`FLAP_MEMORY`].
 #[derive(Debug, Default)]
 pub(crate) struct Deaths(BTreeMap<MemberId, Vec<Instant>>);
@@ -81,6 +84,8 @@ pub(crate) struct Recovery {
     recovered_at: Option<Instant>,
     /// When the endpoints are checked. Set when the taint has been removed.
     check_endpoints_at: Option<Moment>,
+    /// Whether the first check has failed.
+    is_second_check: bool,
     /// Whether the return has its record, or gets it from the steward that removes the taint. A waived taint has no such steward.
     is_recorded: bool,
 }
@@ -156,7 +161,7 @@ impl Recovery {
     }
 
     fn record_return(&mut self, node: &mut FailedNode, context: &mut Context) {
-        self.is_recorded = true;
+        (self.is_recorded, self.is_second_check) = (true, false);
         self.check_endpoints_at = Some(context.after(CHECK_ENDPOINTS_AFTER));
         context.record(&node.incident, Step::Returned);
         node.has_returned_unheard =
@@ -191,7 +196,9 @@ impl Recovery {
             .filter(|pod| pod.ready && !pod.terminating && unready.contains(&pod.id.uid))
             .map(|pod| pod.id.to_string())
             .collect();
-        if !missing.is_empty() {
+        if !missing.is_empty() && !std::mem::replace(&mut self.is_second_check, true) {
+            self.check_endpoints_at = Some(context.after(CHECK_AGAIN_AFTER));
+        } else if !missing.is_empty() {
             let note = format!(
                 "the node is back, but endpoints of these pods are not ready: {}",
                 missing.join(", ")
