@@ -178,8 +178,9 @@ steward:
     # Seconds of silence after which a node's pods are given up and replaced, 0-60. A shorter pause only shifts traffic
     # to other pods. It should outlast the pauses of your machines, which `kubectl detector score` shows.
     #   move-after: 1
-    # Seconds after a host's death when existing connections to its pods end, 1-3600, but not before move-after. Pods
-    # without a replacement, such as databases, keep them until Kubernetes has seen the death, too.
+    # Seconds after a host's death when existing connections to its pods end, 1-3600, but not before move-after. Unless
+    # it is set, clients that have another pod lose theirs after about a second. Most pods without a replacement keep
+    # them until Kubernetes has seen the death, too.
     #   end-connections-after: 10
     # Leader election Leases that stewards release if their holder's node is dead, so that another replica takes over
     # sooner: up to 16, as NAMESPACE/NAME. If the node was only paused, there are two leaders for some seconds. Only the

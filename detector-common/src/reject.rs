@@ -1,7 +1,10 @@
 //! The rules by which the eBPF programs reject packets to dead pods. They are those of the agent's nftables table.
 
-/// Maximum number of rejected addresses.
-pub const MAX_REJECTED: u32 = 4_096;
+/// Maximum number of rejected addresses, of pods and of API servers. It also holds for single ports.
+pub const MAX_REJECTED: u32 = 4_096 + 16;
+
+/// The priority of the packets with which the agent tries a rejected port itself. They get no answer from our rules.
+pub const OWN_TRY: u32 = u32::from_ne_bytes(*b"nfdt");
 
 /// Marks an answer of the programs, so that nobody takes it for a packet of the dead pod: "nf". It is the identification of
 /// an IPv4 header, and the end of the flow label of an IPv6 header. A network plugin keeps both, but may overwrite the mark
@@ -29,33 +32,61 @@ pub enum Answer {
     NoRoute,
 }
 
-/// The rejection of one address, as a word of a map: its end in nanoseconds of CLOCK_MONOTONIC, and in the lowest bit
-/// whether open connections end too.
+/// Which packets to an address are rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// Only those to single TCP ports.
+    Ports = 0,
+    /// All, but open connections to other ports survive.
+    New = 1,
+    /// All, and open connections end.
+    All = 2,
+}
+
+/// The key of a single port, from the [words](crate::echo_route::address_words) of its address.
+#[inline(always)]
+#[must_use]
+pub const fn port_words([high, low]: [u64; 2], port: u16) -> [u64; 3] {
+    [high, low, port as u64]
+}
+
+/// The rejection of one address, as a word of a map: its end in nanoseconds of CLOCK_MONOTONIC, and in the lowest bits
+/// its [`Reach`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(transparent)]
 pub struct Rejection(pub u64);
 
 impl Rejection {
+    const REACH: u64 = 0b11;
+
     /// A rejection that lasts until this time.
     #[must_use]
-    pub const fn new(until: u64, ends_open: bool) -> Self {
-        Self(until & !1 | ends_open as u64)
+    pub const fn new(until: u64, reach: Reach) -> Self {
+        Self(until & !Self::REACH | reach as u64)
     }
 
     /// Whether it still applies.
     #[inline(always)]
     #[must_use]
     pub const fn holds_at(self, now: u64) -> bool {
-        now < self.0 & !1
+        now < self.0 & !Self::REACH
+    }
+
+    /// Whether it has at least this reach.
+    #[inline(always)]
+    #[must_use]
+    pub const fn reaches(self, reach: Reach) -> bool {
+        self.0 & Self::REACH >= reach as u64
     }
 
     /// The answer to a TCP segment with these flags. A reset gets none (RFC 9293, 3.5.2).
     #[inline(always)]
     #[must_use]
-    pub const fn answer_to_tcp(self, flags: u8) -> Option<Answer> {
-        if flags & tcp_flag::RST != 0 {
+    pub const fn answer_to_tcp(self, flags: u8, is_to_ended_port: bool) -> Option<Answer> {
+        let is_first = flags & (tcp_flag::SYN | tcp_flag::ACK) == tcp_flag::SYN;
+        if flags & tcp_flag::RST != 0 || !(is_to_ended_port || self.reaches(Reach::New)) {
             None
-        } else if self.0 & 1 != 0 || flags & (tcp_flag::SYN | tcp_flag::ACK) == tcp_flag::SYN {
+        } else if is_first || is_to_ended_port || self.reaches(Reach::All) {
             Some(Answer::Reset)
         } else {
             Some(Answer::NoRoute)
@@ -66,7 +97,7 @@ impl Rejection {
 #[cfg(test)]
 mod tests {
     use super::tcp_flag::{ACK, FIN, RST, SYN};
-    use super::{Answer, Rejection};
+    use super::{Answer, Reach, Rejection};
 
     #[test]
     fn open_connections_are_reset_only_if_they_must_end() {
@@ -78,9 +109,13 @@ mod tests {
             (FIN | ACK, [no_route, reset]),
             (RST | ACK, [None, None]),
         ] {
-            let answers =
-                [false, true].map(|ends_open| Rejection::new(1_001, ends_open).answer_to_tcp(flags));
-            assert_eq!(answers, expected, "{flags:#x}");
+            let answers = |is_to_ended_port| {
+                [Reach::Ports, Reach::New, Reach::All]
+                    .map(|reach| Rejection::new(1_001, reach).answer_to_tcp(flags, is_to_ended_port))
+            };
+            let [new, all] = expected;
+            assert_eq!(answers(false), [None, new, all], "{flags:#x}");
+            assert_eq!(answers(true), [all; 3], "{flags:#x}");
         }
     }
 }

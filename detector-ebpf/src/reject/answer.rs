@@ -13,7 +13,7 @@ use crate::ip::{Ip, TCP, checksum, sum};
 #[repr(C)]
 pub(crate) struct Tcp {
     source: u16,
-    destination: u16,
+    pub(crate) destination: u16,
     sequence: u32,
     acknowledgement: u32,
     /// The upper half is the length of the header, in words of four bytes.

@@ -10,7 +10,7 @@ use aya_ebpf::helpers::{bpf_ktime_get_ns, bpf_redirect, bpf_skb_change_type, bpf
 use aya_ebpf::macros::{classifier, map};
 use aya_ebpf::maps::{Array, HashMap};
 use aya_ebpf::programs::TcContext;
-use detector_common::reject::{Answer, MAX_REJECTED, Rejection};
+use detector_common::reject::{Answer, MAX_REJECTED, OWN_TRY, Reach, Rejection, port_words};
 
 use crate::answer::{self, Quote, Tcp};
 use crate::ip::{Ip, TCP, UDP};
@@ -29,6 +29,10 @@ static REJECTING: Array<u32> = Array::with_max_entries(1, 0);
 /// The rejected addresses, as [`detector_common::echo_route::address_words`]. Only the agent inserts elements.
 #[map]
 static REJECTED: HashMap<[u64; 2], Rejection> = HashMap::with_max_entries(MAX_REJECTED, BPF_F_NO_PREALLOC);
+
+/// The single TCP ports whose connections end, as [`port_words`]. Each counts only while its address is rejected.
+#[map]
+static ENDED_PORTS: HashMap<[u64; 3], u8> = HashMap::with_max_entries(MAX_REJECTED, BPF_F_NO_PREALLOC);
 
 /// Answers packets to dead pods, at the egress of an Ethernet interface. All others go on to the next program unchanged.
 #[classifier]
@@ -85,11 +89,14 @@ fn answer_for_pod<I: Ip>(ctx: &TcContext, at: usize) -> Option<i32> {
     let quote: Quote = ctx.load(at + size_of::<I>()).ok()?;
     let written = if ip.carries(TCP) {
         let tcp: Tcp = ctx.load(at + size_of::<I>()).ok()?;
-        match rejection.answer_to_tcp(tcp.flags)? {
+        let port = port_words(pod, u16::from_be(tcp.destination));
+        // SAFETY: the context is valid while the program runs.
+        let is_own_try = unsafe { (*ctx.skb.skb).priority } == OWN_TRY;
+        match rejection.answer_to_tcp(tcp.flags, !is_own_try && ENDED_PORTS.get_ptr(port).is_some())? {
             Answer::Reset => answer::reset(ctx, at, &ip, &tcp),
             Answer::NoRoute => answer::unreachable(ctx, at, &ip, quote, I::NO_ROUTE),
         }
-    } else if ip.carries(UDP) {
+    } else if ip.carries(UDP) && rejection.reaches(Reach::New) {
         answer::unreachable(ctx, at, &ip, quote, I::PORT_UNREACHABLE)
     } else {
         return None;

@@ -275,6 +275,10 @@ impl Remediator {
                 self.remediations.handle_slice(slice, &mut self.context);
             }
             ApiEvent::SliceGone { namespace, name } => self.context.slices.remove(&namespace, &name),
+            ApiEvent::ApiServers(servers) => {
+                self.context.slices.api_servers = servers;
+                self.remediations.touch_all();
+            }
             ApiEvent::Service { name, routing } => self.context.slices.set_service(name, routing),
             ApiEvent::Namespace { name, is_open } => {
                 if self.context.watches.set_namespace(name, is_open) {
@@ -303,7 +307,7 @@ impl Remediator {
                 self.remediations.touch_all();
             }
             ApiEvent::NodePolicy { allows_reserved } => {
-                self.context.watches.policy_allows_reserved = allows_reserved;
+                self.context.watches.policy_allows_reserved = Some(allows_reserved);
                 self.remediations.touch_all();
             }
             ApiEvent::Ledger(state) => {

@@ -33,6 +33,7 @@ pub mod gossip;
 pub mod observer;
 pub mod peer_states;
 pub mod pod_ranges;
+pub mod port_tries;
 pub mod refusals;
 
 // The steward: from reports to a verdict.

@@ -51,6 +51,9 @@ pub const MOVE_WITH_VOLUMES: &str = "node-failure-detector.io/move-with-volumes"
 /// confirmation. If its host is only paused, the pod then runs beside its replacement for a while.
 pub const MOVE_EARLY: &str = "node-failure-detector.io/move-early";
 
+/// Annotation of a pod: the seconds after its host's death when the connections to it and from it end, or [`NEVER`].
+pub const END_CONNECTIONS_AFTER: &str = "node-failure-detector.io/end-connections-after";
+
 /// Annotation of a pod: with [`NEVER`], it is moved although its hosts keep dying, and their deaths do not count against its
 /// workload.
 pub const SUSPECT: &str = "node-failure-detector.io/suspect";

@@ -7,19 +7,21 @@
 //! - A steward sends an empty list, as it hears the host again.
 //! - A packet from the address arrives. The packet filter then removes the address itself. Its new owner may only listen, so
 //!   the agent pings the addresses in turn. This does not hold for the scope `Surplus`, whose pods are alive.
+//! - An API server answers one of the agent's [own tries](crate::port_tries).
 //! - No list has arrived for [`REFUSED_FOR`]. For a list that only asks for redraws, its first arrival counts.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::caps::{Cap, CapCounts};
 use crate::identity::MemberId;
 use crate::message::refusal_list::{ListKind, REFUSED_FOR, RefusalList, RefusalScope, RefusedAddress};
 use crate::pod_ranges::PodRanges;
+use crate::port_tries::{MAX_TRIED, PortTries};
 use crate::time::Instant;
 
-/// Maximum number of refused addresses. Further ones get no refusal, so their clients wait as they did before.
+/// Maximum number of refused addresses, and of refused ports. Further ones get no refusal, so their clients wait as they did before.
 pub const MAX_REFUSED: usize = 4_096;
 
 /// Maximum number of dead hosts whose lists of one kind are kept. It is the budget of the largest cluster.
@@ -36,6 +38,98 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The refused addresses.
 pub type RefusedAddresses = BTreeMap<IpAddr, RefusalScope>;
+
+/// All that a host refuses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Refused {
+    /// The addresses of pods.
+    pub addresses: RefusedAddresses,
+    /// Single TCP ports, of these pods or of Nodes. Any packet from the address ends their refusal too.
+    pub ports: BTreeMap<SocketAddr, RefusalScope>,
+}
+
+impl Refused {
+    /// Number of addresses and ports.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.addresses.len() + self.ports.len()
+    }
+
+    /// Whether nothing is refused.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// All addresses, also those of single ports.
+    #[must_use]
+    pub fn all_addresses(&self) -> BTreeSet<IpAddr> {
+        self.with_scope(RefusalScope::Surplus)
+    }
+
+    /// The addresses that have at least this scope, as a whole or at one port.
+    #[must_use]
+    pub fn with_scope(&self, least: RefusalScope) -> BTreeSet<IpAddr> {
+        let whole = self.addresses.iter().map(|(address, scope)| (*address, scope));
+        let all = whole.chain(self.ports.iter().map(|(port, scope)| (port.ip(), scope)));
+        all.filter_map(|(address, scope)| (*scope >= least).then_some(address))
+            .collect()
+    }
+
+    /// The scope for the packets to this port.
+    #[must_use]
+    pub fn scope_at(&self, to: SocketAddr) -> Option<RefusalScope> {
+        self.addresses.get(&to.ip()).max(self.ports.get(&to)).copied()
+    }
+
+    /// Whether the open connections to this port end.
+    #[must_use]
+    pub fn ends(&self, to: SocketAddr) -> bool {
+        self.scope_at(to) >= Some(RefusalScope::All)
+    }
+
+    /// Removes all that has a lower scope.
+    pub fn keep_from(&mut self, least: RefusalScope) {
+        self.addresses.retain(|_, scope| *scope >= least);
+        self.ports.retain(|_, scope| *scope >= least);
+    }
+
+    /// Takes over all addresses and ports of `newer`.
+    pub fn extend(&mut self, newer: Self) {
+        self.addresses.extend(newer.addresses);
+        self.ports.extend(newer.ports);
+    }
+
+    /// Adds an entry, or raises its scope. Returns false if it would be one too many of its sort.
+    fn raise(&mut self, entry: RefusedAddress, most: usize) -> bool {
+        fn raise<K: Ord>(
+            scopes: &mut BTreeMap<K, RefusalScope>,
+            key: K,
+            to: RefusalScope,
+            most: usize,
+        ) -> bool {
+            let has_room = scopes.len() < most || scopes.contains_key(&key);
+            if has_room {
+                let scope = scopes.entry(key).or_insert(to);
+                *scope = to.max(*scope);
+            }
+            has_room
+        }
+        match entry.port {
+            None => raise(&mut self.addresses, entry.address, entry.scope, most),
+            Some(port) => raise(&mut self.ports, (entry.address, port).into(), entry.scope, most),
+        }
+    }
+}
+
+impl<T: IntoIterator<Item = (IpAddr, RefusalScope)>> From<T> for Refused {
+    fn from(addresses: T) -> Self {
+        Self {
+            addresses: addresses.into_iter().collect(),
+            ports: BTreeMap::new(),
+        }
+    }
+}
 
 /// The newest list of one steward about one host.
 #[derive(Clone, Debug)]
@@ -72,8 +166,10 @@ pub struct Refusals {
     node_addresses: BTreeSet<IpAddr>,
     hosts: BTreeMap<(ListKind, MemberId), DeadHost>,
     can_redraw: bool,
+    /// The tries of the listed API servers.
+    pub tries: PortTries,
     /// The addresses that the packet filter got at `applied_at`.
-    applied: RefusedAddresses,
+    applied: Refused,
     applied_at: Instant,
     /// The last address that was pinged, and when the next one is.
     pinged: Option<IpAddr>,
@@ -93,7 +189,7 @@ impl Refusals {
         }
     }
 
-    /// Sets the addresses of all Nodes. They are never refused: pods in the network of a Node share its address with
+    /// Sets the addresses of all Nodes. They are never refused as a whole: pods in the network of a Node share its address with
     /// its agent, and a refusal would hide the host from its observers.
     pub fn set_node_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {
         self.node_addresses = addresses.into_iter().collect();
@@ -123,12 +219,20 @@ impl Refusals {
             return false;
         }
         known.sent_at = sent_at;
-        if list.kind == ListKind::Reject || known.parts.is_empty() {
+        if list.kind.is_renewed() || known.parts.is_empty() {
             known.received_at = now;
         }
         if list.is_end() {
             host.heard.clear();
-            host.lists.values_mut().for_each(|list| list.parts.clear());
+            let ended = host
+                .lists
+                .iter_mut()
+                .filter(|(steward, _)| **steward == from || list.kind.end_is_for_all());
+            ended.for_each(|(_, list)| list.parts.clear());
+            if list.kind == ListKind::Reject {
+                // Its steward may have died, and it must not apply to the next silence.
+                self.hosts.remove(&(ListKind::Reset, list.subject));
+            }
         } else {
             known.parts.retain(|part, _| *part < list.parts);
             known.parts.insert(list.part, list.addresses);
@@ -136,48 +240,77 @@ impl Refusals {
         true
     }
 
-    /// The addresses that the packet filter got last.
-    pub fn applied(&self) -> impl Iterator<Item = IpAddr> {
-        self.applied.keys().copied()
+    /// What the packet filter got last.
+    #[must_use]
+    pub const fn applied(&self) -> &Refused {
+        &self.applied
     }
 
     /// Handles the addresses that the packet filter still refuses. The others have sent a packet.
     pub fn handle_remaining(&mut self, remaining: &BTreeSet<IpAddr>, now: Instant) {
-        if now.since(self.applied_at) >= REFUSED_FOR {
-            return;
+        if now.since(self.applied_at) < REFUSED_FOR {
+            for address in self.applied.all_addresses().difference(remaining) {
+                self.handle_heard(*address);
+            }
         }
-        let heard = self.applied.keys().filter(|address| !remaining.contains(address));
-        for address in heard {
-            for host in self.hosts.values_mut() {
-                if host.addresses().any(|refused| refused.address == *address) {
-                    host.heard.insert(*address);
-                }
+    }
+
+    /// Handles that this address has sent a packet.
+    pub fn handle_heard(&mut self, address: IpAddr) {
+        for host in self.hosts.values_mut() {
+            if host.addresses().any(|refused| refused.address == address) {
+                host.heard.insert(address);
             }
         }
     }
 
     /// Returns the addresses for the packet filter. When it refuses them, call [`Self::note_applied`].
     #[must_use]
-    pub fn wanted(&mut self, now: Instant) -> RefusedAddresses {
+    pub fn wanted(&mut self, now: Instant) -> Refused {
         for host in self.hosts.values_mut() {
             host.lists
                 .retain(|_, list| now.since(list.received_at) < REFUSED_FOR);
         }
         self.hosts.retain(|_, host| !host.lists.is_empty());
-        let mut wanted = RefusedAddresses::new();
+        let mut wanted = Refused::default();
         self.is_full = false;
-        for refused in self.hosts.values().flat_map(DeadHost::addresses) {
-            let has_room = wanted.len() < MAX_REFUSED || wanted.contains_key(&refused.address);
-            let is_of_pod =
-                self.pod_ranges.covers(refused.address) && !self.node_addresses.contains(&refused.address);
-            let is_wanted = is_of_pod && (self.can_redraw || refused.scope > RefusalScope::Redraw);
-            self.is_full |= is_wanted && !has_room;
-            if is_wanted && has_room {
-                let scope = wanted.entry(refused.address).or_insert(refused.scope);
-                *scope = (*scope).max(refused.scope);
+        for (&(kind, _), host) in &self.hosts {
+            let most = if kind == ListKind::ApiServer {
+                MAX_TRIED
+            } else {
+                MAX_REFUSED
+            };
+            for &entry in host.addresses() {
+                if let Some(scope) = self.accepted_scope(kind, entry, &wanted) {
+                    self.is_full |= !wanted.raise(RefusedAddress { scope, ..entry }, most);
+                }
             }
         }
+        let ports = wanted.ports.keys().copied();
+        self.tries
+            .set(ports.filter(|port| self.node_addresses.contains(&port.ip())));
         wanted
+    }
+
+    /// How much of an entry this host applies, after the lists of the `earlier` kinds.
+    fn accepted_scope(
+        &self,
+        kind: ListKind,
+        entry: RefusedAddress,
+        earlier: &Refused,
+    ) -> Option<RefusalScope> {
+        let RefusedAddress { address, port, scope } = entry;
+        let is_of_node = self.node_addresses.contains(&address);
+        let is_of_pod = self.pod_ranges.covers(address) && !is_of_node;
+        match kind {
+            ListKind::Reject => is_of_pod.then_some(scope),
+            ListKind::Redraw | ListKind::Surplus => (is_of_pod && self.can_redraw).then_some(scope),
+            ListKind::ApiServer if self.tries.is_silent((address, port?).into()) => {
+                is_of_node.then_some(scope)
+            }
+            ListKind::ApiServer => is_of_node.then_some(RefusalScope::Redraw),
+            ListKind::Reset => (*earlier.addresses.get(&address)? >= RefusalScope::New).then_some(scope),
+        }
     }
 
     /// Whether the packet filter has just got all that is wanted, so that it needs no change.
@@ -186,18 +319,21 @@ impl Refusals {
     }
 
     /// Notes that the packet filter refuses these addresses from now on. Returns those that are new, or have a new scope.
-    pub fn note_applied(&mut self, refused: RefusedAddresses, now: Instant) -> RefusedAddresses {
+    pub fn note_applied(&mut self, refused: Refused, now: Instant) -> Refused {
         let before = std::mem::replace(&mut self.applied, refused);
         self.applied_at = now;
         if self.is_full {
             self.caps.note(Cap::AgentAddresses);
         }
-        if before.is_empty() {
+        if before.addresses.is_empty() {
             self.ping_at = now + PING_AFTER;
         }
-        let is_new = |(address, scope): &(&IpAddr, &RefusalScope)| before.get(*address) != Some(*scope);
-        let new = self.applied.iter().filter(is_new);
-        new.map(|(address, scope)| (*address, *scope)).collect()
+        let mut new = self.applied.clone();
+        new.addresses
+            .retain(|address, scope| before.addresses.get(address) != Some(scope));
+        new.ports
+            .retain(|port, scope| before.ports.get(port) != Some(scope));
+        new
     }
 
     /// How often a list or an address has found no room.
@@ -211,8 +347,9 @@ impl Refusals {
         if now < self.next_ping_at() {
             return None;
         }
-        let later = self.applied().find(|address| Some(*address) > self.pinged);
-        self.pinged = later.or_else(|| self.applied().next());
+        let mut addresses = self.applied.addresses.keys().copied();
+        let later = addresses.clone().find(|address| Some(*address) > self.pinged);
+        self.pinged = later.or_else(|| addresses.next());
         self.ping_at = now + PING_INTERVAL;
         self.pinged
     }
@@ -220,7 +357,7 @@ impl Refusals {
     /// When the next ping is due.
     #[must_use]
     pub fn next_ping_at(&self) -> Instant {
-        if self.applied.is_empty() {
+        if self.applied.addresses.is_empty() {
             Instant::NEVER
         } else {
             self.ping_at
@@ -254,10 +391,7 @@ mod tests {
     }
 
     fn list(part: u8, parts: u8, addresses: &[u8]) -> RefusalList {
-        let dead = |last: &u8| RefusedAddress {
-            address: address(*last),
-            scope: RefusalScope::New,
-        };
+        let dead = |last: &u8| RefusedAddress::whole(address(*last), RefusalScope::New);
         RefusalList {
             kind: ListKind::Reject,
             subject: HOST,
@@ -272,7 +406,7 @@ mod tests {
     fn refused(refusals: &mut Refusals, now: Instant) -> Vec<IpAddr> {
         let wanted = refusals.wanted(now);
         let _new = refusals.note_applied(wanted.clone(), now);
-        wanted.into_keys().collect()
+        wanted.addresses.into_keys().collect()
     }
 
     #[test]
@@ -428,10 +562,8 @@ mod tests {
     fn number_of_refused_addresses_is_limited() {
         let mut refusals = Refusals::default();
         for host in 0..=100_u8 {
-            let addresses = (0..48).map(|last| RefusedAddress {
-                address: IpAddr::from([10, 2, host, last]),
-                scope: RefusalScope::All,
-            });
+            let addresses = (0..48)
+                .map(|last| RefusedAddress::whole(IpAddr::from([10, 2, host, last]), RefusalScope::All));
             let pods = RefusalList {
                 kind: ListKind::Reject,
                 subject: MemberId(u64::from(host) + 1),
@@ -444,7 +576,7 @@ mod tests {
         }
         let wanted = refusals.wanted(at(0));
         assert_eq!(wanted.len(), MAX_REFUSED);
-        assert!(wanted.values().all(|scope| *scope == RefusalScope::All));
+        assert!(wanted.addresses.values().all(|scope| *scope == RefusalScope::All));
         let _new = refusals.note_applied(wanted, at(0));
         assert_eq!(refusals.caps().get(Cap::AgentAddresses), 1);
         assert!(refused(&mut refusals, at(60)).is_empty());
@@ -484,5 +616,70 @@ mod tests {
         refusals.handle_list(STEWARDS[0], at(20), redraws(&[1]), at(20));
         assert_eq!(refused(&mut refusals, at(29)), [address(1)]);
         assert_eq!(refused(&mut refusals, at(30)), [] as [IpAddr; 0]);
+    }
+
+    fn tell(refusals: &mut Refusals, kind: ListKind, entries: &[RefusedAddress]) {
+        for list in RefusalList::split(kind, HOST, IncidentId(1), entries) {
+            refusals.handle_list(STEWARDS[0], at(0), list, at(0));
+        }
+    }
+
+    #[test]
+    fn resets_apply_only_to_pods_that_are_rejected_in_the_same_silence() {
+        let (mut refusals, port) = (Refusals::default(), (address(1), 80).into());
+        let resets = [
+            RefusedAddress::port(port, RefusalScope::All),
+            RefusedAddress::whole(address(2), RefusalScope::BothWays),
+        ];
+        let rejected = list(0, 1, &[1, 2]).addresses;
+        tell(&mut refusals, ListKind::Reset, &resets);
+        assert!(refusals.wanted(at(0)).is_empty());
+        tell(&mut refusals, ListKind::Reject, &rejected);
+        let wanted = refusals.wanted(at(0));
+        assert!(wanted.ends(port) && !wanted.ends((address(1), 81).into()));
+        assert_eq!(wanted.with_scope(RefusalScope::BothWays), [address(2)].into());
+        tell(&mut refusals, ListKind::Reject, &[]);
+        tell(&mut refusals, ListKind::Reject, &rejected);
+        assert_eq!(refusals.wanted(at(0)).with_scope(RefusalScope::All), [].into());
+    }
+
+    #[test]
+    fn api_server_is_reset_only_while_own_tries_get_no_answer() {
+        let (mut refusals, port) = (Refusals::default(), (address(1), 6443).into());
+        let list = [RefusedAddress::port(port, RefusalScope::All)];
+        tell(&mut refusals, ListKind::ApiServer, &list);
+        assert!(refusals.wanted(at(0)).is_empty(), "no Node has this address");
+        refusals.set_node_addresses([address(1)]);
+        assert_eq!(refusals.wanted(at(0)).scope_at(port), Some(RefusalScope::Redraw));
+        for (ms, is_sent, ends) in [
+            (0, true, false),
+            (200, true, false),
+            (400, true, false),
+            (600, true, true),
+            (1_600, true, true),
+            (2_600, false, false),
+        ] {
+            let now = START + Duration::from_millis(ms);
+            assert_eq!(refusals.tries.poll_timeout().max(START), now);
+            assert_eq!(refusals.tries.due(now), Some(port));
+            refusals.tries.note_try(port, is_sent, now);
+            assert_eq!(refusals.wanted(now).ends(port), ends, "{ms} ms");
+        }
+        let end = RefusalList::split(ListKind::ApiServer, HOST, IncidentId(1), &[]).remove(0);
+        refusals.handle_list(STEWARDS[1], at(3), end, at(3));
+        assert_eq!(refusals.wanted(at(3)).len(), 1, "that steward may be cut off");
+        refusals.handle_heard(address(1));
+        tell(&mut refusals, ListKind::ApiServer, &list);
+        assert!(refusals.wanted(at(3)).is_empty());
+        assert_eq!(refusals.tries.poll_timeout(), Instant::NEVER);
+    }
+
+    #[test]
+    fn false_list_cannot_make_the_agent_scan_a_node() {
+        let mut refusals = Refusals::default();
+        refusals.set_node_addresses([address(1)]);
+        let ports = (1..1_000).map(|port| RefusedAddress::port((address(1), port).into(), RefusalScope::All));
+        tell(&mut refusals, ListKind::ApiServer, &Vec::from_iter(ports));
+        assert_eq!(refusals.wanted(at(0)).len(), MAX_TRIED);
     }
 }

@@ -261,7 +261,10 @@ impl Steward {
         } = request
         {
             let is_agent = |peer: &MemberId| {
-                !self.other_stewards.contains(peer) && self.control.is_heard(*peer, now.before(AGENT_SILENT))
+                // The observers hear a host that returns before this steward hears its agent.
+                let is_back = peer == subject && addresses.is_empty();
+                !self.other_stewards.contains(peer)
+                    && (is_back || self.control.is_heard(*peer, now.before(AGENT_SILENT)))
             };
             let agents = self.control.peers().filter(is_agent).collect();
             let lists = RefusalList::split(*kind, *subject, *incident, addresses);

@@ -243,6 +243,14 @@ impl RawOptions {
         })
     }
 
+    /// Whether the operator has set this option, even to its default.
+    #[must_use]
+    pub fn is_set(&self, name: &str) -> bool {
+        self.values
+            .get(name)
+            .is_some_and(|(_, origin)| *origin != ValueSource::Default)
+    }
+
     /// If the text of an option is a path, the content of that file becomes its text, and the file its source.
     ///
     /// # Errors

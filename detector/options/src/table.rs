@@ -183,7 +183,8 @@ pub const TABLE: &[OptionSpec] = &[
         Kind::Seconds,
         "10",
         "Seconds after a host's death when existing connections to its pods end, 1-3600, but not before move-after. \
-         Pods without a replacement, such as databases, keep them until Kubernetes has seen the death, too.",
+         Unless it is set, clients that have another pod lose theirs after about a second. Most pods without a replacement \
+         keep them until Kubernetes has seen the death, too.",
     ),
     option(
         "release-leases",

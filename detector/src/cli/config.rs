@@ -283,6 +283,7 @@ impl StewardConfig {
             move_after: raw.get("move-after", detector_options::parse::move_delay)?,
             end_connections_after: Some(raw.get("end-connections-after", parse::seconds)?)
                 .filter(|_| refusals != RefusalChoice::Off),
+            delays_early_ends: raw.is_set("end-connections-after"),
             redraws: common.redraws && refusals != RefusalChoice::Off,
             pod_ranges: common.pod_ranges.clone(),
             release_leases: raw.get("release-leases", parse::leases)?,

@@ -12,9 +12,10 @@ use aya::maps::{Array, HashMap, MapData, MapError};
 use aya::programs::tc::{SchedClassifierLink, TcAttachOptions};
 use aya::programs::{LinkOrder, ProgramId, ProgramInfo, SchedClassifier, TcAttachType};
 use detector_common::echo_route::address_words;
-use detector_common::reject::{MAX_REJECTED, Rejection};
+use detector_common::reject::{MAX_REJECTED, Reach, Rejection, port_words};
 use detector_core::message::refusal_list::RefusalScope;
-use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
+use detector_core::port_tries::MAX_TRIED;
+use detector_core::refusals::{MAX_REFUSED, Refused};
 use detector_core::time::Instant;
 
 use super::programs::{ECHO, ECHO_GATED, GATE, load, tc_program};
@@ -37,7 +38,7 @@ const IN_FRONT: [&str; 3] = [ECHO, ECHO_GATED, GATE];
 /// `BPF_EXIST`: an update that inserts nothing.
 const ONLY_IF_PRESENT: u64 = 2;
 
-const _: () = assert!(MAX_REJECTED as usize == MAX_REFUSED);
+const _: () = assert!(MAX_REJECTED as usize == MAX_REFUSED + MAX_TRIED);
 
 /// The loaded programs. A drop detaches them.
 pub struct RejectPrograms {
@@ -46,6 +47,7 @@ pub struct RejectPrograms {
     rejected: HashMap<MapData, [u64; 2], u64>,
     /// The addresses that were put into the map. The programs remove those that they hear.
     stored: BTreeSet<IpAddr>,
+    ended_ports: HashMap<MapData, [u64; 3], u8>,
     /// The links, by the index of their interface and the name of their program.
     links: BTreeMap<(u32, &'static str), SchedClassifierLink>,
 }
@@ -67,6 +69,7 @@ impl RejectPrograms {
         Ok(Self {
             rejecting: map("REJECTING")?.try_into()?,
             rejected: map("REJECTED")?.try_into()?,
+            ended_ports: map("ENDED_PORTS")?.try_into()?,
             object,
             stored: BTreeSet::new(),
             links: BTreeMap::new(),
@@ -81,27 +84,53 @@ impl RejectPrograms {
         tc_program(&mut self.object, name)
     }
 
-    /// Rejects exactly these addresses, until this time. One that was heard meanwhile stays free.
+    /// Rejects exactly these addresses and ports, until this time. One that was heard meanwhile stays free.
     ///
     /// # Errors
     /// The kernel has no memory. Some addresses may then be as before.
-    pub fn replace(&mut self, refused: &RefusedAddresses, until: Instant) -> Result<(), Error> {
+    pub fn replace(&mut self, refused: &Refused, until: Instant) -> Result<(), Error> {
+        let mut reaches = BTreeMap::from_iter(refused.ports.keys().map(|port| (port.ip(), Reach::Ports)));
+        reaches.extend(
+            refused
+                .addresses
+                .iter()
+                .filter_map(|(&address, scope)| match scope {
+                    RefusalScope::Surplus | RefusalScope::Redraw => None,
+                    RefusalScope::New => Some((address, Reach::New)),
+                    RefusalScope::All | RefusalScope::BothWays => Some((address, Reach::All)),
+                }),
+        );
         for gone in self
             .stored
-            .extract_if(.., |address| !refused.contains_key(address))
+            .extract_if(.., |address| !reaches.contains_key(address))
         {
             unless_heard(self.rejected.remove(&address_words(gone)))?;
         }
-        for (address, scope) in refused {
-            let flags = if self.stored.insert(*address) {
+        self.replace_ports(refused)?;
+        for (&address, &reach) in &reaches {
+            let flags = if self.stored.insert(address) {
                 0
             } else {
                 ONLY_IF_PRESENT
             };
-            let rejection = Rejection::new(until.0, *scope == RefusalScope::All);
-            unless_heard(self.rejected.insert(address_words(*address), rejection.0, flags))?;
+            let rejection = Rejection::new(until.0, reach);
+            unless_heard(self.rejected.insert(address_words(address), rejection.0, flags))?;
         }
-        Ok(self.rejecting.set(0, u32::from(!refused.is_empty()), 0)?)
+        Ok(self.rejecting.set(0, u32::from(!reaches.is_empty()), 0)?)
+    }
+
+    fn replace_ports(&mut self, refused: &Refused) -> Result<(), MapError> {
+        let ended = refused.ports.keys().filter(|port| refused.ends(**port));
+        let wanted: BTreeSet<_> = ended
+            .map(|port| port_words(address_words(port.ip()), port.port()))
+            .collect();
+        let stored: BTreeSet<_> = self.ended_ports.keys().collect::<Result<_, _>>()?;
+        stored
+            .difference(&wanted)
+            .try_for_each(|port| self.ended_ports.remove(port))?;
+        wanted
+            .difference(&stored)
+            .try_for_each(|port| self.ended_ports.insert(port, 0, 0))
     }
 
     /// The addresses from which a packet has arrived since they were first rejected.

@@ -72,8 +72,8 @@ impl Tuple {
 pub(crate) struct Connection {
     /// The address that has opened it.
     pub(crate) client: IpAddr,
-    /// The address that sends the replies. Behind a Service, it is that of a pod.
-    pub(crate) server: IpAddr,
+    /// The address that sends the replies. Behind a Service, it is that of a pod. Its port is 0 unless the protocol is TCP.
+    pub(crate) server: SocketAddr,
     /// Whether the server has answered.
     pub(crate) is_answered: bool,
     /// Whether the client has called another address, such as that of a Service.
@@ -143,7 +143,8 @@ fn connection(message: &[u8]) -> Option<Connection> {
     let attributes = message.get(4..)?;
     let original = attribute(attributes, CTA_TUPLE_ORIG)?;
     let (client, called) = addresses(original)?;
-    let (server, _) = addresses(attribute(attributes, CTA_TUPLE_REPLY)?)?;
+    let reply = attribute(attributes, CTA_TUPLE_REPLY)?;
+    let ((server, _), (port, _)) = (addresses(reply)?, tcp_ports(reply).unwrap_or_default());
     let status = u32::from_be_bytes(attribute(attributes, CTA_STATUS)?.try_into().ok()?);
     let state = attribute(attributes, CTA_PROTOINFO)
         .and_then(|state| attribute(attribute(state, CTA_PROTOINFO_TCP)?, CTA_PROTOINFO_TCP_STATE));
@@ -157,7 +158,7 @@ fn connection(message: &[u8]) -> Option<Connection> {
     }
     Some(Connection {
         client,
-        server,
+        server: SocketAddr::new(server, port),
         is_answered: status & IS_ANSWERED != 0,
         // IPVS translates without setting `IPS_DST_NAT` in the status.
         is_translated: called != server,
@@ -242,7 +243,7 @@ mod tests {
             push_attribute(&mut key, CTA_ID, &[9; 4]);
             let wanted = Connection {
                 client: client.ip(),
-                server: server.ip(),
+                server,
                 is_answered,
                 is_translated,
                 client_socket: Some((client, called)),
@@ -294,7 +295,7 @@ mod tests {
         let mut sent_by_kernel = |selection| {
             let mut sent = Vec::new();
             let visit = |connection: Connection| {
-                sent.push(connection.server);
+                sent.push(connection.server.ip());
                 Ok(())
             };
             netlink.list_connections(selection, visit).unwrap();

@@ -4,7 +4,7 @@
 //! This has only the expressions that [`crate::refusals`] needs. Each of them uses the first register.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use detector_core::time::nanos;
@@ -29,15 +29,35 @@ const FIRST_WORD: u32 = 8;
 /// Flag of a rule that queues: packets pass while nobody reads the queue.
 const QUEUE_BYPASS: u16 = 1;
 /// Number of addresses in one message. If the kernel refuses it, its answer repeats the whole message.
-const MAX_ELEMENTS: usize = 350;
-const _: () = assert!(MAX_ELEMENTS * 40 + 1_024 < ANSWER);
+const MAX_ELEMENTS: usize = 320;
+const _: () = assert!(MAX_ELEMENTS * 44 + 1_024 < ANSWER);
 /// The longest tick of a kernel. It rounds a shorter timeout down to 0, which means never.
 const TICK: Duration = Duration::from_millis(10);
+/// Offset of the destination port in TCP and UDP.
+pub(crate) const PORT: u32 = 2;
 /// The size of a set that has no limit.
 pub(crate) const UNLIMITED: usize = 0;
 
-/// An address, and when it leaves its set. None: after the timeout of the set.
-type Element = (IpAddr, Option<Duration>);
+/// What a set holds.
+pub(crate) trait Key: Copy {
+    /// Its bytes, as a rule loads them.
+    fn bytes(self) -> Vec<u8>;
+}
+
+impl Key for IpAddr {
+    fn bytes(self) -> Vec<u8> {
+        octets(self)
+    }
+}
+
+impl Key for SocketAddr {
+    fn bytes(self) -> Vec<u8> {
+        [&octets(self.ip())[..], &self.port().to_be_bytes(), &[0; 2]].concat()
+    }
+}
+
+/// A key, and when it leaves its set. None: after the timeout of the set.
+type Element<K> = (K, Option<Duration>);
 
 /// Types of messages: `NFT_MSG_…`.
 #[derive(Clone, Copy)]
@@ -146,7 +166,9 @@ pub(crate) enum Expression<'a> {
     Payload(Header, u32, u32),
     /// Loads a property of the packet's connection.
     Conntrack(Tracked, Option<Direction>),
-    /// Appends the port that the client has called to a loaded address of this length.
+    /// Appends the packet's destination port to a loaded address of this length.
+    AppendPort(u32),
+    /// The same for the port that the client has called.
     AppendCalledPort(u32),
     /// Loads this value.
     Value(&'a [u8]),
@@ -250,7 +272,7 @@ impl<'a> Transaction<'a> {
 
     /// Replaces all addresses of a set. This also renews those that stay: before Linux 6.12, adding an address again
     /// does not restart its timeout.
-    pub(crate) fn replace_elements(&mut self, set: &str, elements: impl Iterator<Item = Element>) {
+    pub(crate) fn replace_elements<K: Key>(&mut self, set: &str, elements: impl Iterator<Item = Element<K>>) {
         self.push(Kind::DeleteElements, 0, |body| {
             push_text(body, NFTA_SET_ELEM_LIST_SET, set);
         });
@@ -297,7 +319,7 @@ impl Expression<'_> {
     fn write(self, element: &mut Vec<u8>) {
         let name = match self {
             Self::Meta(_) | Self::SetMeta(_) => "meta",
-            Self::Payload(..) | Self::SetPayload { .. } => "payload",
+            Self::Payload(..) | Self::AppendPort(_) | Self::SetPayload { .. } => "payload",
             Self::Conntrack(..) | Self::AppendCalledPort(_) => "ct",
             Self::Value(_) | Self::Drop => "immediate",
             Self::Queue(QueueModule::Nftables, _) => "queue",
@@ -314,16 +336,8 @@ impl Expression<'_> {
                 push_number(data, NFTA_META_DREG, NFT_REG_1);
                 push_number(data, NFTA_META_KEY, key as u32);
             }
-            Self::Payload(header, offset, length) => {
-                for (kind, value) in [
-                    (NFTA_PAYLOAD_DREG, NFT_REG_1),
-                    (NFTA_PAYLOAD_BASE, header as u32),
-                    (NFTA_PAYLOAD_OFFSET, offset),
-                    (NFTA_PAYLOAD_LEN, length),
-                ] {
-                    push_number(data, kind, value);
-                }
-            }
+            Self::Payload(header, offset, length) => push_load(data, NFT_REG_1, header, offset, length),
+            Self::AppendPort(length) => push_load(data, FIRST_WORD + length / 4, Header::Transport, PORT, 2),
             Self::Conntrack(key, direction) => {
                 push_number(data, NFTA_CT_DREG, NFT_REG_1);
                 push_number(data, NFTA_CT_KEY, key as u32);
@@ -489,10 +503,10 @@ impl Netlink {
         self.has(Kind::GetTable, &about(table))
     }
 
-    /// Whether the table exists and has this address in this set.
-    pub(crate) fn has_element(&mut self, table: &str, set: &str, address: IpAddr) -> io::Result<bool> {
+    /// Whether the table exists and has this key in this set.
+    pub(crate) fn has_element(&mut self, table: &str, set: &str, key: impl Key) -> io::Result<bool> {
         let mut body = about(table);
-        push_elements(&mut body, set, &[(address, None)]);
+        push_elements(&mut body, set, &[(key, None)]);
         self.has(Kind::GetElements, &body)
     }
 
@@ -518,12 +532,19 @@ fn about(table: &str) -> Vec<u8> {
     body
 }
 
-fn push_elements(body: &mut Vec<u8>, set: &str, elements: &[Element]) {
+fn push_load(data: &mut Vec<u8>, register: u32, header: Header, offset: u32, length: u32) {
+    push_number(data, NFTA_PAYLOAD_DREG, register);
+    push_number(data, NFTA_PAYLOAD_BASE, header as u32);
+    push_number(data, NFTA_PAYLOAD_OFFSET, offset);
+    push_number(data, NFTA_PAYLOAD_LEN, length);
+}
+
+fn push_elements(body: &mut Vec<u8>, set: &str, elements: &[Element<impl Key>]) {
     push_text(body, NFTA_SET_ELEM_LIST_SET, set);
     nest(body, NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
-        for &(address, timeout) in elements {
+        for &(key, timeout) in elements {
             nest(list, NFTA_LIST_ELEM, |element| {
-                push_data(element, NFTA_SET_ELEM_KEY, &octets(address));
+                push_data(element, NFTA_SET_ELEM_KEY, &key.bytes());
                 if let Some(timeout) = timeout {
                     let milliseconds = nanos(timeout.max(TICK)) / 1_000_000;
                     push_attribute(element, NFTA_SET_ELEM_TIMEOUT, &milliseconds.to_be_bytes());

@@ -365,6 +365,7 @@ impl AgentLoop {
                     sent_at,
                     list,
                 } => self.lists.send(steward, sent_at, list),
+                AgentCommand::ProvokeOwnPods => self.lists.provoke_own_pods(),
                 AgentCommand::Roster(roster) => _ = self.outbox.post(FromAgent::Roster(Box::new(roster))),
                 AgentCommand::RosterRevision(revision) => {
                     self.outbox.post(FromAgent::RosterRevision(revision));

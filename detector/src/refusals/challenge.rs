@@ -1,13 +1,15 @@
-//! IO: makes the client of a TCP connection send a packet, so that nftables or eBPF can answer it with a reset.
+//! IO: makes one end of a TCP connection send a packet, so that nftables or eBPF can answer it with a reset.
 //!
 //! A client accepts a reset only with the exact sequence number, which the agent does not know. But it answers any SYN on an
-//! open connection with a *challenge ACK* (RFC 5961, 4.2), and that carries the number. The SYN has the flag ACK too: conntrack
-//! passes such a segment on without checking its numbers, and never takes it for a new connection.
+//! open connection with a *challenge ACK* (RFC 5961, 4.2), and that carries the number. So does a server. Each gets the segment that
+//! it has got in its handshake, because conntrack passes that on without checking its numbers.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use detector_common::reject::SIGNATURE;
+use detector_common::reject::tcp_flag::{ACK, SYN};
 use rustix::net::sockopt::set_socket_send_buffer_size_force;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -21,10 +23,37 @@ const HOP_LIMIT: u8 = 64;
 /// Lengths of the headers, without options.
 const IPV4_HEADER: u8 = 20;
 const TCP_HEADER: u8 = 20;
-const SYN_ACK: u8 = 0x12;
 
 /// Size of the send buffer in bytes. Segments stay in it while the kernel looks for a client that has gone.
 const SEND_BUFFER: usize = 4 << 20;
+
+/// A segment that provokes a packet.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Challenge {
+    from: SocketAddr,
+    to: SocketAddr,
+    flags: u8,
+}
+
+impl Challenge {
+    /// For a client, or for any socket of this network namespace. It never opens a connection.
+    pub(super) const fn to_socket(local: SocketAddr, peer: SocketAddr) -> Self {
+        Self {
+            from: peer,
+            to: local,
+            flags: SYN | ACK,
+        }
+    }
+
+    /// For the server behind the address that this client has called.
+    pub(super) const fn to_server(client: SocketAddr, called: SocketAddr) -> Self {
+        Self {
+            from: client,
+            to: called,
+            flags: SYN,
+        }
+    }
+}
 
 /// Sends challenges. It opens a raw socket for each family that it needs.
 #[derive(Debug, Default)]
@@ -34,18 +63,14 @@ pub(super) struct Challenger {
 }
 
 impl Challenger {
-    /// Sends a segment to the client, from the address that it has called.
-    pub(super) fn send(&mut self, client: SocketAddr, peer: SocketAddr) -> io::Result<()> {
-        let socket = match if client.is_ipv4() {
-            &mut self.v4
-        } else {
-            &mut self.v6
-        } {
+    pub(super) fn send(&mut self, challenge: Challenge) -> io::Result<()> {
+        let to = challenge.to;
+        let socket = match if to.is_ipv4() { &mut self.v4 } else { &mut self.v6 } {
             Some(socket) => socket,
-            none => none.insert(open_raw(Domain::for_address(client))?),
+            none => none.insert(open_raw(Domain::for_address(to))?),
         };
-        match socket.send_to(&packet(peer, client), &SocketAddr::new(client.ip(), 0).into()) {
-            Err(error) if is_client_gone(&error) => Ok(()),
+        match socket.send_to(&packet(challenge), &SocketAddr::new(to.ip(), 0).into()) {
+            Err(error) if has_no_route(&error) => Ok(()),
             sent => sent.map(drop),
         }
     }
@@ -61,26 +86,28 @@ pub(super) fn open_raw(domain: Domain) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Whether no route leads to the client. Calico has a blackhole route for unused addresses of pods (EINVAL).
-fn is_client_gone(error: &io::Error) -> bool {
+/// Whether no route leads to the address. Calico has a blackhole route for unused addresses of pods (EINVAL).
+pub(super) fn has_no_route(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
         Some(libc::ENETUNREACH | libc::EHOSTUNREACH | libc::EINVAL)
     )
 }
 
-/// An IP packet with a SYN-ACK whose sequence numbers and window are 0.
-fn packet(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
+/// An IP packet with a segment whose sequence numbers and window are 0.
+fn packet(Challenge { from, to, flags }: Challenge) -> Vec<u8> {
     let addresses = [octets(from.ip()), octets(to.ip())].concat();
+    // No other host may take it for a packet of the dead pod.
+    let [high, low] = SIGNATURE;
     let ip: &[u8] = match to.ip() {
-        // The kernel fills in the identification and the checksum.
+        // The kernel fills in the checksum.
         IpAddr::V4(_) => &[
             0x45,
             0,
             0,
             IPV4_HEADER + TCP_HEADER,
-            0,
-            0,
+            high,
+            low,
             0,
             0,
             HOP_LIMIT,
@@ -88,10 +115,10 @@ fn packet(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
             0,
             0,
         ],
-        IpAddr::V6(_) => &[0x60, 0, 0, 0, 0, TCP_HEADER, TCP, HOP_LIMIT],
+        IpAddr::V6(_) => &[0x60, 0, high, low, 0, TCP_HEADER, TCP, HOP_LIMIT],
     };
     let ports = [from.port().to_be_bytes(), to.port().to_be_bytes()].concat();
-    let tcp = [ports.as_slice(), &[0; 8], &[(TCP_HEADER / 4) << 4, SYN_ACK, 0, 0]].concat();
+    let tcp = [ports.as_slice(), &[0; 8], &[(TCP_HEADER / 4) << 4, flags, 0, 0]].concat();
     // The pseudo-headers of both families have the same sum, beside their addresses.
     let checksum = checksum(&[addresses.as_slice(), &[0, TCP, 0, TCP_HEADER], &tcp].concat());
     [ip, &addresses, &tcp, &checksum, &[0, 0]].concat()

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use detector_common::reject::OWN_TRY;
 use detector_common::reject::tcp_flag::{ACK, SYN};
 
 use crate::netlink::nftables::{Expression, Header, Meta, Tracked};
@@ -47,6 +48,12 @@ pub(super) struct Family {
     pub(super) refused: &'static str,
     /// Set of those whose existing connections end.
     pub(super) ended: &'static str,
+    /// Set of the addresses whose single ports count. A packet can thus end all of them at once.
+    pub(super) with_ports: &'static str,
+    /// Set of these TCP ports, for which this host redraws.
+    pub(super) ports: &'static str,
+    /// Set of those of them whose connections end.
+    pub(super) ended_ports: &'static str,
 }
 
 impl Family {
@@ -70,6 +77,26 @@ impl Family {
             Expression::Equal(protocol),
         ]
     }
+
+    /// Matches the TCP packets to the ports in a set, except the agent's own tries.
+    pub(super) fn to_port(&self, set: &'static str) -> Vec<Expression<'static>> {
+        let is_in_set = [
+            Expression::Payload(Header::Network, self.destination, self.length),
+            Expression::AppendPort(self.length),
+            Expression::In(set),
+            Expression::Meta(Meta::Priority),
+            Expression::NotEqual(const { &OWN_TRY.to_ne_bytes() }),
+        ];
+        [&self.to(self.with_ports, &[TCP])[..], &is_in_set].concat()
+    }
+
+    /// The two ways to match a packet of a connection that ends.
+    pub(super) fn to_ended(&self) -> [Vec<Expression<'static>>; 2] {
+        [
+            self.to(self.ended, &[TCP]).to_vec(),
+            self.to_port(self.ended_ports),
+        ]
+    }
 }
 
 pub(super) static FAMILIES: [Family; 2] = [
@@ -88,6 +115,9 @@ pub(super) static FAMILIES: [Family; 2] = [
         shares: "shares4",
         refused: "refused4",
         ended: "ended4",
+        with_ports: "with-ports4",
+        ports: "ports4",
+        ended_ports: "ended-ports4",
     },
     Family {
         number: &[10],
@@ -104,5 +134,8 @@ pub(super) static FAMILIES: [Family; 2] = [
         shares: "shares6",
         refused: "refused6",
         ended: "ended6",
+        with_ports: "with-ports6",
+        ports: "ports6",
+        ended_ports: "ended-ports6",
     },
 ];

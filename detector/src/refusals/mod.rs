@@ -9,8 +9,10 @@ mod challenge;
 mod connections;
 mod family;
 mod grace;
+mod leftovers;
 mod namespaces;
 mod network;
+mod own_pods;
 mod ping;
 mod pod_sockets;
 mod priority;
@@ -18,6 +20,7 @@ mod redraw;
 mod rejections;
 mod support;
 mod table;
+mod tries;
 
 use std::io;
 use std::net::IpAddr;
@@ -37,9 +40,11 @@ use tokio::sync::watch;
 
 use self::connections::DeadConnections;
 use self::network::PodNetwork;
+use self::own_pods::OwnPods;
 use self::pod_sockets::PodSockets;
 use self::priority::Priority;
 use self::rejections::Rejections;
+use self::tries::OpenTries;
 use crate::netlink::monitor::SAMPLE;
 use crate::netlink::plugin::NetworkPlugin;
 use crate::netlink::{LINKS, discard_events, subscribe};
@@ -131,6 +136,9 @@ pub struct RefusalStatus {
     pub refused: usize,
     /// Number of those at which existing connections end, too.
     pub ended: usize,
+    /// Number of single ports, of pods and API servers, whose connections end.
+    #[serde(default)]
+    pub ended_ports: usize,
 }
 
 impl RefusalStatus {
@@ -144,6 +152,7 @@ impl RefusalStatus {
             gap: None,
             refused: 0,
             ended: 0,
+            ended_ports: 0,
         }
     }
 }
@@ -164,6 +173,7 @@ enum ToThread {
     },
     /// The addresses of the Nodes have changed.
     CheckNodes,
+    ProvokeOwnPods,
 }
 
 /// Takes the lists from the thread of the mesh. On a busy node, the way through tokio could take seconds.
@@ -178,6 +188,11 @@ impl ListSender {
             sent_at,
             list,
         });
+    }
+
+    /// Passes on that other hosts no longer reject this one's pods.
+    pub fn provoke_own_pods(&self) {
+        self.0.post(ToThread::ProvokeOwnPods);
     }
 }
 
@@ -221,6 +236,8 @@ impl RefusalThread {
                     empty_at: Instant::NEVER,
                     connections,
                     pod_sockets: PodSockets::new(options.ranges),
+                    tries: OpenTries::default(),
+                    own_pods: OwnPods::default(),
                     some_nodes: Vec::new(),
                     network_due: clock::now(),
                     link_events: subscribe(LINKS).ok(),
@@ -301,6 +318,8 @@ struct RefusalLoop {
     empty_at: Instant,
     connections: DeadConnections,
     pod_sockets: PodSockets,
+    tries: OpenTries,
+    own_pods: OwnPods,
     /// The addresses of a few Nodes, whose routes show the uplinks.
     some_nodes: Vec<IpAddr>,
     /// When to read the pod network again.
@@ -323,6 +342,7 @@ impl RefusalLoop {
             let next = due
                 .min(self.network_due)
                 .min(self.refusals.next_ping_at())
+                .min(self.refusals.tries.poll_timeout())
                 .min(self.empty_at)
                 .min(self.pod_sockets.poll_timeout());
             let wait = next.since(clock::now()).min(self.poll_interval());
@@ -341,6 +361,7 @@ impl RefusalLoop {
                 tracing::warn!(dropped, "a refusal list is dropped, as too many wait");
             }
             has_changed |= self.note_heard();
+            has_changed |= self.tries.advance(&mut self.refusals);
             if has_changed || clock::now() >= self.empty_at {
                 let work = self.priority.begin();
                 due = match self.apply().and_then(|()| self.empty_idle_chains()) {
@@ -395,8 +416,7 @@ impl RefusalLoop {
         if heard.is_empty() {
             return false;
         }
-        let remaining = self.refusals.applied().filter(|address| !heard.contains(address));
-        let remaining = remaining.collect();
+        let remaining = &self.refusals.applied().all_addresses() - &heard;
         self.refusals.handle_remaining(&remaining, clock::now());
         true
     }
@@ -416,8 +436,7 @@ impl RefusalLoop {
                 now + RETRY
             }
         };
-        let RefusalStatus { refused, ended, .. } = *self.status.borrow();
-        self.update_status(refused, ended);
+        self.update_status();
         self.redraws.send_modify(|status| {
             status.obstacle.take_if(|obstacle| obstacle == IPVS);
             if self.rejections.has_ipvs() {
@@ -443,6 +462,13 @@ impl RefusalLoop {
                 }
                 true
             }
+            ToThread::ProvokeOwnPods => {
+                // A thread inherits the priority.
+                self.priority.lower();
+                self.own_pods.provoke(self.some_nodes.clone());
+                self.priority.raise();
+                false
+            }
         }
     }
 
@@ -454,17 +480,13 @@ impl RefusalLoop {
         if self.refusals.is_fresh(now) {
             return Ok(());
         }
-        if self
-            .refusals
-            .wanted(now)
-            .len()
-            .max(self.refusals.applied().count())
-            > MAX_URGENT
-        {
+        if self.refusals.wanted(now).len().max(self.refusals.applied().len()) > MAX_URGENT {
             self.priority.lower();
         }
         if self.may_refuse
-            && let Some(remaining) = self.rejections.remaining(self.refusals.applied())?
+            && let Some(remaining) = self
+                .rejections
+                .remaining(self.refusals.applied().all_addresses())?
         {
             self.refusals.handle_remaining(&remaining, now);
         }
@@ -478,10 +500,10 @@ impl RefusalLoop {
             };
         }
         self.may_refuse = !wanted.is_empty();
-        let count = |least| wanted.values().filter(|scope| **scope >= least).count();
-        self.update_status(count(RefusalScope::New), count(RefusalScope::All));
+        let mut new = self.refusals.note_applied(wanted.clone(), now);
+        self.update_status();
         let redraws = can_redraw && !self.rejections.has_ipvs();
-        let addresses = if redraws { wanted.len() } else { 0 };
+        let addresses = if redraws { wanted.all_addresses().len() } else { 0 };
         if self
             .redraws
             .send_if_modified(|status| std::mem::replace(&mut status.addresses, addresses) != addresses)
@@ -491,26 +513,28 @@ impl RefusalLoop {
                 "addresses of dead pods and surplus ones for which this host redraws"
             );
         }
-        let mut new = self.refusals.note_applied(wanted.clone(), now);
         // Redraws alone end no connection.
-        new.retain(|_, scope| *scope > RefusalScope::Redraw);
+        new.keep_from(RefusalScope::New);
         if !new.is_empty() {
             // A plugin, a tunnel or a pod may have come since the last look.
             self.network_due = now;
         }
         self.pod_sockets.note(&wanted, &new, now);
         // A redraw forgets an unanswered connection with its next packet, which saves a walk through conntrack.
-        new.retain(|_, scope| !redraws || *scope == RefusalScope::All);
+        if redraws {
+            new.keep_from(RefusalScope::All);
+        }
         self.connections.add(new);
         Ok(())
     }
 
-    fn update_status(&self, refused: usize, ended: usize) {
-        let status = self.rejections.status(refused, ended);
+    fn update_status(&self) {
+        let status = self.rejections.status(self.refusals.applied());
         if self.status.send_replace(status.clone()) != status {
             tracing::info!(
-                refused,
-                ended,
+                refused = status.refused,
+                ended = status.ended,
+                ended_ports = status.ended_ports,
                 coverage = ?status.coverage,
                 bypassed_by = status.bypassed_by.map(tracing::field::display),
                 ebpf_interfaces = ?status.ebpf_interfaces,

@@ -1,7 +1,7 @@
 //! IO: ends the connections of this host's pods to dead pods, where conntrack does not know them.
 //!
-//! **A socket whose peer is a dead pod** is closed, unless a socket has heard that pod since. That includes Services that the
-//! plugin translates at `connect`.
+//! **A socket whose peer is a dead pod** is reset or [closed](super::leftovers), unless a socket has heard that pod since. That
+//! includes Services that the plugin translates at `connect`.
 //!
 //! **If the plugin translates each packet**, the socket's peer is the Service, and only the plugin knows the pod. So each client
 //! that has heard nothing since the death gets a [challenge](super::challenge). It answers with one ACK, which a living pod
@@ -19,10 +19,11 @@ use std::{fs, io, mem};
 
 use detector_core::message::refusal_list::RefusalScope;
 use detector_core::pod_ranges::PodRanges;
-use detector_core::refusals::RefusedAddresses;
+use detector_core::refusals::Refused;
 use detector_core::time::Instant;
 
-use super::challenge::{CHALLENGE_AGAIN, Challenger};
+use super::challenge::{CHALLENGE_AGAIN, Challenge, Challenger};
+use super::leftovers::Leftovers;
 use super::namespaces::PodNamespaces;
 use super::rejections::Rejections;
 use crate::clock;
@@ -36,8 +37,11 @@ const GATHER: Duration = Duration::from_millis(20);
 const ROUND: Duration = Duration::from_millis(20);
 
 /// Maximum number of challenges in one sweep, for one pod and for all. Each makes a client send one packet.
-const POD_CHALLENGES: usize = 1_000;
-const HOST_CHALLENGES: usize = 20_000;
+pub(super) const POD_CHALLENGES: usize = 1_000;
+pub(super) const HOST_CHALLENGES: usize = 20_000;
+
+/// Stewards end a single port only after a second of silence. A client that has heard its server since then needs no challenge.
+const PORT_SILENCE: Duration = Duration::from_millis(800);
 
 /// Wait after a failure.
 const RETRY: Duration = Duration::from_secs(10);
@@ -46,14 +50,15 @@ const RETRY: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct PodSockets {
     ranges: PodRanges,
-    /// Since when each address is refused.
-    refused_since: BTreeMap<IpAddr, Instant>,
+    /// Since when each address is known to be silent.
+    silent_since: BTreeMap<IpAddr, Instant>,
     /// The addresses for the next sweep, and its start.
     waiting: BTreeSet<IpAddr>,
     due: Instant,
     /// Start of the last sweep that has challenged a client.
     last_challenges: Option<Instant>,
     running: Option<(PodNamespaces, Sweep)>,
+    leftovers: Leftovers,
 }
 
 /// What a sweep does in each pod, and what it has done.
@@ -63,12 +68,16 @@ struct Sweep {
     /// Clients of other addresses get no challenge.
     ranges: PodRanges,
     dead: BTreeSet<IpAddr>,
+    /// It says at which of their ports connections end.
+    refused: Refused,
+    /// The sockets to these ports that this round has found, for each pod.
+    found: Vec<(Netlink, Vec<Socket>)>,
     /// All these pods were dead at this time.
     dead_at: Instant,
     /// Whether an eBPF program would answer a challenged client.
     can_reset: bool,
     pods: usize,
-    closed: usize,
+    to_dead: usize,
     challenged: usize,
     /// Number of clients over the limits.
     left_out: usize,
@@ -85,21 +94,24 @@ impl PodSockets {
     }
 
     /// Notes which addresses are refused now. `new` are those that were not before, or had another scope.
-    pub(super) fn note(&mut self, refused: &RefusedAddresses, new: &RefusedAddresses, now: Instant) {
-        self.refused_since
-            .retain(|address, _| refused.contains_key(address));
-        self.waiting
-            .retain(|address| refused.get(address) == Some(&RefusalScope::All));
-        if let Some((_, sweep)) = &mut self.running {
-            sweep
-                .dead
-                .retain(|address| refused.get(address) == Some(&RefusalScope::All));
+    pub(super) fn note(&mut self, refused: &Refused, new: &Refused, now: Instant) {
+        let since = |address| (address, self.silent_since.get(&address).copied().unwrap_or(now));
+        self.silent_since = refused
+            .with_scope(RefusalScope::Redraw)
+            .into_iter()
+            .map(since)
+            .collect();
+        for port in new.ports.keys() {
+            let since = self.silent_since.entry(port.ip()).or_insert(now);
+            *since = now.before(PORT_SILENCE).min(*since);
         }
-        for (address, scope) in new {
-            self.refused_since.entry(*address).or_insert(now);
-            if *scope == RefusalScope::All {
-                self.schedule([*address], now + GATHER);
-            }
+        let ended = refused.with_scope(RefusalScope::All);
+        self.waiting.retain(|address| ended.contains(address));
+        if let Some((_, sweep)) = &mut self.running {
+            sweep.dead.retain(|address| ended.contains(address));
+        }
+        for address in new.with_scope(RefusalScope::All) {
+            self.schedule([address], now + GATHER);
         }
     }
 
@@ -116,6 +128,10 @@ impl PodSockets {
     /// When to call [`Self::handle_timeout`].
     #[must_use]
     pub(super) fn poll_timeout(&self) -> Instant {
+        self.next_round_at().min(self.leftovers.poll_timeout())
+    }
+
+    fn next_round_at(&self) -> Instant {
         match &self.running {
             Some((_, sweep)) => sweep.began,
             None if self.waiting.is_empty() => Instant::NEVER,
@@ -125,7 +141,8 @@ impl PodSockets {
 
     /// Runs one round, if one is due.
     pub(super) fn handle_timeout(&mut self, rejections: &mut Rejections, now: Instant) {
-        if now < self.poll_timeout() {
+        self.leftovers.close_due();
+        if now < self.next_round_at() {
             return;
         }
         let dead = match &self.running {
@@ -156,7 +173,7 @@ impl PodSockets {
         let (mut namespaces, mut sweep) = match running {
             Some(running) => running,
             None => {
-                let times = dead.iter().filter_map(|address| self.refused_since.get(address));
+                let times = dead.iter().filter_map(|address| self.silent_since.get(address));
                 let sweep = Sweep {
                     began: now,
                     ranges: self.ranges.clone(),
@@ -167,6 +184,7 @@ impl PodSockets {
             }
         };
         sweep.dead = rejections.remaining(dead.iter().copied())?.unwrap_or_default();
+        sweep.refused.clone_from(rejections.refused());
         sweep.can_reset = rejections.has_programs();
         if !sweep.dead.is_empty() {
             let end = clock::now() + ROUND;
@@ -177,6 +195,9 @@ impl PodSockets {
                 clock::now() < end
             })?;
             sweep.pods += visits;
+            for (netlink, sockets) in sweep.found.drain(..) {
+                self.leftovers.add(netlink, sockets);
+            }
             if !namespaces.is_empty() {
                 self.running = Some((namespaces, sweep));
                 return Ok(());
@@ -185,7 +206,7 @@ impl PodSockets {
         let ended = clock::now();
         tracing::info!(
             pods = sweep.pods,
-            closed = sweep.closed,
+            to_dead = sweep.to_dead,
             challenged = sweep.challenged,
             left_out = sweep.left_out,
             ms = ended.since(sweep.began).as_millis(),
@@ -203,7 +224,7 @@ impl PodSockets {
             tracing::warn!(
                 %error,
                 "cannot end the connections to dead pods in some pods, so they end only with their next packet (it needs \
-                 CAP_NET_RAW, CONFIG_INET_DIAG_DESTROY and the kernel module tcp_diag)"
+                 CAP_NET_RAW and the kernel module tcp_diag)"
             );
         }
         Ok(())
@@ -215,11 +236,14 @@ impl Sweep {
     fn end_in_this_pod(&mut self) -> io::Result<()> {
         let silence = clock::now().since(self.dead_at);
         let client_ports = client_ports();
-        let is_dead = |socket: &Socket| self.dead.contains(&socket.peer.ip());
+        let is_dead =
+            |socket: &Socket| self.dead.contains(&socket.peer.ip()) && self.refused.ends(socket.peer);
         let may_be_dead = |socket: &Socket| {
             self.can_reset
                 && socket.silent_for.is_some_and(|silent| silent >= silence)
                 && self.ranges.covers(socket.peer.ip())
+                // A listed peer is no Service. Its socket must be able to answer when its own time comes.
+                && self.refused.scope_at(socket.peer).is_none()
                 && client_ports.contains(&socket.local.port())
         };
         let mut netlink = Netlink::open_sock_diag()?;
@@ -239,22 +263,16 @@ impl Sweep {
         }
         dead.retain(|socket| self.dead.contains(&socket.peer.ip()));
 
-        // A kernel without CONFIG_INET_DIAG_DESTROY closes none, but a challenge still ends them.
-        let mut clients = Vec::new();
-        for socket in dead {
-            match netlink.close_socket(&socket) {
-                Ok(()) => self.closed += 1,
-                Err(_) if self.can_reset => clients.push(socket),
-                Err(error) => return Err(error),
-            }
-        }
-        clients.extend(others);
+        let clients = dead.iter().filter(|_| self.can_reset).chain(&others);
+        let clients = Vec::from_iter(clients.map(|socket| Challenge::to_socket(socket.local, socket.peer)));
+        self.to_dead += dead.len();
+        self.found.push((netlink, dead));
         let room = POD_CHALLENGES.min(HOST_CHALLENGES.saturating_sub(self.challenged));
         self.left_out += clients.len().saturating_sub(room);
         let mut challenger = Challenger::default();
-        for socket in clients.iter().take(room) {
+        for challenge in clients.into_iter().take(room) {
             self.challenged += 1;
-            challenger.send(socket.local, socket.peer)?;
+            challenger.send(challenge)?;
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
-use detector_core::refusals::RefusedAddresses;
+use detector_core::refusals::Refused;
 use detector_core::time::Instant;
 
 use super::namespaces::check_access;
@@ -29,7 +29,7 @@ pub(super) struct Rejections {
     /// None: no plugin needs them. An error says why they cannot be loaded.
     programs: Option<Result<RejectPrograms, String>>,
     /// The rejected addresses of the last change, and when they expire.
-    refused: RefusedAddresses,
+    refused: Refused,
     until: Instant,
     /// Names of the interfaces that have the programs.
     interfaces: Vec<String>,
@@ -48,7 +48,7 @@ impl Rejections {
             queue,
             network: PodNetwork::default(),
             programs: None,
-            refused: RefusedAddresses::new(),
+            refused: Refused::default(),
             until: Instant::default(),
             interfaces: Vec::new(),
             access: None,
@@ -119,14 +119,18 @@ impl Rejections {
     }
 
     /// Rejects exactly these addresses from now on. After an error, nftables is as before.
-    pub(super) fn replace(&mut self, refused: &RefusedAddresses, now: Instant) -> io::Result<()> {
+    pub(super) fn replace(&mut self, refused: &Refused, now: Instant) -> io::Result<()> {
         self.refused.clone_from(refused);
-        self.refused.retain(|_, scope| *scope > RefusalScope::Redraw);
         self.until = now + REFUSED_FOR;
         // The programs go first, because a transaction of nftables takes milliseconds.
         self.store_in_programs();
         self.table.set_queue(self.queue.filter(|_| self.can_redraw()));
         self.table.replace(refused)
+    }
+
+    /// All that the last change has asked for.
+    pub(super) const fn refused(&self) -> &Refused {
+        &self.refused
     }
 
     /// Whether this host redraws. A plugin's own programs may keep state beside a packet, which its copy would lack.
@@ -185,8 +189,15 @@ impl Rejections {
         self.network.bypassed_by.map(|_| &self.network.pods)
     }
 
-    /// The status, with these numbers of addresses.
-    pub(super) fn status(&self, refused: usize, ended: usize) -> RefusalStatus {
+    /// The status, while nftables has all this.
+    pub(super) fn status(&self, applied: &Refused) -> RefusalStatus {
+        let count = |least| {
+            applied
+                .addresses
+                .values()
+                .filter(|scope| **scope >= least)
+                .count()
+        };
         RefusalStatus {
             works: true,
             reason: String::new(),
@@ -198,8 +209,9 @@ impl Rejections {
             bypassed_by: self.network.bypassed_by,
             ebpf_interfaces: self.interfaces.clone(),
             gap: self.gap.clone(),
-            refused,
-            ended,
+            refused: count(RefusalScope::New),
+            ended: count(RefusalScope::All),
+            ended_ports: applied.ports.keys().filter(|port| applied.ends(**port)).count(),
         }
     }
 }

@@ -5,8 +5,8 @@
 //! | to a refused address: first packet of a TCP connection | TCP RST |
 //! | to a refused address: UDP | port unreachable |
 //! | to a refused address: other TCP packets | network unreachable |
-//! | to an address whose connections end: any TCP packet | TCP RST |
-//! | from a refused address | none; the address is not refused any more |
+//! | to an address or a single port whose connections end: any TCP packet | TCP RST |
+//! | from such an address | none; neither the address nor its ports are refused any more |
 //!
 //! A new connection through a Service gets these answers only if no [redraw] finds it another pod, and a reset only after the
 //! [grace](super::grace) of the address.
@@ -20,11 +20,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use detector_common::reject::SIGNATURE;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
-use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
+use detector_core::refusals::{MAX_REFUSED, Refused};
 use detector_core::time::nanos;
 
 use super::family::{FAMILIES, Family, IS_SYN, TCP, UDP};
@@ -32,7 +32,7 @@ use super::grace::Graces;
 use super::redraw;
 use crate::clock;
 use crate::netlink::Netlink;
-use crate::netlink::nftables::{Expression, Header, Hook, Meta, QueueModule, Refusal, Transaction};
+use crate::netlink::nftables::{Expression, Header, Hook, Key, Meta, QueueModule, Refusal, Transaction};
 
 /// Name of the table. It has the family `inet`.
 pub(super) const TABLE: &str = "node-failure-detector";
@@ -92,6 +92,7 @@ impl RefusalTable {
             let family = Family::of(address);
             if self.netlink.has_element(TABLE, family.refused, address)?
                 || self.netlink.has_element(TABLE, family.redrawn, address)?
+                || self.netlink.has_element(TABLE, family.with_ports, address)?
             {
                 remaining.insert(address);
             }
@@ -105,8 +106,8 @@ impl RefusalTable {
     ///
     /// # Errors
     /// The kernel refuses the change. The table is then as before.
-    pub fn replace(&mut self, refused: &RefusedAddresses) -> io::Result<()> {
-        let recent = self.graces.update(refused, clock::now());
+    pub fn replace(&mut self, refused: &Refused) -> io::Result<()> {
+        let recent = self.graces.update(&refused.addresses, clock::now());
         if refused.is_empty() && !self.netlink.has_table(TABLE)? {
             return Ok(());
         }
@@ -146,45 +147,82 @@ impl RefusalTable {
     }
 }
 
-/// Which connections to this address the table refuses now. Another thread may be changing it.
-pub(super) fn refused_scope(netlink: &mut Netlink, address: IpAddr) -> io::Result<Option<RefusalScope>> {
-    let family = Family::of(address);
-    for (set, scope) in [
-        (family.ended, RefusalScope::All),
-        (family.refused, RefusalScope::New),
-    ] {
-        // A lookup takes no lock, so it can miss an address at the moment of its renewal.
-        if netlink.has_element(TABLE, set, address)? || netlink.has_element(TABLE, set, address)? {
-            return Ok(Some(scope));
+/// Lowers each scope to what the table has now. A pod can send a packet at any time, and its list can end.
+pub(super) fn keep_refused(netlink: &mut Netlink, due: &mut Refused) -> io::Result<()> {
+    let Refused { addresses, ports } = due.clone();
+    for address in addresses.into_keys() {
+        let family = Family::of(address);
+        if !has(netlink, family.refused, address)? {
+            due.addresses.remove(&address);
+        } else if !has(netlink, family.ended, address)? {
+            due.addresses.insert(address, RefusalScope::New);
         }
     }
-    Ok(None)
+    for port in ports.into_keys() {
+        if !has_port(netlink, Family::of(port.ip()).ended_ports, port)? {
+            due.ports.remove(&port);
+        }
+    }
+    Ok(())
 }
 
-fn write_elements(transaction: &mut Transaction<'_>, refused: &RefusedAddresses, redraws: bool) {
-    use RefusalScope::{All, New, Surplus};
+/// Whether this host redraws for this server now.
+pub(super) fn is_redrawn(netlink: &mut Netlink, server: SocketAddr) -> io::Result<bool> {
+    let family = Family::of(server.ip());
+    Ok(has(netlink, family.redrawn, server.ip())? || has_port(netlink, family.ports, server)?)
+}
+
+fn has_port(netlink: &mut Netlink, set: &str, port: SocketAddr) -> io::Result<bool> {
+    Ok(has(netlink, Family::of(port.ip()).with_ports, port.ip())? && has(netlink, set, port)?)
+}
+
+/// Whether a set has this key. A lookup takes no lock, so it can miss one that another thread renews at that moment.
+fn has(netlink: &mut Netlink, set: &str, key: impl Key) -> io::Result<bool> {
+    Ok(netlink.has_element(TABLE, set, key)? || netlink.has_element(TABLE, set, key)?)
+}
+
+fn write_elements(transaction: &mut Transaction<'_>, refused: &Refused, redraws: bool) {
+    use RefusalScope::{All, BothWays, New, Redraw, Surplus};
     for family in &FAMILIES {
         for (set, scopes) in [
             (family.surplus, Surplus..=Surplus),
-            (family.redrawn, Surplus..=All),
-            (family.refused, New..=All),
-            (family.ended, All..=All),
+            (family.redrawn, Surplus..=BothWays),
+            (family.refused, New..=BothWays),
+            (family.ended, All..=BothWays),
         ] {
             let is_used = redraws || *scopes.start() >= New;
             let addresses = refused
+                .addresses
                 .iter()
                 .filter(|(address, scope)| is_used && family.has(**address) && scopes.contains(scope));
             transaction.replace_elements(set, addresses.map(|(address, _)| (*address, None)));
         }
+        let ports = refused.ports.iter().filter(|(port, _)| family.has(port.ip()));
+        for (set, least) in [(family.ports, Redraw), (family.ended_ports, All)] {
+            let ports = ports.clone().filter(|(_, scope)| **scope >= least);
+            transaction.replace_elements(set, ports.map(|(port, _)| (*port, None)));
+        }
+        let addresses = BTreeSet::from_iter(ports.map(|(port, _)| (port.ip(), None)));
+        transaction.replace_elements(family.with_ports, addresses.into_iter());
     }
 }
 
 /// Adds what is missing of table, sets and chains, and replaces the rules. No chain loses its hook.
 fn write_rules(transaction: &mut Transaction<'_>) {
     transaction.add_table();
+    let timeout_ms = nanos(REFUSED_FOR) / 1_000_000;
     for family in &FAMILIES {
-        for set in [family.surplus, family.redrawn, family.refused, family.ended] {
-            transaction.add_set(set, family.length, MAX_REFUSED, nanos(REFUSED_FOR) / 1_000_000);
+        for set in [
+            family.surplus,
+            family.redrawn,
+            family.refused,
+            family.ended,
+            family.with_ports,
+        ] {
+            transaction.add_set(set, family.length, MAX_REFUSED, timeout_ms);
+        }
+        for set in [family.ports, family.ended_ports] {
+            transaction.add_set(set, family.length + 4, MAX_REFUSED, timeout_ms);
         }
     }
     transaction.add_chain("heard", Hook::Prerouting, PRIORITY);
@@ -203,6 +241,7 @@ fn write_rules(transaction: &mut Transaction<'_>) {
             Expression::RemoveFrom(family.redrawn),
             Expression::RemoveFrom(family.refused),
             Expression::RemoveFrom(family.ended),
+            Expression::RemoveFrom(family.with_ports),
         ];
         transaction.add_rule("heard", &heard);
     }
@@ -217,11 +256,15 @@ fn write_rules(transaction: &mut Transaction<'_>) {
 }
 
 /// The rules that refuse packets to the addresses of this family.
-fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 4] {
+fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 5] {
     let refuse = |set, protocol, rest: &[Expression<'static>]| [&family.to(set, protocol), rest].concat();
     let is_first_packet = [IS_SYN, &[Expression::Refuse(Refusal::Reset)]].concat();
+    let [to_address, to_port] = family
+        .to_ended()
+        .map(|to| [to, vec![Expression::Refuse(Refusal::Reset)]].concat());
     [
-        refuse(family.ended, &[TCP], &[Expression::Refuse(Refusal::Reset)]),
+        to_address,
+        to_port,
         refuse(family.refused, &[TCP], &is_first_packet),
         refuse(
             family.refused,

@@ -259,7 +259,7 @@ fn assert_agent_fields(status: &Value) {
         ("string", "reason coverage"),
         ("string or null", "bypassed_by gap"),
         ("list", "ebpf_interfaces"),
-        ("integer", "refused ended"),
+        ("integer", "refused ended ended_ports"),
     ];
     assert_fields(status, "/refusals", &refusals);
     assert_fields(

@@ -93,6 +93,7 @@ fn steps() -> [Step; 14] {
         Step::Connections {
             refused: 12,
             ended: 3,
+            ports: None,
             enforced: true,
         },
         Step::Revoked,

@@ -365,6 +365,7 @@ impl Cluster {
             namespace: "shop".to_owned(),
             name: "web".to_owned(),
             port: None,
+            tcp_ports: Vec::new(),
             endpoints: vec![Some(endpoint)],
             service: String::new(),
         };

@@ -501,10 +501,8 @@ fn pod_pings_keep_their_bytes() {
 
 #[test]
 fn refusal_list_keeps_its_bytes() {
-    let refused = |address: &str, scope| RefusedAddress {
-        address: address.parse().expect("a valid address"),
-        scope,
-    };
+    let refused =
+        |address: &str, scope| RefusedAddress::whole(address.parse().expect("a valid address"), scope);
     let list = RefusalList {
         kind: ListKind::Reject,
         subject: MemberId(0x1111_1111_1111_1111),
@@ -525,10 +523,7 @@ fn refusal_list_keeps_its_bytes() {
 /// Agents of 0.2.0 acknowledge and ignore this type.
 #[test]
 fn redraw_list_keeps_its_bytes() {
-    let dead = RefusedAddress {
-        address: [10, 1, 2, 3].into(),
-        scope: RefusalScope::Redraw,
-    };
+    let dead = RefusedAddress::whole([10, 1, 2, 3].into(), RefusalScope::Redraw);
     let message =
         |kind| Message::RefusalList(RefusalList::split(kind, MemberId(1), IncidentId(2), &[dead]).remove(0));
     let (redraw, mixed) = (message(ListKind::Redraw), message(ListKind::Reject));
@@ -547,15 +542,45 @@ fn redraw_list_keeps_its_bytes() {
 
 #[test]
 fn surplus_list_keeps_its_bytes() {
-    let surplus = RefusedAddress {
-        address: [10, 1, 2, 3].into(),
-        scope: RefusalScope::Surplus,
-    };
+    let surplus = RefusedAddress::whole([10, 1, 2, 3].into(), RefusalScope::Surplus);
     let list = RefusalList::split(ListKind::Surplus, MemberId(1), IncidentId(2), &[surplus]).remove(0);
     check_message(
         &Message::RefusalList(list),
         "1c 0000000000000001 0000000000000002 00 01 01 08 0a010203",
     );
+}
+
+/// Agents of 0.3.0 acknowledge and ignore both types.
+#[test]
+fn lists_with_ports_keep_their_bytes() {
+    let port = |to: &str, scope| RefusedAddress::port(to.parse().expect("a valid address"), scope);
+    let both_ways = RefusedAddress::whole([10, 1, 2, 4].into(), RefusalScope::BothWays);
+    for (kind, entries, bytes) in [
+        (
+            ListKind::ApiServer,
+            [
+                port("10.0.0.1:6443", RefusalScope::Redraw),
+                port("[fd00::7]:443", RefusalScope::All),
+            ],
+            "1d 0000000000000001 0000000000000002 00 01 02 24 0a000001 192b 23 fd000000000000000000000000000007 01bb",
+        ),
+        (
+            ListKind::Reset,
+            [port("10.1.2.3:80", RefusalScope::All), both_ways],
+            "1e 0000000000000001 0000000000000002 00 01 02 22 0a010203 0050 10 0a010204",
+        ),
+    ] {
+        let message = |kind| {
+            Message::RefusalList(RefusalList::split(kind, MemberId(1), IncidentId(2), &entries).remove(0))
+        };
+        check_message(&message(kind), bytes);
+        for old in [ListKind::Reject, ListKind::Redraw, ListKind::Surplus] {
+            assert_ne!(message(kind).topic(), message(old).topic());
+            assert!(!entries.iter().any(|entry| old.allows(*entry)), "{old:?}");
+        }
+    }
+    let whole_node = RefusedAddress::whole([10, 0, 0, 1].into(), RefusalScope::All);
+    assert!(!ListKind::ApiServer.allows(whole_node));
 }
 
 #[test]

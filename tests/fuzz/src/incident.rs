@@ -90,6 +90,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         Step::Connections {
             refused: 12,
             ended: 3,
+            ports: None,
             enforced: true,
         },
         Step::Sick {

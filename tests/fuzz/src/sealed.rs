@@ -377,13 +377,18 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             incident: IncidentId(9),
             part: 0,
             parts: 1,
-            addresses: vec![
-                RefusedAddress {
-                    address: [10, 1, 2, 3].into(),
-                    scope: RefusalScope::All,
-                };
-                2
-            ],
+            addresses: vec![RefusedAddress::whole([10, 1, 2, 3].into(), RefusalScope::All); 2],
+        }),
+        Message::RefusalList(RefusalList {
+            kind: ListKind::ApiServer,
+            subject,
+            incident: IncidentId(9),
+            part: 0,
+            parts: 1,
+            addresses: vec![RefusedAddress::port(
+                ([10, 0, 0, 1], 6443).into(),
+                RefusalScope::All,
+            )],
         }),
         Message::Ping(1),
         Message::Pong(1),

@@ -241,7 +241,8 @@ impl Context {
         if why_spared(node, self.config.settings.force.as_ref()).is_some() || self.is_left_out(subject) {
             return Some(Hold::OptedOut);
         }
-        (node.is_reserved() && !self.watches.policy_allows_reserved).then_some(Hold::ControlPlane)
+        (node.is_reserved() && self.watches.policy_allows_reserved != Some(true))
+            .then_some(Hold::ControlPlane)
     }
 
     /// Creates an incident. Its node is named as far as the name is known.

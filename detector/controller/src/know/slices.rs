@@ -1,7 +1,7 @@
 //! The EndpointSlices of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use detector_k8s::call::Lane;
 use detector_k8s::objects::webhook::ServiceName;
@@ -23,6 +23,8 @@ pub(crate) struct SliceIndex {
     patched: BTreeSet<SliceKey>,
     /// Positions that a dry run has set to not ready. They count until the EndpointSlice changes.
     dry_run_positions: BTreeMap<SliceKey, BTreeSet<usize>>,
+    /// The endpoints of the Service `kubernetes`. They are in none of these EndpointSlices, so nothing patches them.
+    pub(crate) api_servers: Vec<SocketAddr>,
 }
 
 /// The endpoints of one node whose clients have no ready endpoint elsewhere.
@@ -149,16 +151,33 @@ impl SliceIndex {
     /// The endpoints of this node that are the last ones of their Services. Those on the nodes in `doubtful` do not
     /// count as others.
     pub(crate) fn last_on(&self, node: &str, doubtful: &BTreeSet<&str>) -> LastEndpoints {
-        let is_other =
-            |other: &Endpoint| other.ready && other.node != node && !doubtful.contains(other.node.as_str());
         let mut last = LastEndpoints::default();
         for slice in self.on(node) {
-            let mut of_service = self.of(&slice.service_name());
-            if !of_service.any(|slice| slice.endpoints.iter().flatten().any(is_other)) {
+            if !self.is_ready_beside(&slice.service_name(), node, doubtful) {
                 last.add(slice, node);
             }
         }
         last
+    }
+
+    fn is_ready_beside(&self, service: &ServiceName, node: &str, doubtful: &BTreeSet<&str>) -> bool {
+        let mut endpoints = self
+            .of(service)
+            .flat_map(|slice| slice.endpoints.iter().flatten());
+        endpoints.any(|other| other.ready && other.node != node && !doubtful.contains(other.node.as_str()))
+    }
+
+    /// Whether a client of this Service would get a pod on another node. One with `publishNotReadyAddresses` keeps its dead pods.
+    pub(crate) fn offers_alternative(
+        &self,
+        service: &ServiceName,
+        node: &str,
+        doubtful: &BTreeSet<&str>,
+    ) -> bool {
+        self.routing
+            .get(service)
+            .is_none_or(|routing| !routing.publishes_unready)
+            && self.is_ready_beside(service, node, doubtful)
     }
 
     /// Whether this new state of an EndpointSlice belongs to a Service that has, or gets, an endpoint on this node.
@@ -271,6 +290,7 @@ mod tests {
             namespace: "d".into(),
             name: name.into(),
             port: None,
+            tcp_ports: Vec::new(),
             service: String::new(),
             endpoints: endpoints
                 .iter()

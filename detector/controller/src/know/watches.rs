@@ -18,8 +18,8 @@ pub(crate) struct Watches {
     running_since: BTreeMap<Watch, Instant>,
     valid_until: BTreeMap<Watch, Instant>,
     open_namespaces: BTreeSet<String>,
-    /// Whether our admission policy is known to allow the taint `dead` on a reserved Node.
-    pub(crate) policy_allows_reserved: bool,
+    /// Whether our admission policy allows the taint `dead` on a reserved Node. None: the watch has not shown it.
+    pub(crate) policy_allows_reserved: Option<bool>,
 }
 
 impl Watches {
@@ -43,9 +43,12 @@ impl Watches {
 
     /// Whether all watches are current, or were so a moment ago.
     pub(crate) fn are_current(&self, now: Instant) -> bool {
-        Watch::ALL.into_iter().all(|watch| {
-            self.has_caught_up(watch, now) || self.valid_until.get(&watch).is_some_and(|until| now < *until)
-        })
+        Watch::ALL.into_iter().all(|watch| self.is_current(watch, now))
+    }
+
+    /// The same for one watch.
+    pub(crate) fn is_current(&self, watch: Watch, now: Instant) -> bool {
+        self.has_caught_up(watch, now) || self.valid_until.get(&watch).is_some_and(|until| now < *until)
     }
 
     /// Stores whether a namespace allows remediation. Returns whether that has changed.

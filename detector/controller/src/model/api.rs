@@ -1,5 +1,7 @@
 //! Input and output of the remediation: plain data that tests compare by value. Nothing here executes a call.
 
+use std::net::SocketAddr;
+
 use crate::model::incident::IncidentRecord;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
@@ -120,6 +122,8 @@ pub enum ApiEvent {
         /// Name of the EndpointSlice.
         name: String,
     },
+    /// The watch shows the endpoints of the Service `kubernetes`.
+    ApiServers(Vec<SocketAddr>),
     /// The watch shows a Service.
     Service {
         /// Its namespace and name.

@@ -1,6 +1,8 @@
 //! Incident records, one JSON line each. Stewards write them in every mode, also in `observe`. Tests,
 //! benchmarks and the demo read them.
 
+use std::num::NonZeroUsize;
+
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -164,6 +166,9 @@ pub enum Step {
         refused: usize,
         /// Number of those at which existing connections end, too.
         ended: usize,
+        /// Number of single ports, of its pods and its API server, at which existing connections end.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        ports: Option<NonZeroUsize>,
         /// Whether the agents are told (`enforce`), or it is only recorded (`observe`).
         enforced: bool,
     },

@@ -29,6 +29,8 @@ pub struct Settings {
     pub move_after: Duration,
     /// After this time, existing connections to the pods of a dead node end. None: agents refuse no connections at all.
     pub end_connections_after: Option<Duration>,
+    /// Whether the operator has set that time. It then also holds for the clients that have another pod.
+    pub delays_early_ends: bool,
     /// Whether agents are asked to redraw before a node has its entry in the ledger.
     pub redraws: bool,
     /// The addresses that agents are asked to reject or to ping.

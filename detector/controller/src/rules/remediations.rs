@@ -219,8 +219,8 @@ impl Remediations {
             let node = &remediation.node;
             let is_concerned =
                 node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
-            let is_reused = remediation.rejections.handle_slice(&slice);
-            if is_reused || serves_webhook || is_concerned {
+            let changes_lists = remediation.rejections.handle_slice(&slice);
+            if changes_lists || serves_webhook || is_concerned {
                 self.dirty.insert(subject);
             }
             if is_webhook_back {

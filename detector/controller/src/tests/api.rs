@@ -63,6 +63,7 @@ impl RemediationHarness {
             namespace: "shop".into(),
             name: name.into(),
             port: None,
+            tcp_ports: vec![80],
             service: service.into(),
             endpoints: pods.iter().map(endpoint).collect(),
         });

@@ -7,6 +7,7 @@
 )]
 
 mod api;
+mod api_server;
 mod budget;
 mod cold_start;
 mod conflicts;
@@ -31,6 +32,7 @@ mod placement;
 mod reads;
 mod redraws;
 mod rejections;
+mod resets;
 mod scope;
 mod signs_of_life;
 mod slow_api;

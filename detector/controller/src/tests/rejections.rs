@@ -131,6 +131,7 @@ fn observing_steward_only_records_the_refusals() {
     let step = Step::Connections {
         refused: 3,
         ended: 0,
+        ports: None,
         enforced: false,
     };
     assert_eq!(
@@ -199,6 +200,7 @@ fn address_that_belongs_to_others_is_left_out() {
         namespace: "shop".into(),
         name: "other".into(),
         port: None,
+        tcp_ports: Vec::new(),
         endpoints: vec![None, Some(endpoint)],
         service: String::new(),
     }));

@@ -62,6 +62,7 @@ pub(super) fn add_backend(harness: &mut RemediationHarness, node: &str) {
         namespace: "tools".into(),
         name: format!("injector-{node}"),
         port: None,
+        tcp_ports: Vec::new(),
         service: "injector".into(),
         endpoints: vec![Some(Endpoint {
             node: node.into(),

@@ -86,6 +86,7 @@ pub(super) struct RemediationHarness {
     pub(super) latency: Duration,
     /// The option `move-after` of the next stewards. With 0, a test sees the time that each step has of its own.
     pub(super) move_after: Duration,
+    pub(super) delays_early_ends: bool,
     /// Whether the next stewards rebalance.
     pub(super) rebalances: bool,
     /// The Leases that the next stewards may release.
@@ -154,6 +155,7 @@ impl RemediationHarness {
             kill_after: None,
             latency: ms(5),
             move_after: Duration::ZERO,
+            delays_early_ends: false,
             rebalances: false,
             release_leases: Vec::new(),
             is_released: false,
@@ -301,6 +303,7 @@ impl RemediationHarness {
             namespace: "shop".into(),
             name: format!("web-{name}"),
             port: None,
+            tcp_ports: Vec::new(),
             endpoints: endpoints.to_vec(),
             service: String::new(),
         };
@@ -368,6 +371,7 @@ impl RemediationHarness {
             settings: Settings {
                 mode: self.mode,
                 move_after: self.move_after,
+                delays_early_ends: self.delays_early_ends,
                 rebalances: self.rebalances,
                 holds_storms: self.holds_storms,
                 pod_ranges: self.pod_ranges.clone(),

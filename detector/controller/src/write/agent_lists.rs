@@ -1,6 +1,7 @@
 //! The lists of addresses for which agents reject connections or redraw. Each is sent when it changes.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 
 use crate::model::api::Command;
 use crate::model::incident::Step;
@@ -27,7 +28,9 @@ pub(crate) struct AgentLists(BTreeMap<(MemberId, ListKind), (AgentList, Instant)
 
 impl AgentLists {
     /// Sends a list if that is due, and returns when it is again.
-    pub(crate) fn set(&mut self, list: AgentList, queue: &mut Queue, now: Instant) -> Instant {
+    pub(crate) fn set(&mut self, mut list: AgentList, queue: &mut Queue, now: Instant) -> Instant {
+        // Agents would discard the whole message, for example for an EndpointSlice with the port 0.
+        list.addresses.retain(|entry| list.kind.allows(*entry));
         let key @ (subject, kind) = (list.incident.subject, list.kind);
         let (has_changed, was_sent, renew_at) = match self.0.get(&key) {
             Some((old, at)) => (
@@ -40,24 +43,12 @@ impl AgentLists {
         if !has_changed && now < renew_at {
             return renew_at;
         }
-        if has_changed && kind == ListKind::Reject {
-            let ended = list
-                .addresses
-                .iter()
-                .filter(|refused| refused.scope == RefusalScope::All);
-            let step = Step::Connections {
-                refused: list.addresses.len(),
-                ended: ended.count(),
-                enforced: list.is_sent,
-            };
-            queue.record(&list.incident, step, now);
-        }
         let addresses = if list.is_sent {
             list.addresses.clone()
         } else {
             Vec::new()
         };
-        let is_renewed = kind == ListKind::Reject && !addresses.is_empty();
+        let is_renewed = kind.is_renewed() && !addresses.is_empty();
         // An end also takes back the lists of other stewards, so only a list that was sent gets one.
         if was_sent || !addresses.is_empty() {
             let incident = list.incident.id;
@@ -71,12 +62,41 @@ impl AgentLists {
                 }));
         }
         let renew_at = if is_renewed { now + RENEWAL } else { Instant::NEVER };
+        let (incident, enforced) = (list.incident.clone(), list.is_sent);
+        let before = self.summary(subject, enforced);
         if list.addresses.is_empty() {
             self.0.remove(&key);
         } else {
             self.0.insert(key, (list, renew_at));
         }
+        let step = self.summary(subject, enforced);
+        if step != before || (has_changed && kind == ListKind::Reject) {
+            queue.record(&incident, step, now);
+        }
         renew_at
+    }
+
+    /// The record of all that is rejected or reset on a node.
+    fn summary(&self, subject: MemberId, enforced: bool) -> Step {
+        let entries = |kind| {
+            self.0
+                .get(&(subject, kind))
+                .into_iter()
+                .flat_map(|(list, _)| &list.addresses)
+        };
+        let ended = |kind| {
+            entries(kind)
+                .filter(|entry| entry.scope == RefusalScope::All)
+                .count()
+        };
+        let refused = entries(ListKind::Reject).count();
+        let of_pods = if refused == 0 { 0 } else { ended(ListKind::Reset) };
+        Step::Connections {
+            refused,
+            ended: ended(ListKind::Reject),
+            ports: NonZeroUsize::new(of_pods + ended(ListKind::ApiServer)),
+            enforced,
+        }
     }
 
     /// The lists that the agents have.
@@ -86,8 +106,7 @@ impl AgentLists {
 
     /// Forgets the lists about a death. Agents drop them by themselves.
     pub(crate) fn forget_death(&mut self, member: MemberId) {
-        for kind in [ListKind::Reject, ListKind::Redraw] {
-            self.0.remove(&(member, kind));
-        }
+        self.0
+            .retain(|&(subject, kind), _| subject != member || kind.subject_is_alive());
     }
 }

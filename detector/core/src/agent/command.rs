@@ -62,6 +62,8 @@ pub enum AgentCommand {
         /// The pods' addresses.
         list: RefusalList,
     },
+    /// Others may have reset their connections to this host's pods. Let each socket of the pods send a packet, so that it finds out.
+    ProvokeOwnPods,
     /// The stewards know of the outage that [`super::Agent::plan_outage`] announced. It may begin.
     AllowOutage,
     /// Work for this host's gate. Its result goes to [`super::Agent::handle_gate_input`].

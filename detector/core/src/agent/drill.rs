@@ -70,6 +70,7 @@ impl DrillState {
             AgentCommand::Health(_)
             | AgentCommand::Incarnation(_)
             | AgentCommand::RefuseConnections { .. }
+            | AgentCommand::ProvokeOwnPods
             | AgentCommand::AllowOutage
             | AgentCommand::Gate(_)
             | AgentCommand::Roster(_)

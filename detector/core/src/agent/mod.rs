@@ -211,7 +211,12 @@ impl Agent {
             Message::GateNotice(notice) if steward.is_some() => self.gate.handle_notice(*notice, now),
             // This host lives, so its own pods do too. It gets such a list in a drill and after a pause.
             Message::RefusalList(list)
-                if steward.is_some() && list.subject == self.own && list.kind != ListKind::Surplus => {}
+                if steward.is_some() && list.subject == self.own && !list.kind.subject_is_alive() =>
+            {
+                if list.kind == ListKind::Reject && list.is_end() {
+                    self.commands.push_back(AgentCommand::ProvokeOwnPods);
+                }
+            }
             Message::RefusalList(list) if steward.is_some() => {
                 self.commands.push_back(AgentCommand::RefuseConnections {
                     steward: from,

@@ -51,6 +51,8 @@ const POD_PING: u8 = 25;
 const POD_PING_RESULT: u8 = 26;
 const REDRAW_LIST: u8 = 27;
 const SURPLUS_LIST: u8 = 28;
+const API_SERVER_LIST: u8 = 29;
+const RESET_LIST: u8 = 30;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -63,6 +65,9 @@ const IS_IPV6: u8 = 1;
 const ALL_CONNECTIONS: u8 = 2;
 const ONLY_REDRAW: u8 = 4;
 const IS_SURPLUS: u8 = 8;
+const BOTH_WAYS: u8 = 16;
+/// A port follows the address.
+const HAS_PORT: u8 = 32;
 
 /// The encoded age of something that never happened. As a duration, it would be 584 years.
 const NEVER: u64 = u64::MAX;
@@ -275,6 +280,8 @@ impl Message {
             REFUSAL_LIST => Self::RefusalList(decode_refusal_list(ListKind::Reject, &mut reader)?),
             REDRAW_LIST => Self::RefusalList(decode_refusal_list(ListKind::Redraw, &mut reader)?),
             SURPLUS_LIST => Self::RefusalList(decode_refusal_list(ListKind::Surplus, &mut reader)?),
+            API_SERVER_LIST => Self::RefusalList(decode_refusal_list(ListKind::ApiServer, &mut reader)?),
+            RESET_LIST => Self::RefusalList(decode_refusal_list(ListKind::Reset, &mut reader)?),
             AGENT_INFO => Self::AgentInfo(AgentInfo {
                 version: reader.text()?,
                 echo_mode: reader.text()?,
@@ -354,6 +361,8 @@ const fn type_of(kind: ListKind) -> u8 {
     match kind {
         ListKind::Reject => REFUSAL_LIST,
         ListKind::Redraw => REDRAW_LIST,
+        ListKind::ApiServer => API_SERVER_LIST,
+        ListKind::Reset => RESET_LIST,
         ListKind::Surplus => SURPLUS_LIST,
     }
 }
@@ -371,17 +380,20 @@ fn encode_refusal_list(list: &RefusalList, out: &mut Vec<u8>) {
             RefusalScope::Redraw => ONLY_REDRAW,
             RefusalScope::New => 0,
             RefusalScope::All => ALL_CONNECTIONS,
+            RefusalScope::BothWays => BOTH_WAYS,
         };
+        let bits = scope | refused.port.map_or(0, |_| HAS_PORT);
         match refused.address {
             IpAddr::V4(address) => {
-                out.push(scope);
+                out.push(bits);
                 out.extend(address.octets());
             }
             IpAddr::V6(address) => {
-                out.push(scope | IS_IPV6);
+                out.push(bits | IS_IPV6);
                 out.extend(address.octets());
             }
         }
+        out.extend(refused.port.into_iter().flat_map(u16::to_be_bytes));
     }
 }
 
@@ -403,11 +415,12 @@ fn decode_refusal_list(kind: ListKind, reader: &mut Reader<'_>) -> Result<Refusa
 
 fn decode_refused_address(kind: ListKind, reader: &mut Reader<'_>) -> Result<RefusedAddress, DecodeError> {
     let bits = reader.u8()?;
-    let scope = match (kind, bits & !IS_IPV6) {
-        (ListKind::Surplus, IS_SURPLUS) => RefusalScope::Surplus,
-        (ListKind::Redraw, ONLY_REDRAW) => RefusalScope::Redraw,
-        (ListKind::Reject, 0) => RefusalScope::New,
-        (ListKind::Reject, ALL_CONNECTIONS) => RefusalScope::All,
+    let scope = match bits & !(IS_IPV6 | HAS_PORT) {
+        IS_SURPLUS => RefusalScope::Surplus,
+        ONLY_REDRAW => RefusalScope::Redraw,
+        0 => RefusalScope::New,
+        ALL_CONNECTIONS => RefusalScope::All,
+        BOTH_WAYS => RefusalScope::BothWays,
         _ => return Err(DecodeError::Value),
     };
     let address = if bits & IS_IPV6 == 0 {
@@ -415,7 +428,13 @@ fn decode_refused_address(kind: ListKind, reader: &mut Reader<'_>) -> Result<Ref
     } else {
         IpAddr::from(reader.take::<16>()?)
     };
-    Ok(RefusedAddress { address, scope })
+    let port = (bits & HAS_PORT != 0).then(|| reader.take().map(u16::from_be_bytes));
+    let entry = RefusedAddress {
+        address,
+        port: port.transpose()?,
+        scope,
+    };
+    kind.allows(entry).then_some(entry).ok_or(DecodeError::Value)
 }
 
 fn encode_agent_info(info: &AgentInfo, out: &mut Vec<u8>) {

@@ -1,7 +1,7 @@
-//! The addresses of the pods on a dead host. Stewards send them to all agents, so that clients of these pods get a refusal
-//! or another pod instead of no answer ([`crate::refusals`]).
+//! The addresses of the pods and the API server on a dead host. Stewards send them to all agents, so that their clients get a
+//! refusal or another server instead of no answer ([`crate::refusals`]).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::caps::Cap;
@@ -27,30 +27,83 @@ pub fn max_hosts(agents: usize) -> usize {
     (100_000 / agents.max(1)).max(1)
 }
 
-/// What a list asks for. Each kind is a message type of its own, and none replaces or ends another. Agents of 0.2.0 know
-/// only the first kind, which also goes first where there is no room for all.
+/// What a list asks for. Each kind is a message type of its own, so an agent that does not know one still reads the others.
+/// Earlier kinds go first where there is no room for all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ListKind {
-    /// The scopes `New` and `All`. It needs an entry in the ledger.
+    /// Pods whose clients are rejected. It needs an entry in the ledger.
     Reject,
-    /// Only the scope `Redraw`. It cannot be renewed, so it ends after [`REFUSED_FOR`].
+    /// Pods whose clients get another one. Agents know it since 0.3.0.
     Redraw,
-    /// The same for the scope `Surplus`. Its subject is a host that is back, and its pods may be on any host.
+    /// The port of the host's API server, which each agent [tries itself](crate::port_tries). Agents know it since 0.4.0.
+    ApiServer,
+    /// Further connections of rejected pods that end. It adds to `Reject`, and ends with it. Agents know it since 0.4.0.
+    Reset,
+    /// Pods on any host that are about to be deleted, because the subject is back. Agents know it since 0.3.0.
     Surplus,
 }
 
 impl ListKind {
+    /// Whether such a list may have this entry.
+    #[must_use]
+    pub const fn allows(self, entry: RefusedAddress) -> bool {
+        use RefusalScope::{All, BothWays, New, Redraw, Surplus};
+        let entry = (entry.port, entry.scope);
+        match self {
+            Self::Reject => matches!(entry, (None, New | All)),
+            Self::Redraw => matches!(entry, (None, Redraw)),
+            Self::ApiServer => matches!(entry, (Some(1..), Redraw | All)),
+            Self::Reset => matches!(entry, (Some(1..), All) | (None, BothWays)),
+            Self::Surplus => matches!(entry, (None, Surplus)),
+        }
+    }
+
+    /// Whether stewards repeat it. Otherwise it ends [`REFUSED_FOR`] after its first arrival.
+    #[must_use]
+    pub const fn is_renewed(self) -> bool {
+        match self {
+            Self::Reject | Self::ApiServer | Self::Reset => true,
+            Self::Redraw | Self::Surplus => false,
+        }
+    }
+
+    /// Whether its end also takes back the lists of other stewards, which may have died. The other kinds have a second way to
+    /// end, so a steward that knows less must not interrupt them.
+    #[must_use]
+    pub const fn end_is_for_all(self) -> bool {
+        match self {
+            Self::Reject | Self::Redraw | Self::Surplus => true,
+            Self::ApiServer | Self::Reset => false,
+        }
+    }
+
+    /// Whether it is about a host that is heard, and that therefore applies the list too.
+    #[must_use]
+    pub const fn subject_is_alive(self) -> bool {
+        match self {
+            Self::Surplus => true,
+            Self::Reject | Self::Redraw | Self::ApiServer | Self::Reset => false,
+        }
+    }
+
+    /// Whether its subject gets no other lists meanwhile. After the loss of a zone, such hosts would take a third of all
+    /// messages. The renewed kinds do not need this, because agents that stay silent get no lists anyway.
+    #[must_use]
+    pub const fn skips_subject(self) -> bool {
+        !self.subject_is_alive() && !self.is_renewed()
+    }
+
     /// The cap on the hosts with such a list.
     #[must_use]
     pub const fn cap(self) -> Cap {
         match self {
-            Self::Reject => Cap::RejectedNodes,
+            Self::Reject | Self::ApiServer | Self::Reset => Cap::RejectedNodes,
             Self::Redraw | Self::Surplus => Cap::RedrawnNodes,
         }
     }
 }
 
-/// One part of the list of addresses on one host. An empty list ends all of its kind.
+/// One part of the list of addresses on one host. An empty list is an [end](ListKind::end_is_for_all).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RefusalList {
     /// What it asks for.
@@ -67,13 +120,37 @@ pub struct RefusalList {
     pub addresses: Vec<RefusedAddress>,
 }
 
-/// The address of a pod on a dead host.
+/// An entry of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RefusedAddress {
     /// The address.
     pub address: IpAddr,
+    /// The only TCP port that it covers. None: it covers all of TCP and UDP.
+    pub port: Option<u16>,
     /// The connections that are refused.
     pub scope: RefusalScope,
+}
+
+impl RefusedAddress {
+    /// An entry for all ports of an address.
+    #[must_use]
+    pub const fn whole(address: IpAddr, scope: RefusalScope) -> Self {
+        Self {
+            address,
+            port: None,
+            scope,
+        }
+    }
+
+    /// An entry for one TCP port.
+    #[must_use]
+    pub const fn port(to: SocketAddr, scope: RefusalScope) -> Self {
+        Self {
+            address: to.ip(),
+            port: Some(to.port()),
+            scope,
+        }
+    }
 }
 
 /// The connections that are refused. Each scope includes those before it.
@@ -85,8 +162,10 @@ pub enum RefusalScope {
     Redraw,
     /// New ones. Existing ones stay, as the host may return.
     New,
-    /// All. Existing ones end.
+    /// All. Existing ones end: at once if the pod has accepted them, and otherwise with the next packet to it.
     All,
+    /// Those that the pod has opened also end at once, so that their servers free its locks.
+    BothWays,
 }
 
 impl RefusalList {

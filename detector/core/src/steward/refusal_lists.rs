@@ -51,7 +51,7 @@ impl RefusalListSender {
         let is_end = parts.iter().all(RefusalList::is_end);
         if is_end {
             // When a zone returns, the cap has left out most of these lists.
-            if refused.remove(&subject).is_none() && kind == ListKind::Surplus {
+            if refused.remove(&subject).is_none() && kind.subject_is_alive() {
                 return;
             }
         } else if refused.len() >= max_hosts(agents.len()) && !refused.contains_key(&subject) {
@@ -93,11 +93,11 @@ impl RefusalListSender {
             return messages;
         }
         self.due_at = now + PAUSE;
-        // A host with redraws is silent. After the loss of a zone, such hosts would take a third of all messages.
-        let silent = self.refused.get(&ListKind::Redraw);
         let is_silent = |agent| {
-            let since = silent.and_then(|hosts| hosts.get(&agent));
-            since.is_some_and(|&at| now.since(at) < REFUSED_FOR)
+            let kinds = self.refused.iter().filter(|(kind, _)| kind.skips_subject());
+            kinds
+                .filter_map(|(_, hosts)| hosts.get(&agent))
+                .any(|&at| now.since(at) < REFUSED_FOR)
         };
         for list in &mut self.open {
             while messages.len() < BATCH
@@ -129,10 +129,7 @@ mod tests {
     }
 
     fn list(subject: u64, last: u8) -> Vec<RefusalList> {
-        let refused = RefusedAddress {
-            address: [10, 0, 0, last].into(),
-            scope: RefusalScope::New,
-        };
+        let refused = RefusedAddress::whole([10, 0, 0, last].into(), RefusalScope::New);
         RefusalList::split(ListKind::Reject, MemberId(subject), IncidentId(1), &[refused])
     }
 

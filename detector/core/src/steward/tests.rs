@@ -396,9 +396,8 @@ fn list_with_too_many_addresses_is_counted() {
     let mut harness = StewardHarness::new();
     let now = Instant(harness.now);
     for (addresses, capped) in [(1_536, 0), (1_537, 1)] {
-        let refused = |number: u32| RefusedAddress {
-            address: Ipv4Addr::from(0x0a01_0000 + number).into(),
-            scope: RefusalScope::New,
+        let refused = |number: u32| {
+            RefusedAddress::whole(Ipv4Addr::from(0x0a01_0000 + number).into(), RefusalScope::New)
         };
         let request = JudgeRequest::SendRefusalList {
             kind: ListKind::Reject,

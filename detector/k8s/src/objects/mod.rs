@@ -597,6 +597,33 @@ impl ForceConsent {
     }
 }
 
+/// Value of the annotation [`names::END_CONNECTIONS_AFTER`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionsEnd {
+    /// This long after the verdict.
+    After(Duration),
+    /// They are left to TCP.
+    Never,
+}
+
+impl ConnectionsEnd {
+    /// Reads the annotation.
+    ///
+    /// # Errors
+    /// The annotation, the start of its value, and the allowed values.
+    pub fn parse(value: &str) -> Result<Self, String> {
+        match value.trim().parse() {
+            Ok(seconds @ 1..=600) => Ok(Self::After(Duration::from_secs(seconds))),
+            _ if value.trim().eq_ignore_ascii_case(names::NEVER) => Ok(Self::Never),
+            _ => Err(format!(
+                "{}: {:?} is ignored; allowed: 1 to 600 (seconds), or never",
+                names::END_CONNECTIONS_AFTER,
+                String::from_iter(value.chars().take(20))
+            )),
+        }
+    }
+}
+
 /// The pods of a namespace that may end without a proof.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Releases {
@@ -670,6 +697,8 @@ pub struct Pod {
     pub moves_early: Option<bool>,
     /// Value of the annotation [`names::RELEASE`].
     pub release: Option<bool>,
+    /// Value of the annotation [`names::END_CONNECTIONS_AFTER`], or what is wrong with it.
+    pub connections_end: Option<Result<ConnectionsEnd, String>>,
     /// Names of the PersistentVolumeClaims that the pod mounts. Those of generic ephemeral volumes are left out: each
     /// pod has its own, and a replacement pod gets a new one.
     pub claims: Vec<String>,
@@ -780,6 +809,8 @@ pub struct EndpointSlice {
     pub service: String,
     /// The first port of its endpoints.
     pub port: Option<u16>,
+    /// All their TCP ports.
+    pub tcp_ports: Vec<u16>,
     /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
     pub endpoints: Vec<Option<Endpoint>>,
 }

@@ -12,7 +12,9 @@ use crate::change;
 use crate::http::milliseconds;
 use crate::objects::demands::{Demands, PodTerm, Port};
 use crate::objects::placement::{Affinity, Placement, Spread};
-use crate::objects::{AddressRequest, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration};
+use crate::objects::{
+    AddressRequest, ConnectionsEnd, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration,
+};
 use detector_core::names;
 
 /// Annotation with the source from which the kubelet got the pod.
@@ -490,6 +492,8 @@ impl PodView {
             moves_with_volumes: meta.moves_with_volumes(),
             moves_early: meta.allows(names::MOVE_EARLY),
             release: meta.allows(names::RELEASE),
+            connections_end: (meta.annotations.get(names::END_CONNECTIONS_AFTER))
+                .map(|value| ConnectionsEnd::parse(value)),
             claims: claims.map(|claim| claim.claim_name.clone()).collect(),
             read_only_claims,
             read_only_mounts,

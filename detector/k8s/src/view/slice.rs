@@ -55,6 +55,7 @@ struct EndpointConditions {
 #[serde(default)]
 struct PortView {
     port: Option<u16>,
+    protocol: Option<String>,
 }
 
 /// `v1/Service`.
@@ -120,6 +121,10 @@ impl SliceView {
                 .cloned()
                 .unwrap_or_default(),
             port: self.port(),
+            tcp_ports: (self.ports.iter().flatten())
+                .filter(|port| port.protocol.as_ref().is_none_or(|protocol| protocol == "TCP"))
+                .filter_map(|port| port.port)
+                .collect(),
             endpoints: self.endpoints.iter().flatten().map(endpoint).collect(),
         }
     }
@@ -156,7 +161,7 @@ mod tests {
     fn endpoints_keep_their_order_and_are_ready_by_default() {
         let slice = read::<SliceView>(&json!({
             "metadata": {"name": "s", "namespace": "d"},
-            "ports": [{"name": "https", "port": 6443}],
+            "ports": [{"name": "https", "port": 6443}, {"port": 53, "protocol": "UDP"}, {"port": 80, "protocol": "TCP"}],
             "endpoints": [
                 {"addresses": ["10.0.0.1"], "conditions": {}},
                 {"addresses": ["10.0.0.2"], "nodeName": "n", "conditions": {"ready": false, "serving": true, "terminating": true},
@@ -183,6 +188,7 @@ mod tests {
             ]
         );
         assert_eq!(slice.slice().port, Some(6443));
+        assert_eq!(slice.slice().tcp_ports, [6443, 80]);
         assert_eq!(slice.sockets().len(), 3);
         assert_eq!(slice.sockets()[0], (IpAddr::from([10, 0, 0, 1]), 6443));
     }

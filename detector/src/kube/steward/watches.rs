@@ -120,7 +120,11 @@ pub(super) fn watch_all(
         let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
         tasks.push(mirror::<WebhooksView>(phase, (&path, ""), servers, seen));
     }
-    tasks.push(watch_node_policy(servers, seen));
+    // The roles that come with an old policy forbid this watch, so it then shows nothing.
+    let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
+    tasks.push(watch_one((policies, NODE_POLICY), node_policy, servers, seen));
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    tasks.push(watch_one((slices, "kubernetes"), api_servers, servers, seen));
     let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         let sender = seen.clone();
@@ -151,21 +155,39 @@ pub(super) fn watch_all(
     tasks
 }
 
-/// Starts the watch of our policy for Nodes. The roles that come with an old policy forbid it, so it then shows nothing.
-fn watch_node_policy(servers: &Arc<Servers>, seen: &mpsc::Sender<WatchUpdate>) -> JoinHandle<()> {
-    let path = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
-    let (target, sender) = (WatchTarget::named(path.to_owned(), NODE_POLICY), seen.clone());
-    let sink = move |change: WatchEvent<PolicyView>| {
-        let allows = match change {
-            WatchEvent::All(policies) => Some(policies.iter().all(PolicyView::allows_reserved)),
-            WatchEvent::Applied(policy) => Some(policy.allows_reserved()),
-            WatchEvent::Gone(_) => Some(true),
+/// Starts the watch of one object, which `event` gets in each state. None: it does not exist.
+fn watch_one<T: Object + DeserializeOwned + Send + 'static>(
+    (path, name): (&str, &str),
+    event: fn(Option<T>) -> ApiEvent,
+    servers: &Arc<Servers>,
+    seen: &mpsc::Sender<WatchUpdate>,
+) -> JoinHandle<()> {
+    let (target, sender) = (WatchTarget::named(path.to_owned(), name), seen.clone());
+    let sink = move |change: WatchEvent<T>| {
+        let event = match change {
+            WatchEvent::All(all) => Some(event(all.into_iter().next())),
+            WatchEvent::Applied(object) => Some(event(Some(object))),
+            WatchEvent::Gone(_) => Some(event(None)),
             WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
         };
-        let event = allows.map(|allows_reserved| ApiEvent::NodePolicy { allows_reserved });
         send_all(sender.clone(), Vec::from_iter(event.map(WatchUpdate::Api)))
     };
     tokio::spawn(follow_with(Priority::Urgent, Arc::clone(servers), target, sink))
+}
+
+fn node_policy(policy: Option<PolicyView>) -> ApiEvent {
+    let allows_reserved = policy.is_none_or(|policy| policy.allows_reserved());
+    ApiEvent::NodePolicy { allows_reserved }
+}
+
+fn api_servers(slice: Option<SliceView>) -> ApiEvent {
+    ApiEvent::ApiServers(
+        slice
+            .into_iter()
+            .flat_map(|slice| slice.sockets())
+            .map(Into::into)
+            .collect(),
+    )
 }
 
 async fn send_all(sender: mpsc::Sender<WatchUpdate>, events: Vec<WatchUpdate>) -> bool {

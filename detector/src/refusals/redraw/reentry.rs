@@ -14,8 +14,7 @@ use crate::netlink::Netlink;
 use crate::netlink::link::Link;
 use crate::netlink::queue::{Origin, Owner};
 use crate::refusals::challenge::open_raw;
-use crate::refusals::family::Family;
-use crate::refusals::table::TABLE;
+use crate::refusals::table::is_redrawn;
 
 const ETHER_IPV4: [u8; 2] = [0x08, 0x00];
 const ETHER_IPV6: [u8; 2] = [0x86, 0xdd];
@@ -57,8 +56,7 @@ impl Reentry {
     pub(super) fn forget_pod(&mut self, packet: &Packet) -> io::Result<()> {
         // Another packet may have found a living pod meanwhile, as a resolver sends two queries from one port.
         if let Some(connection) = self.netfilter.connection_of(&packet.tuple)?
-            && let pod = connection.server
-            && self.netfilter.has_element(TABLE, Family::of(pod).redrawn, pod)?
+            && is_redrawn(&mut self.netfilter, connection.server)?
         {
             self.netfilter.forget_connection(&connection)?;
         }

@@ -3,14 +3,14 @@
 //! The first chain gives the packet the address of its Service back, and queues it. Only conntrack knows that address, and not
 //! every kernel can tell it to the reader of a queue. If the packet passes the queue, the second chain translates it again, so
 //! it goes on as if neither chain existed. Agents of 0.2.0 rewrite only their own chains, and so never separate the two.
-//! Only a SYN to a refused pod ends in the second chain.
+//! The second chain also makes the resets that need the address of the Service.
 
 use detector_core::time::nanos;
 
 use super::budget::{Lane, SHARE, SHARE_BURST};
 use crate::netlink::conntrack::{HAS_DNAT, IS_ANSWERED, IS_CONFIRMED};
 use crate::netlink::nftables::{
-    Direction, Expression, Header, Hook, Meta, QueueModule, Refusal, Tracked, Transaction, UNLIMITED,
+    Direction, Expression, Header, Hook, Meta, PORT, QueueModule, Refusal, Tracked, Transaction, UNLIMITED,
 };
 use crate::refusals::family::{FAMILIES, Family, IS_SYN, TCP, UDP};
 use crate::refusals::grace::GRACE;
@@ -25,9 +25,6 @@ const IS_UNTRANSLATED: &[Expression<'static>] =
 /// Number of Services of a family that can have a share at once, and the time after which an unused one goes.
 const MAX_SHARES: usize = 4_096;
 const SHARE_TIMEOUT_MS: u64 = 2_000;
-
-/// Offset of the destination port in TCP and UDP.
-const PORT: u32 = 2;
 
 /// Matches a client's packet to a Service. IPVS does not set this status, so its packets are left alone.
 const IS_TRANSLATED: &[Expression<'static>] = &[
@@ -76,14 +73,17 @@ pub(in crate::refusals) fn write_rules(transaction: &mut Transaction<'_>, module
                 Expression::Payload(Header::Network, family.destination, family.length),
                 Expression::NotIn(family.surplus),
             ];
-            for (protocol, is_first) in [
-                (&[TCP], [IS_SYN, IS_UNANSWERED].concat().as_slice()),
-                (&[UDP], IS_UNCONFIRMED),
-                (&[UDP], &[IS_UNANSWERED, is_dead].concat()),
-                (&[UDP], &[IS_DNS, is_dead].concat()),
+            let [tcp, udp] = [&[TCP], &[UDP]].map(|protocol| family.to(family.redrawn, protocol));
+            let opens = [IS_SYN, IS_UNANSWERED].concat();
+            for (is_redrawn, is_first) in [
+                (tcp.as_slice(), opens.as_slice()),
+                (&family.to_port(family.ports), &opens),
+                (&udp, IS_UNCONFIRMED),
+                (&udp, &[IS_UNANSWERED, is_dead].concat()),
+                (&udp, &[IS_DNS, is_dead].concat()),
             ] {
                 let rule = [
-                    &family.to(family.redrawn, protocol),
+                    is_redrawn,
                     IS_TRANSLATED,
                     is_first,
                     &set_priority(UNTRANSLATED),
@@ -119,6 +119,19 @@ pub(in crate::refusals) fn write_rules(transaction: &mut Transaction<'_>, module
                     &set_priority(&[0; 4]),
                 ];
                 transaction.add_rule(second, &rule.concat());
+            }
+            if matches!(hook, Hook::Forward) {
+                // The resets of open connections need the address of their Service for the same reason.
+                let untranslate = set_destination(family, Direction::Original);
+                for is_ended in family.to_ended() {
+                    let rule = [
+                        &is_ended,
+                        IS_TRANSLATED,
+                        &untranslate,
+                        &[Expression::Refuse(Refusal::Reset)],
+                    ];
+                    transaction.add_rule(second, &rule.concat());
+                }
             }
         }
     }

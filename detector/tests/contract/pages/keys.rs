@@ -37,6 +37,12 @@ pub(super) fn set_by_users() -> String {
             "`\"true\"` or `\"false\"` decides whether a pod with a [shared volume](remediation.md#which-pods-move) or a `hostPath` moves.",
         ],
         [
+            names::END_CONNECTIONS_AFTER,
+            "Annotation",
+            "Pod",
+            "`\"1\"` to `\"600\"` seconds, or `never`: when its [connections end](remediation.md#when-open-connections-end), in both directions.",
+        ],
+        [
             names::SUSPECT,
             "Annotation",
             "Pod",

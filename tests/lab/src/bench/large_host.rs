@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use xtask_options::LargeHostOptions;
 
-use self::clients::{Clients, mortal_pod, serve_health};
+use self::clients::{Clients, PORT, mortal_pod, serve_health};
 use super::signals::ms;
 use crate::ballast::{self, POD_SOCKETS, POD_THREADS, Pod, RaisedLimit};
 use crate::lab::Launcher;
@@ -179,10 +179,12 @@ impl Scenes<'_> {
         self.account(report, scene, |report| {
             steward.tell("first", &pods, Redraw)?;
             let mut end_connections = || {
-                for scope in [New, All] {
-                    sleep(Duration::from_secs(1));
-                    steward.tell("first", &pods, scope)?;
-                }
+                let end_early = |steward: &mut ListSteward| {
+                    steward.tell("first", &pods, New)?;
+                    steward.end_port("first", &pods, PORT)
+                };
+                sleep(Duration::from_secs(1));
+                end_early(steward)?;
                 let began = Instant::now();
                 sleep(Duration::from_millis(100));
                 let told = Instant::now();
@@ -192,7 +194,7 @@ impl Scenes<'_> {
                 let mut renewed = began;
                 until("the idle connections end", LIMIT, || {
                     if renewed.elapsed() >= RENEWAL {
-                        steward.tell("first", &pods, All)?;
+                        end_early(steward)?;
                         renewed = Instant::now();
                     }
                     Ok(idle.iter().all(|(client, _)| client.peer_addr().is_err()))
@@ -202,6 +204,8 @@ impl Scenes<'_> {
                     Unit::Ms,
                     ms(began.elapsed()),
                 );
+                await_calm(&self.agent)?;
+                steward.tell("first", &pods, All)?;
                 await_calm(&self.agent)
             };
             if redraws {

@@ -182,6 +182,7 @@ fn line(entry: &IncidentRecord) -> String {
             refused,
             ended,
             enforced,
+            ..
         } => {
             let how = if *enforced { "" } else { " (observe: nobody does)" };
             format!("connections to {refused} addresses are refused, and end at {ended} of them{how}")

@@ -54,13 +54,28 @@ impl ListSteward {
             RefusalScope::Surplus => ListKind::Surplus,
             RefusalScope::Redraw => ListKind::Redraw,
             RefusalScope::New | RefusalScope::All => ListKind::Reject,
+            RefusalScope::BothWays => ListKind::Reset,
         };
         let addresses: Vec<_> = addresses
             .iter()
-            .map(|&address| RefusedAddress { address, scope })
+            .map(|&address| RefusedAddress::whole(address, scope))
             .collect();
+        self.send(kind, node, &addresses)
+    }
+
+    /// Ends the connections to one port of these pods, which must be rejected.
+    pub(crate) fn end_port(&mut self, node: &str, addresses: &[IpAddr], port: u16) -> Result<()> {
+        let entry = |&address| RefusedAddress::port((address, port).into(), RefusalScope::All);
+        self.send(
+            ListKind::Reset,
+            node,
+            &Vec::from_iter(addresses.iter().map(entry)),
+        )
+    }
+
+    fn send(&mut self, kind: ListKind, node: &str, addresses: &[RefusedAddress]) -> Result<()> {
         let (began, mut datagram) = (clock::now(), [0; 2_048]);
-        for list in RefusalList::split(kind, MemberId::of_node(node), IncidentId(1), &addresses) {
+        for list in RefusalList::split(kind, MemberId::of_node(node), IncidentId(1), addresses) {
             self.control
                 .send(self.agent, &Message::RefusalList(list), Delivery::Reliable, began);
         }

@@ -169,14 +169,12 @@ fn open_connections_end_only_in_pods_of_this_host() -> Result<()> {
             Ok(through_service.peer_addr().is_err())
         })?;
         send_list(&agent, &list(All))?;
-        for (connections, expected) in [
-            (&direct, ErrorKind::ConnectionAborted),
-            (&translated, ErrorKind::ConnectionReset),
-        ] {
-            for (connection, _) in connections {
-                let error = await_error(connection)?;
-                ensure!(error == Some(expected), "{connection:?} got {error:?}");
-            }
+        for (connection, _) in direct.iter().chain(&translated) {
+            let error = await_error(connection)?;
+            ensure!(
+                error == Some(ErrorKind::ConnectionReset),
+                "{connection:?} got {error:?}"
+            );
         }
         // The pod has the most connections, so the sweep would come to the other namespaces only now.
         std::thread::sleep(PATIENCE);

@@ -30,6 +30,7 @@ mod netlink;
 mod pins;
 mod redraws;
 mod refusals;
+mod resets;
 mod routed;
 mod signals;
 mod softirqs;

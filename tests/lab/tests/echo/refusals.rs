@@ -9,7 +9,7 @@ use detector::refusals::{RefusalChoice, RefusalOptions, RefusalTable, RefusalThr
 use detector_core::identity::{IncidentId, MemberId};
 use detector_core::message::refusal_list::{ListKind, RefusalList, RefusalScope, RefusedAddress};
 use detector_core::pod_ranges::PodRanges;
-use detector_core::refusals::{MAX_REFUSED, RefusedAddresses};
+use detector_core::refusals::{MAX_REFUSED, Refused};
 use detector_lab::netns::{Namespace, add_address};
 use detector_lab::skip::skipped;
 use detector_lab::wait::until;
@@ -145,7 +145,7 @@ fn dead_addresses_are_refused_until_they_are_heard_again() -> Result<()> {
     for [server, _, client, _] in FAMILIES {
         let address: IpAddr = server.parse()?;
         let to = SocketAddr::new(address, PORT);
-        let refuse = |scope| RefusedAddresses::from([(address, scope)]);
+        let refuse = |scope| Refused::from([(address, scope)]);
         let listener = hosts.server.enter(|| TcpListener::bind(to))??;
         let mut connection = connect(&hosts.client, to)?.context("before the death")?;
         let (_accepted, _) = listener.accept()?;
@@ -199,10 +199,10 @@ fn dead_addresses_are_refused_until_they_are_heard_again() -> Result<()> {
             Ok(table.remaining([address])? == Some([].into()))
         })?;
         connect(&hosts.client, to)?.context("after the return")?;
-        table.replace(&RefusedAddresses::new())?;
+        table.replace(&Refused::default())?;
     }
     ensure!(hosts.router.enter(cleanup)??, "the table stays until the cleanup");
-    table.replace(&RefusedAddresses::new())?;
+    table.replace(&Refused::default())?;
     ensure!(table.remaining([])?.is_none(), "the table must be gone");
     Ok(())
 }
@@ -279,7 +279,7 @@ fn packet_in_an_nfqueue_survives_takeover_and_changes() -> Result<()> {
             "node-failure-detector",
             "output",
         ])?;
-        ensure!(listed.matches("reject").count() == 8, "{listed}");
+        ensure!(listed.matches("reject").count() == 10, "{listed}");
         Ok(listed)
     };
     table.replace(&[(dead, RefusalScope::New)].into())?;
@@ -290,9 +290,9 @@ fn packet_in_an_nfqueue_survives_takeover_and_changes() -> Result<()> {
         None,
         Some(RefusalScope::New),
     ] {
-        let refused: RefusedAddresses = scope.map(|scope| (dead, scope)).into_iter().collect();
+        let refused = Refused::from(scope.map(|scope| (dead, scope)));
         table.replace(&refused)?;
-        ensure!(table.remaining([stale, dead])? == Some(refused.into_keys().collect()));
+        ensure!(table.remaining([stale, dead])? == Some(refused.all_addresses()));
         ensure!(rules()? == taken_over, "{scope:?} has changed the rules");
     }
     host.exec(&["nft", "flush table inet node-failure-detector"])?;
@@ -314,10 +314,12 @@ fn full_sets_can_be_replaced() -> Result<()> {
         let addresses = (first..)
             .take(MAX_REFUSED)
             .map(|last| IpAddr::from([0xfd09, 0, 0, 0, 0, 0, 1, last]));
-        let refused: RefusedAddresses = addresses
-            .clone()
-            .map(|address| (address, RefusalScope::All))
-            .collect();
+        let mut refused = Refused::from(addresses.clone().map(|address| (address, RefusalScope::All)));
+        refused.ports.extend(
+            addresses
+                .clone()
+                .map(|address| (SocketAddr::new(address, PORT), RefusalScope::All)),
+        );
         table.replace(&refused)?;
         let remaining = table.remaining(addresses)?.map(|remaining| remaining.len());
         ensure!(remaining == Some(MAX_REFUSED), "{remaining:?}");
@@ -354,7 +356,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
         let status = serde_json::to_value(agent.status())?;
         let expected = serde_json::json!({
             "works": true, "reason": "", "coverage": coverage, "bypassed_by": plugin, "refused": 1, "ended": 0,
-            "ebpf_interfaces": [], "gap": gap,
+            "ended_ports": 0, "ebpf_interfaces": [], "gap": gap,
         });
         ensure!(status == expected, "{status}");
         let refused = connect(&hosts.client, SocketAddr::new(dead.parse()?, PORT))?;
@@ -466,7 +468,7 @@ pub(crate) fn start_refusals(choice: RefusalChoice, may_redraw: bool) -> std::io
 pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)]) -> Result<()> {
     let addresses = addresses.iter().map(|&(address, scope)| {
         let address = address.parse()?;
-        Ok(RefusedAddress { address, scope })
+        Ok(RefusedAddress::whole(address, scope))
     });
     let addresses = addresses.collect::<Result<Vec<_>>>()?;
     let kind = match addresses.iter().map(|dead| dead.scope).min() {
@@ -474,10 +476,14 @@ pub(crate) fn send_list(agent: &RefusalThread, addresses: &[(&str, RefusalScope)
         Some(RefusalScope::Redraw) => ListKind::Redraw,
         _ => ListKind::Reject,
     };
-    for list in RefusalList::split(kind, MemberId(2), IncidentId(1), &addresses) {
+    send_entries(agent, kind, &addresses);
+    Ok(())
+}
+
+pub(crate) fn send_entries(agent: &RefusalThread, kind: ListKind, entries: &[RefusedAddress]) {
+    for list in RefusalList::split(kind, MemberId(2), IncidentId(1), entries) {
         agent.lists.send(MemberId(1), detector::clock::now(), list);
     }
-    Ok(())
 }
 
 /// Opens a connection. Returns the ends of the client and of the server.
@@ -493,12 +499,25 @@ pub(crate) fn await_error(mut connection: &TcpStream) -> Result<Option<ErrorKind
     Ok(connection.read(&mut [0]).err().map(|error| error.kind()))
 }
 
-#[test]
-fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
+/// Runs a test with the error that the host's sockets must get. They are closed only if a firewall drops their challenges.
+fn with_and_without_challenges(test: fn(&Hosts, ErrorKind) -> Result<()>) -> Result<()> {
+    test(&Hosts::create()?, ErrorKind::ConnectionReset)?;
     if let Err(why) = check_socket_destroy() {
         return skipped("SOCK_DESTROY", &format!("{why:#}"));
     }
     let hosts = Hosts::create()?;
+    let firewall =
+        "table inet wall { chain in { type filter hook input priority 0; iif lo tcp flags syn drop; }; }";
+    hosts.router.exec(&["nft", firewall])?;
+    test(&hosts, ErrorKind::ConnectionAborted)
+}
+
+#[test]
+fn sockets_of_the_host_to_a_dead_pod_are_reset_or_closed() -> Result<()> {
+    with_and_without_challenges(end_direct_sockets)
+}
+
+fn end_direct_sockets(hosts: &Hosts, expected: ErrorKind) -> Result<()> {
     let [[dead4, host4, living4, _], [dead6, _, living6, _]] = FAMILIES;
     let paused = "10.9.2.3";
     add_address(&hosts.server, "eth0", &format!("{paused}/24"))?;
@@ -546,19 +565,13 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
         send_list(&agent, &list(RefusalScope::All))?;
         for reader in readers {
             let error = reader.join().ok().context("a reader panicked")??;
-            ensure!(
-                error == Some(ErrorKind::ConnectionAborted),
-                "a waiting client got {error:?}"
-            );
+            ensure!(error == Some(expected), "a waiting client got {error:?}");
         }
         Ok(())
     })?;
     for connection in idle.iter().map(|(caller, _)| caller).chain([&accepted]) {
         let error = await_error(connection)?;
-        ensure!(
-            error == Some(ErrorKind::ConnectionAborted),
-            "{connection:?} got {error:?}"
-        );
+        ensure!(error == Some(expected), "{connection:?} got {error:?}");
     }
 
     // The agent gets time to close a wrong socket.
@@ -573,11 +586,11 @@ fn sockets_of_the_host_to_a_dead_pod_are_closed() -> Result<()> {
 }
 
 #[test]
-fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()> {
-    if let Err(why) = check_socket_destroy() {
-        return skipped("SOCK_DESTROY", &format!("{why:#}"));
-    }
-    let hosts = Hosts::create()?;
+fn sockets_through_a_service_end_only_if_their_pod_is_dead() -> Result<()> {
+    with_and_without_challenges(end_translated_sockets)
+}
+
+fn end_translated_sockets(hosts: &Hosts, expected: ErrorKind) -> Result<()> {
     let [[dead4, _, living4, _], [dead6, _, living6, _]] = FAMILIES;
     let (service4, service6) = ("10.9.2.100", "fd09:2::100");
     // As with kube-proxy, new connections go to this pod, and existing ones keep theirs.
@@ -607,10 +620,7 @@ fn sockets_through_a_service_are_closed_only_if_their_pod_is_dead() -> Result<()
     send_list(&agent, &[(dead4, RefusalScope::All), (dead6, RefusalScope::All)])?;
     for (connection, _) in &ending {
         let error = await_error(connection)?;
-        ensure!(
-            error == Some(ErrorKind::ConnectionAborted),
-            "{connection:?} got {error:?}"
-        );
+        ensure!(error == Some(expected), "{connection:?} got {error:?}");
     }
     // The agent gets time to close a wrong socket.
     std::thread::sleep(PATIENCE);

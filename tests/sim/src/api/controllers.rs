@@ -184,6 +184,7 @@ impl Api {
             endpoints,
             service: set.to_owned(),
             port: Some(80),
+            tcp_ports: vec![80],
         });
     }
 }

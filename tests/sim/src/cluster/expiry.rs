@@ -179,7 +179,7 @@ mod tests {
             let scope = RefusalScope::New;
             let addresses = pods
                 .flat_map(|pod| pod.addresses.iter())
-                .map(|&address| RefusedAddress { address, scope });
+                .map(|&address| RefusedAddress::whole(address, scope));
             for list in RefusalList::split(
                 ListKind::Reject,
                 MemberId(1),

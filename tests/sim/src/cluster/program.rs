@@ -102,8 +102,9 @@ impl Process for Program {
                             list,
                         }));
                     }
-                    // The simulation gives each host its roster.
+                    // The simulation gives each host its roster, and its pods have no sockets.
                     AgentCommand::AllowOutage
+                    | AgentCommand::ProvokeOwnPods
                     | AgentCommand::Gate(_)
                     | AgentCommand::Event(_)
                     | AgentCommand::Roster(_)

@@ -73,8 +73,9 @@ impl Cluster {
         if state.agent.handle_list(steward, sent_at, list, local) {
             let remaining = state.refused(now).into_keys().collect();
             state.agent.handle_remaining(&remaining, local);
-            state.table = state.agent.wanted(local);
-            let _new = state.agent.note_applied(state.table.clone(), local);
+            let wanted = state.agent.wanted(local);
+            state.table.clone_from(&wanted.addresses);
+            let _new = state.agent.note_applied(wanted, local);
             state.expires_at = now + nanos(REFUSED_FOR);
             self.has_changed = true;
         }

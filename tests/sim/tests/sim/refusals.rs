@@ -53,7 +53,7 @@ fn dead_pods_are_refused_at_once_and_their_connections_end_later() {
         cluster.run(SETTLED + 11 * SECOND);
         assert_refused(&cluster, &pods, RefusalScope::All);
         cluster.run(SETTLED + 60 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_refused(&cluster, &pods, RefusalScope::BothWays);
         cluster.at(SETTLED + 60 * SECOND, Fault::Boot(VICTIM));
         cluster.run(SETTLED + 65 * SECOND);
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);
@@ -103,7 +103,7 @@ fn refusals_need_no_takeover_when_a_steward_dies() {
         cluster.run(SETTLED + 11 * SECOND);
         assert_refused(&cluster, &pods, RefusalScope::All);
         cluster.run(SETTLED + 50 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_refused(&cluster, &pods, RefusalScope::BothWays);
         cluster.at(SETTLED + 50 * SECOND, Fault::Boot(VICTIM));
         cluster.run(SETTLED + 55 * SECOND);
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);

@@ -130,10 +130,20 @@ fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
                 .to_owned()
         }
         Step::Spared { pod, reason } => format!("Left {pod} to Kubernetes: {reason}."),
+        Step::Connections {
+            refused: 0,
+            ports: Some(_),
+            enforced,
+            ..
+        } => {
+            let would = if *enforced { "Told" } else { "Would tell" };
+            format!("{would} all hosts to end the connections to its API server.")
+        }
         Step::Connections { refused: 0, .. } => "Connections to its pods are allowed again.".to_owned(),
         Step::Connections {
             refused,
             ended,
+            ports,
             enforced,
         } => {
             let would = if *enforced { "Told" } else { "Would tell" };
@@ -143,8 +153,11 @@ fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
             } else {
                 format!(", and to end open ones at {ended}")
             };
+            let ports = ports
+                .map(|ports| format!(" Ports whose open connections end: {ports}."))
+                .unwrap_or_default();
             format!(
-                "{would} all hosts to refuse new connections to {refused} {addresses} of its pods{ended}."
+                "{would} all hosts to refuse new connections to {refused} {addresses} of its pods{ended}.{ports}"
             )
         }
         Step::Paused => "The silence was shorter than move-after.".to_owned(),

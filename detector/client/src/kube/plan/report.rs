@@ -29,6 +29,7 @@ pub struct PlanReport {
     pub leases: Option<Vec<String>>,
     /// Whether the forced move is part of the plan.
     has_force: bool,
+    annotation_errors: Vec<String>,
     pub(super) replacements: Vec<Replacement>,
     /// Why stewards could not act. The rows then show what they would do otherwise.
     pub(super) standstill: Option<Standstill>,
@@ -86,6 +87,7 @@ impl PlanReport {
             hint,
             leases: None,
             has_force,
+            annotation_errors: plan.annotation_errors().collect(),
             replacements: plan.replacements(),
             standstill: None,
             restraint: None,
@@ -183,15 +185,17 @@ impl PlanReport {
         self.pods.iter().filter(|row| row.cannot_start.is_some()).count()
     }
 
-    /// What holds for the whole node.
+    /// Invalid annotations, and what holds for the whole node.
     fn remarks(&self) -> Vec<String> {
         let standstill = self.standstill.map(|standstill| {
             standstill.text(self.is_certain) + " The rows show what stewards would do otherwise."
         });
         let restraint = (self.restraint.iter())
             .flat_map(|(restraint, losses)| [losses.clone(), describe(*restraint).to_owned()]);
-        standstill
-            .into_iter()
+        self.annotation_errors
+            .iter()
+            .cloned()
+            .chain(standstill)
             .chain(restraint)
             .chain(self.remark.clone())
             .collect()

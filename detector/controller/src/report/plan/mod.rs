@@ -442,6 +442,12 @@ impl NodePlan {
         self.is_gate_armed() || node.is_some_and(|node| node.gate_label() != Label::Off)
     }
 
+    /// What is wrong with the annotations of its pods.
+    pub fn annotation_errors(&self) -> impl Iterator<Item = String> {
+        let pods = self.moves.iter().flat_map(Survey::pods);
+        pods.filter_map(|pod| Some(format!("{}: {}", pod.id, pod.connections_end.clone()?.err()?)))
+    }
+
     /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone or reserved.
     fn coverage(&self) -> Coverage {
         let may_force = self.left_alone.is_none() && !self.nodes.is_reserved(HOST);

@@ -101,6 +101,7 @@ impl Cluster {
             namespace: pod.id.namespace.clone(),
             name: pod.id.name.clone(),
             port: None,
+            tcp_ports: Vec::new(),
             service: String::new(),
             endpoints: vec![
                 None,

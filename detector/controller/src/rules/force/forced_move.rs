@@ -162,6 +162,12 @@ impl ForcedMove {
                 _ => self.observe_write(write, incident, context),
             }
         }
+        for uid in self.ending.ended() {
+            if node.forced_pods.insert(uid.clone()) {
+                // The remediation ends its connections, and has run before this rule.
+                context.wake_at(context.now + Duration::from_millis(1));
+            }
+        }
         if let Stage::Writing(round) = &mut self.stage {
             round.confirmation.observe(incident, context);
         }

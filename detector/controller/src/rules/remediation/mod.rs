@@ -1,6 +1,7 @@
 //! The remediation of one node. The taint and the endpoints come first, as they are easy to undo. The pods
 //! follow when the node is `Dead`, and has been [silent for long enough](super::shared::failure::silence).
 
+pub(super) mod api_server;
 pub(super) mod endpoints;
 mod leases;
 mod ownership;
@@ -8,6 +9,7 @@ mod pods;
 pub(crate) mod recovery;
 pub(super) mod redraws;
 mod rejections;
+mod resets;
 mod work;
 
 use std::time::Duration;
@@ -259,7 +261,8 @@ impl NodeRemediation {
     pub(crate) fn step(&mut self, patches: &mut Patches, context: &mut Context) {
         self.watch(context);
         if self.pods.observe(&self.node, context) {
-            self.rejections.handle_list(self.pods.facts.listed(), context);
+            self.rejections
+                .handle_list(self.pods.facts.listed(), &self.node, context);
         }
         if let Some(work) = &mut self.work {
             work.observe(&mut self.pods, &mut self.node, context);
@@ -309,8 +312,9 @@ impl NodeRemediation {
             }
             self.ownership.set_hold(hold, &self.node, context);
             rejections::end(&self.node.incident, context);
-            // These reasons apply to all stewards, not only to this one.
-            if matches!(hold, Some(Hold::OptedOut | Hold::ControlPlane)) {
+            // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the policy yet.
+            let is_refused = self.ownership.is_own || context.watches.policy_allows_reserved == Some(false);
+            if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && is_refused) {
                 self.ownership.give_up_place(&self.node, context);
             }
             return;

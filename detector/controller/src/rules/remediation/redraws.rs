@@ -98,12 +98,13 @@ impl Redraws {
         };
         let scope = RefusalScope::Redraw;
         let open = silence.pods.keys().filter(is_open);
-        open.map(|&address| RefusedAddress { address, scope }).collect()
+        open.map(|&address| RefusedAddress::whole(address, scope))
+            .collect()
     }
 }
 
 /// Whether this steward may shift the traffic of this silent node.
-fn is_allowed(subject: MemberId, is_dead: bool, context: &Context) -> bool {
+pub(super) fn is_allowed(subject: MemberId, is_dead: bool, context: &Context) -> bool {
     let awaits_leases =
         may_end_hold(context) && !context.outage.has_living_kubelet && !context.mesh.is_vouched(subject);
     (is_dead || awaits_leases) && context.hold_of(subject).is_none() && !context.is_cut_off()

@@ -2,13 +2,7 @@
 //! these pods wait for an answer until their own limit.
 //!
 //! New connections are refused as the [stage](Stage) of the silence allows. The last endpoints of a Service also wait for the
-//! confirmation, as their clients have nowhere else to go. Existing connections end later, when nobody expects the pod back:
-//!
-//! - It has a replacement, and the time of the option `end-connections-after` is over.
-//! - It has none, and Kubernetes has noticed the death, too. This is a database, for example.
-//!
-//! Those of a pod that serves a webhook end with the first refusal. The API server keeps them open, and each replacement pod would
-//! wait in one of them.
+//! confirmation, as their clients have nowhere else to go. Existing connections have [their own times](super::resets).
 //!
 //! All stewards that find the node dead send the list, and not only the one that works on the node. So the rejections need
 //! no takeover if one of them dies.
@@ -18,30 +12,19 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::know::slices::reused_in;
+use crate::know::slices::{LastEndpoints, reused_in};
 use crate::model::task::Incident;
 use crate::rules::remediation::pods::NodePods;
+use crate::rules::remediation::resets::{DeadPod, Ended, Resets, Served};
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::silence::Stage;
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
+use detector_core::time::Instant;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
 /// After this time, rejections end. TCP has given up all connections with waiting data by then.
-const TCP_GIVES_UP: Duration = Duration::from_mins(15);
-
-/// A pod that may have connections.
-#[derive(Clone, Debug)]
-struct DeadPod {
-    namespace: String,
-    /// Whether its namespace is known to allow remediation.
-    is_open: bool,
-    /// Whether the API server has shown its handover.
-    is_handed_over: bool,
-    /// Whether this steward has got it a replacement.
-    is_replaced: bool,
-    serves_webhook: bool,
-}
+pub(super) const TCP_GIVES_UP: Duration = Duration::from_mins(15);
 
 /// The pods of one dead node with addresses of their own.
 #[derive(Clone, Debug, Default)]
@@ -50,24 +33,27 @@ pub(crate) struct NodeRejections {
     pods: BTreeMap<String, DeadPod>,
     /// UID of the pod of each address.
     addresses: BTreeMap<IpAddr, String>,
+    /// By UID, for the verdict at `served_at`.
+    served: BTreeMap<String, Served>,
+    served_at: Instant,
 }
 
 impl NodeRejections {
     /// Handles a list of the pods. It leaves out addresses that other pods use by now.
-    pub(crate) fn handle_list(&mut self, pods: &[Pod], context: &Context) {
+    pub(crate) fn handle_list(&mut self, pods: &[Pod], node: &FailedNode, context: &Context) {
         if context.config.settings.end_connections_after.is_none() {
             return;
         }
-        self.addresses.clear();
-        for pod in pods.iter().filter(|pod| !pod.finished && !pod.opted_out) {
+        // A forced pod has left the API, but its connections are still there.
+        self.addresses.retain(|_, uid| node.forced_pods.contains(uid));
+        let is_reserved = context.nodes.is_reserved(node.incident.subject);
+        let is_left_out = |pod: &Pod| pod.finished || pod.opted_out || (is_reserved && pod.is_static);
+        for pod in pods.iter().filter(|pod| !is_left_out(pod)) {
             let uid = &pod.id.uid;
-            self.pods.entry(uid.clone()).or_insert_with(|| DeadPod {
-                namespace: pod.id.namespace.clone(),
-                is_open: false,
-                is_handed_over: pod.handover.is_some(),
-                is_replaced: false,
-                serves_webhook: false,
-            });
+            let known = self.pods.entry(uid.clone()).or_default();
+            known.namespace.clone_from(&pod.id.namespace);
+            known.is_handed_over |= pod.handover.is_some();
+            known.annotation = pod.connections_end.clone().and_then(Result::ok);
             let ranges = &context.config.settings.pod_ranges;
             let covered = pod.addresses.iter().filter(|address| ranges.covers(**address));
             self.addresses
@@ -90,11 +76,33 @@ impl NodeRejections {
         }
     }
 
-    /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now.
+    /// Handles a new state of an EndpointSlice. Returns whether another pod uses one of the addresses now, or may have taken over.
     pub(crate) fn handle_slice(&mut self, slice: &EndpointSlice) -> bool {
         let reused = reused_in(slice, &self.addresses);
         self.addresses.retain(|address, _| !reused.contains(address));
-        !reused.is_empty()
+        let mut orphaned = self.served.values().flat_map(|served| &served.as_last);
+        !reused.is_empty() || orphaned.any(|service| slice.belongs_to(service))
+    }
+
+    /// Adds what the EndpointSlices show now.
+    fn note_served(&mut self, last: &LastEndpoints, node: &FailedNode, context: &Context) {
+        if std::mem::replace(&mut self.served_at, node.failed_at) != node.failed_at {
+            self.served.clear();
+        }
+        for slice in context.slices.on(&node.incident.node) {
+            let is_last = last
+                .slices
+                .contains(&(slice.namespace.clone(), slice.name.clone()));
+            let endpoints = slice.endpoints.iter().flatten();
+            for endpoint in endpoints.filter(|endpoint| endpoint.node == node.incident.node) {
+                let Some(uid) = &endpoint.pod else { continue };
+                let served = self.served.entry(uid.clone()).or_default();
+                served.ports.extend(&slice.tcp_ports);
+                if served.services.insert(slice.service_name()) && is_last {
+                    served.as_last.insert(slice.service_name());
+                }
+            }
+        }
     }
 
     /// Tells the agents at which addresses they refuse connections, if this has changed or must be repeated.
@@ -115,41 +123,54 @@ impl NodeRejections {
             pod.serves_webhook |= backends.contains(uid);
             pod.is_open = pod.is_open || pods.facts.survey.is_open(&pod.namespace);
             pod.is_replaced |= pods.is_replaced(uid);
+            pod.is_to_be_handed_over = pods.hands_over(uid);
+            pod.is_forced = node.forced_pods.contains(uid);
         }
         let subject = node.incident.subject;
-        let is_lost = context.nodes.get(subject).is_some_and(|node| node.is_lost);
         // Only the steward that works on the node learns of the confirmation. The others see the marks that follow it.
         let entry = context.ledger.get(subject);
         let is_marked =
             node.tainted_at.is_some() && entry.is_some_and(|entry| entry.progress >= Progress::Marked);
         let spares_last = !node.is_confirmed() && !is_marked;
-        let last = context.last_endpoints(&node.incident.node).pods;
-        let endpoints = context.slices.pods_on(&node.incident.node, |_| true);
-        let may_end = context.reached(node.failed_at + end_after) && node.is_given_up();
-        let refused = self.addresses.iter().filter_map(|(&address, uid)| {
-            let pod = self.pods.get(uid)?;
-            let stage = match (last.contains(uid), endpoints.contains(uid)) {
-                (true, _) if spares_last => return None,
-                (true, _) | (_, false) => Stage::GivenUp,
-                (false, true) if pod.serves_webhook => Stage::Verdict,
-                (false, true) => Stage::Rejected,
+        let last = context.last_endpoints(&node.incident.node);
+        self.note_served(&last, node, context);
+        let (resets, nothing) = (Resets::new(end_after, node, context), Served::default());
+        let (mut rejected, mut reset) = (Vec::new(), Vec::new());
+        for (&address, uid) in &self.addresses {
+            let (Some(pod), served) = (self.pods.get(uid), self.served.get(uid)) else {
+                continue;
             };
-            let is_gone = pod.is_handed_over || pod.is_replaced || is_lost;
-            let scope = if pod.serves_webhook || (may_end && is_gone) {
+            let stage = match (last.pods.contains(uid), served) {
+                (true, _) if spares_last => continue,
+                (true, _) | (_, None) => Stage::GivenUp,
+                (false, Some(_)) if pod.serves_webhook => Stage::Verdict,
+                (false, Some(_)) => Stage::Rejected,
+            };
+            if !pod.is_open || !node.silence.allows(stage) || context.mesh.node_addresses.contains(&address) {
+                continue;
+            }
+            let served = served.unwrap_or(&nothing);
+            let ended = resets.of(pod, served);
+            let scope = if ended >= Ended::ToPod {
                 RefusalScope::All
             } else {
                 RefusalScope::New
             };
-            let is_refused =
-                pod.is_open && node.silence.allows(stage) && !context.mesh.node_addresses.contains(&address);
-            is_refused.then_some(RefusedAddress { address, scope })
-        });
-        let refused = refused.collect();
-        context.tell_agents(ListKind::Reject, &node.incident, refused);
+            rejected.push(RefusedAddress::whole(address, scope));
+            let to_port = |&port| RefusedAddress::port((address, port).into(), RefusalScope::All);
+            match ended {
+                Ended::ToServingPorts => reset.extend(served.ports.iter().map(to_port)),
+                Ended::BothWays => reset.push(RefusedAddress::whole(address, RefusalScope::BothWays)),
+                Ended::Nothing | Ended::ToPod => {}
+            }
+        }
+        context.tell_agents(ListKind::Reject, &node.incident, rejected);
+        context.tell_agents(ListKind::Reset, &node.incident, reset);
     }
 }
 
 /// Tells the agents that they reject no connections any more, if they do.
 pub(super) fn end(incident: &Incident, context: &mut Context) {
     context.tell_agents(ListKind::Reject, incident, Vec::new());
+    context.tell_agents(ListKind::Reset, incident, Vec::new());
 }

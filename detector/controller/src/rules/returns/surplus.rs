@@ -157,7 +157,9 @@ impl Surplus {
         };
         if wanted != self.told && (is_over || context.reached(self.told_at)) {
             let scope = RefusalScope::Surplus;
-            let addresses = wanted.iter().map(|&address| RefusedAddress { address, scope });
+            let addresses = wanted
+                .iter()
+                .map(|&address| RefusedAddress::whole(address, scope));
             context.tell_agents(ListKind::Surplus, &incident, addresses.collect());
             let agents = context.mesh.size.members.try_into().unwrap_or(u32::MAX);
             (self.told, self.told_at) = (wanted, context.now + SENDING * agents);

@@ -81,6 +81,11 @@ impl Ending {
         self.ended.get(&pod.id.to_string())
     }
 
+    /// UIDs of all pods that have ended.
+    pub(crate) fn ended(&self) -> impl Iterator<Item = &String> {
+        self.ended.values()
+    }
+
     const fn precondition(&self, not_after: Instant, incident: &Incident) -> Precondition {
         let required = match self.grounds {
             Grounds::Fence | Grounds::ReleaseFromDead => RequiredVerdict::Dead,

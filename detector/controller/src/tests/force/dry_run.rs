@@ -26,10 +26,11 @@ enum Effect {
     Votes,
 }
 
-const ALL: [Effect; 5] = [
+const ALL: [Effect; 6] = [
     Effect::Write,
     Effect::List(ListKind::Reject),
     Effect::List(ListKind::Redraw),
+    Effect::List(ListKind::Reset),
     Effect::ArmedGate,
     Effect::Votes,
 ];

@@ -224,3 +224,17 @@ fn node_that_waits_for_the_budget_or_has_opted_out_is_not_fenced() {
     harness.run(ms(30_000));
     assert_eq!(harness.forcing(), [""; 0]);
 }
+
+#[test]
+fn connections_of_a_forced_pod_end_at_once() {
+    use crate::tests::resets::DB;
+    let mut harness = cluster(DISKS);
+    harness.db().addresses = vec![DB.into()];
+    harness.kill_for(ms(3_000));
+    assert_eq!(harness.ended_after(0, DB), "none");
+    while harness.has_pod("db") && harness.now < START + ms(9_000) {
+        harness.run(ms(1));
+    }
+    assert_eq!(harness.ended_after(20, DB), "both ways");
+    assert_eq!(harness.ended_after(20_000, DB), "both ways");
+}

@@ -496,4 +496,9 @@ fn host_refuses_no_connections_to_its_own_pods() {
         lists.collect::<Vec<_>>(),
         [(ListKind::Reject, member(3)), (ListKind::Surplus, member(1))]
     );
+    let provocations = harness
+        .commands
+        .iter()
+        .filter(|command| matches!(command, AgentCommand::ProvokeOwnPods));
+    assert_eq!(provocations.count(), 1, "its own rejection has ended");
 }

@@ -130,7 +130,7 @@ fn heard_subject() -> impl Strategy<Value = HeardSubject> {
 fn refusal_list() -> impl Strategy<Value = Message> {
     let scope = prop_oneof![Just(RefusalScope::New), Just(RefusalScope::All)];
     let address = (any::<std::net::IpAddr>(), scope);
-    let address = address.prop_map(|(address, scope)| RefusedAddress { address, scope });
+    let address = address.prop_map(|(address, scope)| RefusedAddress::whole(address, scope));
     let part = (1..=MAX_PARTS).prop_flat_map(|parts| (0..parts, Just(parts)));
     (member(), any::<u64>(), part, vec(address, 0..=MAX_ADDRESSES)).prop_map(
         |(subject, incident, (part, parts), addresses)| {

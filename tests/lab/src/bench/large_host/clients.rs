@@ -13,7 +13,7 @@ use crate::bench::signals::ms;
 use crate::netns::{Namespace, add_address};
 use crate::stalls::become_fifo;
 
-const PORT: u16 = 80;
+pub(super) const PORT: u16 = 80;
 
 /// Its TCP port takes a dead and a living pod in turn, so each connection needs one redraw. All UDP goes to the dead pod.
 const SERVICE: [u8; 4] = [10, 9, 2, 100];

@@ -98,6 +98,13 @@ impl NodePods {
             .any(|work| work.replace == Write::Done && work.pod.id.uid == uid)
     }
 
+    /// Whether this steward has decided to hand over the pod with this UID.
+    pub(crate) fn hands_over(&self, uid: &str) -> bool {
+        self.pods
+            .iter()
+            .any(|work| matches!(work.action, Some(PodAction::HandOver(_))) && work.pod.id.uid == uid)
+    }
+
     /// Whether the pods were listed, and no mark is missing.
     pub(crate) fn are_marked(&self) -> bool {
         self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark.is_over()))

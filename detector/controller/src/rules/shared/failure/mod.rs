@@ -4,6 +4,7 @@
 pub(crate) mod off;
 pub(crate) mod silence;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::context::Context;
@@ -11,7 +12,7 @@ use crate::know::verdicts::Verdicts;
 use crate::model::schedule::{self, OPERATOR_WAIT};
 use crate::model::task::Incident;
 use crate::rules::shared::failure::off::OffTaint;
-use crate::rules::shared::failure::silence::{Silence, Stage};
+use crate::rules::shared::failure::silence::{SYN_REPEAT, Silence, Stage};
 use crate::rules::shared::planned;
 use detector_core::message::{GoodbyeReason, MAX_DRILL};
 use detector_core::profile::Profile;
@@ -71,6 +72,8 @@ pub(crate) struct FailedNode {
     pub(crate) off_taint: OffTaint,
     /// Whether the forced move has seen a pod that has failed and is not deleted, and nobody has taken that up yet.
     pub(crate) has_half_ended_pod: bool,
+    /// UIDs of the pods that this steward has forced on a proof.
+    pub(crate) forced_pods: BTreeSet<String>,
     /// Whether the work was stopped since the rules last ran. They then start again.
     pub(crate) has_restarted: bool,
 }
@@ -96,6 +99,7 @@ impl FailedNode {
             progress: Progress::Leaving,
             off_taint: OffTaint::default(),
             has_half_ended_pod: false,
+            forced_pods: BTreeSet::new(),
             has_restarted: true,
         }
     }
@@ -197,6 +201,19 @@ impl FailedNode {
         })
     }
 
+    /// Whether any connection may end before its usual time. The host of a drill lives, and so may those of a large outage.
+    pub(crate) fn allows_early_ends(&self, context: &Context) -> bool {
+        self.is_dead() && self.is_given_up() && context.outage.is_small() && !self.is_drill(context)
+    }
+
+    /// Whether the clients that have another server lose their connections: after `move-after`, a second, and two windows.
+    pub(crate) fn is_early_end_due(&self, context: &Context) -> bool {
+        // The verdict has taken the first window.
+        let window = context.config.profile.window;
+        self.allows_early_ends(context)
+            && context.reached(self.failed_at + SYN_REPEAT.saturating_sub(window).max(window))
+    }
+
     /// Whether the host announced a reboot.
     pub(crate) fn is_rebooting(&self) -> bool {
         schedule::reboot_grace_end(self.goodbye).is_some()
@@ -211,6 +228,7 @@ impl FailedNode {
     pub(crate) fn restart(&mut self, at: Instant) {
         if at != self.failed_at {
             (self.tainted_at, self.was_untainted, self.unconfirmed_since) = (None, false, None);
+            self.forced_pods.clear();
             if self.phase == Phase::Confirmed {
                 self.phase = Phase::Unconfirmed;
             }

@@ -12,7 +12,7 @@ use detector_core::identity::MemberId;
 use detector_core::time::Instant;
 
 /// TCP repeats a SYN after this time. A client that is not rejected earlier outlasts a shorter pause.
-const SYN_REPEAT: Duration = Duration::from_secs(1);
+pub(super) const SYN_REPEAT: Duration = Duration::from_secs(1);
 
 /// Silences add up until the node has been heard for this time, or for `move-after` if that is longer.
 const CALM: Duration = Duration::from_secs(3);
