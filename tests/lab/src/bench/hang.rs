@@ -59,7 +59,12 @@ fn measure_cuts(bench: &FailoverLab<'_>, name: &str, rounds: usize, report: &mut
                 .map(|record| ms(cut, record))
         };
         let refuses = at(|step| matches!(step, Step::Connections { refused: 1.., .. }));
-        let ends = at(|step| matches!(step, Step::Connections { ended: 1.., .. }));
+        let ends = at(|step| {
+            matches!(
+                step,
+                Step::Connections { ended: 1.., .. } | Step::Connections { ports: Some(_), .. }
+            )
+        });
         let verdict = at(|step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation()));
         let verdict = verdict.context("no verdict")?;
         for Calls {

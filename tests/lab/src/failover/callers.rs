@@ -301,6 +301,8 @@ fn call(
         while !stop.load(Ordering::Relaxed) && all.iter().any(|calls| calls.borrow().ended.is_none()) {
             sleep(NEW_PERIOD).await;
         }
+        // Rejections begin as open connections end, so the next new ones still count.
+        sleep(10 * NEW_PERIOD).await;
         Ok(all.iter().map(|calls| calls.borrow().clone()).collect())
     })
 }

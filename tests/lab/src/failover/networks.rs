@@ -10,25 +10,20 @@ use super::callers::{Callers, Calls, REQUEST_LIMIT, Task};
 use super::timeline::ms;
 use crate::lab::Lab;
 use crate::network::Network;
-use crate::options::{DetectorOptions, EnvVar, Options};
+use crate::options::{DetectorOptions, Options};
 use crate::pods::incidents;
 use crate::power::Cut;
 use crate::wait::until;
 
-/// The option `end-connections-after`. Its default of 10 s would only make each cut longer.
-pub const END_AFTER: Duration = Duration::from_secs(2);
+/// The default of `end-connections-after`. Clients that have another pod must not wait for it.
+pub const END_AFTER: Duration = Duration::from_secs(10);
 
 /// A lab of three nodes with this network, and stewards in mode `enforce`.
 #[must_use]
 pub fn options(network: Network, detector: &Path, profile: &str) -> Options {
-    let mut detector = DetectorOptions::new(detector, profile, "enforce");
-    let end_after = END_AFTER.as_secs().to_string();
-    detector
-        .steward_env
-        .push(EnvVar::new("DETECTOR_END_CONNECTIONS_AFTER", &end_after));
     Options {
         network,
-        detector: Some(detector),
+        detector: Some(DetectorOptions::new(detector, profile, "enforce")),
         ..Options::unique("networks")
     }
 }
@@ -72,7 +67,12 @@ pub fn cut_under_calls(lab: &Lab, victim: &str, delay: Duration) -> Result<Death
     Ok(Death {
         cut,
         verdict: first(is_verdict).context("no verdict")?,
-        end_ordered: first(|step| matches!(step, Step::Connections { ended: 1.., .. })),
+        end_ordered: first(|step| {
+            matches!(
+                step,
+                Step::Connections { ended: 1.., .. } | Step::Connections { ports: Some(_), .. }
+            )
+        }),
         false_verdicts: others.iter().filter(|record| is_verdict(&record.step)).count(),
         calls,
     })

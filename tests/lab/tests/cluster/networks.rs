@@ -11,7 +11,7 @@ use detector_lab::failover::callers::network_of_nginx_on;
 use detector_lab::failover::callers::{Route, Task};
 use detector_lab::failover::gap::single_pod;
 use detector_lab::failover::gate::{await_state, await_status, opt_in, while_dropping};
-use detector_lab::failover::networks::{cut_under_calls, options};
+use detector_lab::failover::networks::{END_AFTER, cut_under_calls, options};
 use detector_lab::failover::round::heal;
 use detector_lab::failover::sickness::{Sickness, diagnoses, evacuating};
 use detector_lab::firewall::{Direction, Firewall, Port};
@@ -107,7 +107,7 @@ fn connections_end(network: Network) -> Result<()> {
             if matches!((task, route), (Task::Connect, Route::Pod(_))) && rejected.is_none() {
                 faults.push(format!("{route:?}: no new connection was rejected"));
             }
-            if calls.gave_up {
+            if calls.gave_up || ended >= Some(END_AFTER.as_secs_f64() * 1e3) {
                 faults.push(format!("{task:?} {route:?}: the open connection hung"));
             } else if ended < Some(death.verdict) {
                 faults.push(format!(

@@ -23,8 +23,7 @@ const VICTIM: &str = "node-2";
 
 /// A lab with nginx, and with the chart in mode `enforce`.
 fn start(stack: Stack, values: &[&str]) -> Result<Lab> {
-    let end_after = format!("steward.options.end-connections-after={}", END_AFTER.as_secs());
-    let values = values.iter().copied().chain(["mode=enforce", &end_after]);
+    let values = values.iter().copied().chain(["mode=enforce"]);
     let lab = up(&Options {
         stack,
         detector: Some(DetectorOptions {
@@ -63,7 +62,7 @@ fn cut(lab: &Lab) -> Result<Vec<bool>> {
         let ended = calls.ended.map(|at| at.ms_since(death.cut.started));
         ensure!(!calls.gave_up, "{task:?} {route:?}: the open connection hung");
         ensure!(
-            ended >= Some(death.verdict),
+            ended >= Some(death.verdict) && ended < Some(END_AFTER.as_secs_f64() * 1e3),
             "{task:?} {route:?}: ended after {ended:?} ms"
         );
         if let (Task::Connect, Route::Pod(address)) = (task, route) {
