@@ -24,6 +24,7 @@ const ROUNDS: &[&str] = &[
     "failover --addons 1 --skip-stock",
     "failover --connections 1",
     "failover --connections 1 --variant ours --scene packed_gaps,bypass_gaps,flapping,prefer_close,late_move,traefik,many_gaps",
+    "failover --connections 1 --variant ours --scene pools,locks,long_gap,api_server,control_plane_dns",
     "failover --gaps 1",
     "failover --groups 1",
     "failover --networks 1",

@@ -182,6 +182,12 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
                     ConnectionScene::Dns | ConnectionScene::ManyGaps | ConnectionScene::Traefik => {
                         &[Need::PackagedAddOns]
                     }
+                    ConnectionScene::Locks => &[Need::Databases],
+                    ConnectionScene::ShortGap | ConnectionScene::LongGap => {
+                        &[Need::GoClients, Need::Databases]
+                    }
+                    ConnectionScene::ControlPlaneDns => &[Need::GoClients, Need::PackagedAddOns],
+                    _ if scene.has_real_clients() => &[Need::GoClients],
                     ConnectionScene::Guest | ConnectionScene::PausedGuest => {
                         &[Need::Kubeadm, Need::Release(xtask_options::DEFAULT_KUBERNETES)]
                     }

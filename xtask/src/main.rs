@@ -21,6 +21,7 @@ mod ebpf;
 mod figures;
 mod fuzz;
 mod go;
+mod go_clients;
 mod go_program;
 mod helm;
 mod image;

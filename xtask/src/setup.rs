@@ -11,7 +11,8 @@ use crate::command::{cargo, succeeds, tool};
 use crate::steps::Steps;
 use crate::workspace::Workspace;
 use crate::{
-    add_ons, comparison, control_plane, csi_driver, debian, helm, kubernetes, linker, lint, machine, networks,
+    add_ons, comparison, control_plane, csi_driver, debian, go_clients, helm, kubernetes, linker, lint,
+    machine, networks,
 };
 
 /// A purpose that needs tools.
@@ -37,6 +38,8 @@ pub(crate) enum Need<'a> {
     AddOns,
     /// Only the add-ons that need not be compiled, such as Prometheus and CoreDNS.
     PackagedAddOns,
+    /// Clients with grpc-go and client-go. Only a bench needs them, so `setup` leaves them out.
+    GoClients,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
     Network(Network),
     /// The test of `deploy/Dockerfile`. It is slow, so `setup` leaves its tools out.
@@ -119,7 +122,12 @@ impl Need<'_> {
                 "qemu-utils",
             ],
             Self::Peers => &["corosync", "frr", "keepalived", "serf"],
-            Self::Helm | Self::AddOns | Self::PackagedAddOns | Self::Network(_) | Self::Lint => &[],
+            Self::Helm
+            | Self::AddOns
+            | Self::PackagedAddOns
+            | Self::GoClients
+            | Self::Network(_)
+            | Self::Lint => &[],
         }
     }
 }
@@ -169,6 +177,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             }
             Need::AddOns => add_ons::install(workspace, steps),
             Need::PackagedAddOns => add_ons::download(workspace, steps),
+            Need::GoClients => go_clients::program().build(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),
             Need::Mesh | Need::Proxies | Need::Dockerfile | Need::Kubeadm | Need::Vagrant | Need::Guests => {

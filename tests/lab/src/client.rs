@@ -58,6 +58,8 @@ pub enum Outcome {
     TimedOut,
     /// The connection was refused or reset, the target was unreachable, or the status was another one.
     Failed,
+    /// The answer began, but did not end. Only the Go clients tell this from other failures.
+    Interrupted,
 }
 
 /// One request.

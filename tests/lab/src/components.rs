@@ -101,8 +101,13 @@ impl Components<'_> {
             Some(host) if self.options.stacked => (host.address(), "127.0.0.1".to_owned(), host.0),
             Some(host) => (host.address(), HUB.to_string(), 2),
         };
+        let mut members = vec![format!("http://{etcd}:{ETCD_PORT}")];
+        if self.options.all_etcd_members {
+            let others = self.options.stacked_nodes().filter(|host| Some(*host) != on);
+            members.extend(others.map(|host| format!("http://{}:{ETCD_PORT}", host.address())));
+        }
         let flags = vec![
-            format!("--etcd-servers=http://{etcd}:{ETCD_PORT}"),
+            format!("--etcd-servers={}", members.join(",")),
             format!("--advertise-address={}", self.options.stack.primary(address)),
             format!("--secure-port={API_PORT}"),
             format!("--tls-cert-file={}", self.pki("server.crt")),

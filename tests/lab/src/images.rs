@@ -112,6 +112,24 @@ pub(crate) fn postgres() -> Image {
     }
 }
 
+/// PostgreSQL's client. Its pod gives it a script.
+pub(crate) fn psql() -> Image {
+    let (name, programs): (_, &[_]) = if debian::is_13() {
+        ("postgresql-client-17", &["usr/lib/postgresql/17/bin/psql"])
+    } else {
+        ("postgresql-client-15", &["usr/lib/postgresql/15/bin/psql"])
+    };
+    Image {
+        name: "lab.local/psql:1",
+        package: Some(Package {
+            name,
+            programs,
+            data: &[],
+        }),
+        ..postgres()
+    }
+}
+
 /// MariaDB. Its pod gives it a script.
 pub(crate) fn mariadb() -> Image {
     Image {

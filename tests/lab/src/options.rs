@@ -30,6 +30,8 @@ pub struct Options {
     /// Whether the first three nodes run the control plane beside their pods, with leader election. Otherwise it
     /// runs in the hub, which never fails.
     pub stacked: bool,
+    /// Whether each stacked API server lists all members of etcd. Otherwise it uses only that of its node, as with kubeadm.
+    pub all_etcd_members: bool,
     /// Whether API servers call a webhook at an endpoint of its Service. By Kubernetes' default they call the Service, which
     /// works only on a node, because the hub has no kube-proxy.
     pub aggregator_routing: bool,
@@ -151,6 +153,7 @@ impl Options {
             hollow: 0,
             api_servers: 1,
             stacked: false,
+            all_etcd_members: false,
             aggregator_routing: true,
             api_delay: None,
             kubernetes: None,

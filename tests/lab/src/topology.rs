@@ -28,6 +28,8 @@ pub const API_PORT: u16 = 6443;
 pub(crate) const ETCD_PORT: u16 = 2379;
 /// Number of nodes that run a stacked control plane. They are the first ones.
 pub const STACKED: u8 = 3;
+/// The label of these nodes, and the key of the taint that kubeadm would give them.
+pub(crate) const CONTROL_PLANE_ROLE: &str = "node-role.kubernetes.io/control-plane";
 /// Maximum number of real nodes. Their addresses end in 31 to 60.
 pub const MAX_REAL: u8 = 30;
 /// Maximum number of hollow nodes. Their ports come from a range of this size.

@@ -12,7 +12,7 @@ use xtask_options::{ConnectionScene, FailoverOptions, Variant};
 
 use super::failover::phase;
 use crate::detector::DEPLOY;
-use crate::failover::connections::{Fault, ManyGaps, Results, Scene, Turnover, Workload};
+use crate::failover::connections::{Fault, ManyGaps, RealClient, Results, Scene, Turnover, Workload};
 use crate::failover::round::{await_alive, renew_stewards};
 use crate::lab::{Lab, Launcher};
 use crate::network::Network;
@@ -110,12 +110,18 @@ impl Part {
         if scene == ConnectionScene::ManyGaps {
             offer_metrics(&mut detector);
         }
+        let runs_once = scene == ConnectionScene::AllEtcdMembers
+            || (scene.has_real_clients() && variant == Variant::Observe);
         Some(Self {
             scene,
             detector,
             name: format!("connections/{}/{}", scene.name(), variant.name()),
             deploy,
-            rounds: wanted.connections.unwrap_or_default().into(),
+            rounds: if runs_once {
+                1
+            } else {
+                wanted.connections.unwrap_or_default().into()
+            },
         })
     }
 
@@ -133,6 +139,8 @@ impl Part {
             fault,
             ..Scene::QUIET
         };
+        let real_gap =
+            |ms| Scene::gap(Duration::from_millis(ms)).with(&[RealClient::Pools, RealClient::Locks]);
         let scene = match self.scene {
             ConnectionScene::Quiet | ConnectionScene::LateMove => Scene::QUIET,
             ConnectionScene::Busy => Scene::BUSY,
@@ -172,13 +180,31 @@ impl Part {
                 workload: Workload::Traefik,
                 ..Scene::QUIET
             },
+            ConnectionScene::Pools => Scene::QUIET.with(&[RealClient::Pools]),
+            ConnectionScene::FullPools => Scene::FULL.with(&[RealClient::Pools]),
+            ConnectionScene::Locks => Scene::QUIET.with(&[RealClient::Locks]),
+            ConnectionScene::ShortGap => real_gap(800),
+            ConnectionScene::LongGap => real_gap(3_000),
+            ConnectionScene::ApiServer => Scene::API_SERVER,
+            ConnectionScene::AllEtcdMembers => {
+                options.all_etcd_members = true;
+                Scene::API_SERVER
+            }
+            ConnectionScene::ControlPlaneDns => {
+                options.real = 4;
+                Scene::CONTROL_PLANE_DNS
+            }
             ConnectionScene::Guest | ConnectionScene::PausedGuest => {
                 bail!("this scene boots a guest: the program `guests` runs it")
             }
         };
+        options.stacked = scene.has(RealClient::Api);
         let lab = Lab::up(&options, launcher, &mut Progress::terminal())?;
-        if self.scene == ConnectionScene::PreferClose {
-            // Otherwise the victim could have a steward in the first round, and in no other.
+        if matches!(
+            self.scene,
+            ConnectionScene::PreferClose | ConnectionScene::ControlPlaneDns
+        ) {
+            // Otherwise the first round could have its stewards on other nodes than the later ones.
             renew_stewards(&lab)?;
         }
         scene.deploy(&lab)?;
@@ -203,7 +229,9 @@ impl Part {
             SHORT_GAPS
         };
         for ((round, pause), gap) in self.rounds().zip(gaps.into_iter().cycle()) {
-            if let Fault::Gap(length) = &mut scene.fault {
+            if let Fault::Gap(length) = &mut scene.fault
+                && scene.real.is_empty()
+            {
                 *length = Duration::from_millis(gap);
             }
             if round > 0 {
@@ -245,6 +273,7 @@ impl Part {
         let timeline = &results.timeline;
         report.false_verdicts += timeline.false_verdicts;
         let name = |series: &str| format!("{}/{series}", self.name);
+        let is_real = self.scene.has_real_clients();
         let is_death = !matches!(fault, Fault::Gap(_) | Fault::Flapping);
         report
             .extend(name("verdict"), Unit::Ms, timeline.verdict)
@@ -267,12 +296,23 @@ impl Part {
                 steps.push(("agent_knows", results.agent_knows));
             }
             for (step, time) in steps {
-                let is_optional = matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
+                let is_optional = is_real || matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
                 ensure!(time.is_some() || is_optional, "the round lacks the step {step}");
                 report
                     .add(name(step), vec![time.unwrap_or(NEVER)])
                     .may_be_empty_if(is_optional);
             }
+        }
+        if let Some(election) = results.election {
+            report.push(name("election"), Unit::Ms, election);
+        }
+        for (worker, freed) in &results.locks {
+            report
+                .add(
+                    name(&format!("{worker}_lock/freed")),
+                    vec![freed.unwrap_or(NEVER)],
+                )
+                .may_be_empty();
         }
         for (client, tally) in &results.clients {
             let name = |series| name(&format!("{client}/{series}"));
@@ -283,7 +323,12 @@ impl Part {
             report
                 .extend(name("last_failed"), Unit::Ms, tally.failed.last().copied())
                 .may_be_empty();
-            if let Some(at) = results.agent_knows.filter(|_| is_death) {
+            if is_real {
+                report.count(name("interrupted"), tally.interrupted);
+                report
+                    .add(name("recovered"), vec![tally.recovered.unwrap_or(NEVER)])
+                    .may_be_empty();
+            } else if let Some(at) = results.agent_knows.filter(|_| is_death) {
                 report.count(name("failed_once_known"), tally.failed_from(at));
                 // kube-proxy can be done before any connection draws a dead pod.
                 report

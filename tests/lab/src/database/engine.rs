@@ -72,7 +72,7 @@ impl Engine {
 
     /// Its own client, which prints bare values and ends at the first error. It runs `statements`, or else those on
     /// its standard input.
-    pub(super) fn client(self, network: &Namespace, statements: Option<&str>) -> Command {
+    pub(crate) fn client(self, network: &Namespace, statements: Option<&str>) -> Command {
         let (program, flags, run) = match self {
             Self::Postgres => (
                 // Debian's `psql` on PATH is a Perl script, which starts slowly.

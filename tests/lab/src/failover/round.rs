@@ -17,7 +17,7 @@ use crate::lab::Lab;
 use crate::machine::Cut;
 use crate::moment::Moment;
 use crate::pods::{incidents, steward_statuses};
-use crate::topology::STEWARDS;
+use crate::topology::{CONTROL_PLANE_ROLE, STEWARDS};
 use crate::wait::until;
 use crate::workload::{nginx_targets, while_cordoned};
 
@@ -218,7 +218,7 @@ pub fn heal(lab: &Lab, victim: &str, limit: Duration) -> Result<f64> {
     returned.context("it has not returned")
 }
 
-/// Waits until a node has neither a taint nor an entry in the ledger.
+/// Waits until a node has neither a taint nor an entry in the ledger. The taint of a control plane may stay.
 ///
 /// # Errors
 /// Fails if this takes longer than the limit. The error shows both.
@@ -229,12 +229,14 @@ pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
     lab.with_cluster(|cluster| {
         let read = |path: &str, field| -> Result<_> {
             let object = cluster.request("GET", path, "application/json", &Value::Null)?;
-            Ok(object.pointer(field).map(Value::to_string))
+            Ok(object.pointer(field).cloned())
         };
         until(&format!("{node} has recovered"), limit, || {
             taints = read(&format!("/api/v1/nodes/{node}"), "/spec/taints")?;
             entries = read(&ledger, "/items/0/data/ledger")?;
-            Ok(taints.is_none() && !entries.as_ref().is_some_and(|text| text.contains(node)))
+            let mut all = taints.iter().filter_map(Value::as_array).flatten();
+            let text = entries.as_ref().and_then(Value::as_str).unwrap_or_default();
+            Ok(all.all(|taint| taint["key"] == CONTROL_PLANE_ROLE) && !text.contains(node))
         })
     })
     .with_context(|| format!("taints {taints:?}, ledger {entries:?}"))

@@ -84,8 +84,14 @@ impl Lab {
                 .join()
                 .map_err(|_| anyhow!("moving the scheduler panicked"))?
         })?;
-        self.with_cluster(|cluster| {
-            await_controllers(cluster)?;
+        self.with_cluster(await_controllers)?;
+        self.move_etcd_leader_to(target)
+    }
+
+    /// Makes this node lead etcd.
+    pub(crate) fn move_etcd_leader_to(&self, target: &HostState) -> Result<()> {
+        let (hosts, node) = (self.control_plane()?, target.name.as_str());
+        self.hub()?.enter(|| {
             retry(&format!("{node} leads etcd"), || {
                 let (host, leader) = etcd_leader(&hosts).context("etcd has no leader")?;
                 if host.name != node {
@@ -93,7 +99,14 @@ impl Lab {
                 }
                 Ok(host.name == node)
             })
-        })
+        })?
+    }
+
+    /// Waits until a node that is on leads etcd.
+    pub(crate) fn await_etcd_leader(&self) -> Result<()> {
+        let hosts = self.control_plane()?;
+        self.hub()?
+            .enter(|| until("etcd has a leader", LIMIT, || Ok(etcd_leader(&hosts).is_some())))?
     }
 
     /// The nodes of the control plane that are on.

@@ -19,7 +19,7 @@ use crate::machine::Power;
 use crate::network::{Network, PLUGIN};
 use crate::progress::Progress;
 use crate::service::last_lines;
-use crate::topology::{API_PORT, CLUSTER_DNS, HUB, Host, STEWARDS};
+use crate::topology::{API_PORT, CLUSTER_DNS, CONTROL_PLANE_ROLE, HUB, Host, STEWARDS};
 use crate::{detector, helm};
 
 /// Time limit from the certificates to the API server, on a machine where three of them share two busy cores.
@@ -212,7 +212,7 @@ impl Supervisor {
     /// Gives stacked nodes the labels that they have in k3s, and no taint. A kubelet may not set these labels.
     fn label_control_plane(&self) -> Result<()> {
         let patch = json!({"metadata": {"labels": {
-            "node-role.kubernetes.io/control-plane": "true",
+            CONTROL_PLANE_ROLE: "true",
             "node-role.kubernetes.io/etcd": "true",
         }}});
         for host in self.options().stacked_nodes() {

@@ -131,6 +131,23 @@ pub enum ConnectionScene {
     Bypass,
     /// As quiet, behind Traefik
     Traefik,
+    /// As quiet, with the open connections of grpc-go, net/http and nginx. This scene and the following ones also run once in
+    /// mode observe
+    Pools,
+    /// As full, with those clients
+    FullPools,
+    /// Two workers die that hold row locks in PostgreSQL; one has end-connections-after 1
+    Locks,
+    /// A gap of 0.8 s, with the clients of pools and locks
+    ShortGap,
+    /// The same for 3 s
+    LongGap,
+    /// A node dies with one of three API servers and etcd's leader, while client-go calls the Service kubernetes
+    ApiServer,
+    /// The same if each API server lists all members of etcd; it runs only once
+    AllEtcdMembers,
+    /// A tainted control-plane node that leads nothing dies with both pods of CoreDNS, while client-go calls too
+    ControlPlaneDns,
 }
 
 /// The detector with which a scene of `--connections` runs.
@@ -162,10 +179,27 @@ impl ConnectionScene {
         matches!(self, Self::Guest | Self::PausedGuest)
     }
 
+    /// Whether its clients are real programs, which keep their connections open.
+    #[must_use]
+    pub const fn has_real_clients(self) -> bool {
+        matches!(
+            self,
+            Self::Pools
+                | Self::FullPools
+                | Self::Locks
+                | Self::ShortGap
+                | Self::LongGap
+                | Self::ApiServer
+                | Self::AllEtcdMembers
+                | Self::ControlPlaneDns
+        )
+    }
+
     const fn has(self, variant: Variant) -> bool {
         match variant {
             Variant::Ours | Variant::Previous => true,
             Variant::AtOnce => matches!(self, Self::Quiet),
+            Variant::Observe if self.has_real_clients() => true,
             Variant::Observe => matches!(
                 self,
                 Self::Gaps | Self::PackedGaps | Self::FullGaps | Self::BypassGaps

@@ -1,26 +1,25 @@
 //! The clients of a scene: beside the cluster, in a pod, and on a host.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
 
-use super::{Entry, LIMIT, Workload};
+use super::go_clients::GoClients;
+use super::{Entry, LIMIT, RealClient, Scene, Workload};
 use crate::add_on::AddOn;
 use crate::client::{Client, Query, Request, await_pods};
 use crate::failover::callers::namespace_of_pod;
 use crate::failover::gate::host;
 use crate::lab::Lab;
 use crate::netns::Namespace;
+use crate::topology::Host;
 use crate::workload::NGINX_PORT;
 
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The client's pod is no part of the workload, so that no scale-down takes its network away.
-const POD: [&str; 3] = ["-n", "kube-public", "pod/client"];
-
-/// Starts the pod whose network a client uses.
+/// Starts the pod whose network a client uses. It is no part of the workload, so that no scale-down takes it away.
 pub(super) fn deploy_pod(lab: &Lab, entry: Entry) -> Result<()> {
     let Entry::Host(node) = entry else { return Ok(()) };
     let pod = json!({
@@ -28,8 +27,25 @@ pub(super) fn deploy_pod(lab: &Lab, entry: Entry) -> Result<()> {
         "spec": {"nodeName": node.name(), "containers": [{"name": "main", "image": "lab.local/nginx:1"}]},
     });
     lab.apply(&pod.to_string())?;
-    lab.kubectl(&[&["wait", "--for=condition=Ready", "--timeout=100s"][..], &POD].concat())
-        .map(drop)
+    await_pod(lab, "client").map(drop)
+}
+
+/// Waits until a pod in `kube-public` is Ready, and returns its address.
+pub(super) fn await_pod(lab: &Lab, name: &str) -> Result<IpAddr> {
+    let wait = [
+        "wait",
+        "--for=condition=Ready",
+        "--timeout=100s",
+        "-o=jsonpath={.status.podIP}",
+    ];
+    Ok(lab
+        .kubectl(&[wait, ["-n", "kube-public", "pod", name]].concat())?
+        .parse()?)
+}
+
+/// The network of the clients' pod, which runs on this node.
+pub(super) fn pod_network(lab: &Lab, node: Host) -> Result<Namespace> {
+    Ok(namespace_of_pod(host(lab, &node.name())?.init, await_pod(lab, "client")?)?.0)
 }
 
 /// Fails if the clients' node forwards to a second pod, because kube-proxy then ignores `PreferClose`.
@@ -41,13 +57,17 @@ pub(super) fn ensure_one_pod(lab: &Lab, entry: Entry) -> Result<()> {
 }
 
 /// Running clients with their names. Each calls all Services in turn.
-pub(super) struct Clients(Vec<(&'static str, Client)>);
+pub(super) struct Clients {
+    own: Vec<(&'static str, Client)>,
+    go: Option<GoClients>,
+}
 
 impl Clients {
     /// Starts them, once kube-proxy knows all pods.
-    pub(super) fn start(lab: &Lab, workload: Workload, entry: Entry) -> Result<Self> {
+    pub(super) fn start(lab: &Lab, scene: &Scene) -> Result<Self> {
+        let Scene { workload, entry, .. } = *scene;
         let (query, namespace, port) = match workload {
-            Workload::Dns => (Query::Lookup, workload.namespace(), 53),
+            Workload::Dns | Workload::ControlPlaneDns => (Query::Lookup, workload.namespace(), 53),
             Workload::Traefik => (Query::PatientGet(PATIENCE), AddOn::Traefik.name(), 8_000),
             _ => (Query::PatientGet(PATIENCE), workload.namespace(), 80),
         };
@@ -68,26 +88,37 @@ impl Clients {
             services.push(SocketAddr::new(both.ip(), port));
             node_ports.push(node_port);
         }
+        let go = if scene.has(RealClient::Pools) {
+            Some(GoClients::pools(lab, entry.host(), &services)?)
+        } else if scene.has(RealClient::Api) {
+            Some(GoClients::api(lab, entry.host())?)
+        } else {
+            None
+        };
+        // Other scenes measure new connections, which would only take CPU time from the real clients.
+        if !scene.real.is_empty() && query != Query::Lookup {
+            return Ok(Self { own: Vec::new(), go });
+        }
         let mut clients = vec![("node_port", Client::asking(lab.client()?, &node_ports, query)?)];
         // An ingress has its clients outside. With three of them, it would also lack CPU time while the replacements start.
         if let Entry::Host(node) = entry
             && workload != Workload::Traefik
         {
             let host = host(lab, &node.name())?;
-            let address = lab.kubectl(&[&["get", "-o", "jsonpath={.status.podIP}"][..], &POD].concat())?;
-            let (pod, _) = namespace_of_pod(host.init, address.parse()?)?;
+            let pod = pod_network(lab, node)?;
             for (name, network) in [("pod", pod), ("host", Namespace::open(&host.network)?)] {
                 clients.push((name, Client::asking(network, &services, query)?));
             }
         }
-        Ok(Self(clients))
+        Ok(Self { own: clients, go })
     }
 
     /// Returns the requests of each.
-    pub(super) fn stop(self) -> Result<Vec<(&'static str, Vec<Request>)>> {
-        self.0
-            .into_iter()
-            .map(|(name, client)| Ok((name, client.stop()?)))
-            .collect()
+    pub(super) fn stop(self) -> Result<Vec<(String, Vec<Request>)>> {
+        let mut requests = self.go.map(GoClients::stop).transpose()?.unwrap_or_default();
+        for (name, client) in self.own {
+            requests.push((name.to_owned(), client.stop()?));
+        }
+        Ok(requests)
     }
 }

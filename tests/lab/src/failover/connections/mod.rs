@@ -1,9 +1,13 @@
 //! What a fault costs new connections through Services. Each client opens 100 a second, waits for 3 s, and never retries.
+//! Scenes with a [`RealClient`] measure open connections instead.
 
 mod batch;
 mod census;
 mod clients;
+mod control_plane;
 mod draws;
+mod go_clients;
+mod locks;
 mod many_gaps;
 mod tally;
 mod workload;
@@ -24,10 +28,12 @@ pub use self::census::Turnover;
 use self::census::{Census, ready_elsewhere};
 use self::clients::Clients;
 use self::draws::DrawLog;
+use self::locks::Rivals;
 pub(crate) use self::many_gaps::ManyGaps;
 pub use self::tally::Tally;
 pub use self::workload::Workload;
 use super::gap::Gap;
+use super::gate::host;
 use super::round::{await_idle_proxies, await_recovery, renew_stewards};
 use super::timeline::endpoint_returns;
 use super::watcher::Change;
@@ -50,6 +56,21 @@ const BUSY_PERIOD: Duration = Duration::from_millis(400);
 const FLAP: Duration = Duration::from_millis(800);
 /// The longest wait for a move that a version may never make. Kubernetes itself would notice a death soon after it.
 const MOVE_LIMIT: Duration = Duration::from_secs(30);
+/// The same with real clients. By then, Kubernetes has noticed the death.
+const REAL_LIMIT: Duration = Duration::from_secs(70);
+/// A leader that cannot renew its Lease has given up after this time.
+const LEASE_DURATION: Duration = Duration::from_secs(15);
+
+/// Stock programs that keep their connections open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RealClient {
+    /// grpc-go, Go's `net/http` and nginx call the workload, whose pods then run a Go server.
+    Pools,
+    /// psql holds row locks from the victim.
+    Locks,
+    /// client-go calls the API servers of a stacked control plane.
+    Api,
+}
 
 /// What happens to the victims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,6 +79,8 @@ pub enum Fault {
     Cut,
     /// The same, while the API server is stopped for 8 s.
     CutWithoutApi,
+    /// They lose their power while the first of them leads etcd.
+    CutEtcdLeader,
     /// The network loses the first of them for this time.
     Gap(Duration),
     /// They lose their power after many gaps, in which their pods may have been replaced already.
@@ -95,6 +118,8 @@ pub struct Scene {
     pub victims: &'static [Host],
     /// The node of the clients.
     pub entry: Entry,
+    /// Its real clients.
+    pub real: &'static [RealClient],
 }
 
 /// What came of one fault. Times are in ms from its start.
@@ -113,7 +138,11 @@ pub struct Results {
     /// The length of a gap, including the commands that began and ended it.
     pub length: Option<f64>,
     /// The requests of each client, by its name.
-    pub clients: Vec<(&'static str, Tally)>,
+    pub clients: Vec<(String, Tally)>,
+    /// When each worker lost its lock, if it did.
+    pub locks: Vec<(&'static str, Option<f64>)>,
+    /// When etcd had a new leader, if it needed one.
+    pub election: Option<f64>,
 }
 
 /// When a fault happened.
@@ -161,12 +190,21 @@ impl fmt::Display for Results {
             self.turnover.ended,
             self.turnover.bystanders_ended
         )?;
+        if let Some(ms) = self.election {
+            write!(formatter, "; etcd's election {ms:.0}")?;
+        }
+        for (name, freed) in &self.locks {
+            write!(formatter, "; {name} lock freed {}", figure(*freed, 0))?;
+        }
         self.clients.iter().try_for_each(|(name, tally)| {
             let (failed, last) = (tally.failed.len(), figure(tally.failed.last().copied(), 0));
             write!(
                 formatter,
-                "; {name}: {failed} of {} failed (last {last}), {} delayed",
-                tally.sent, tally.delayed
+                "; {name}: {failed} of {} failed (last {last}), {} in flight, {} delayed, recovered {}",
+                tally.sent,
+                tally.failed_open,
+                tally.delayed,
+                figure(tally.recovered, 0)
             )
         })
     }
@@ -180,6 +218,7 @@ impl Scene {
         fault: Fault::Cut,
         victims: &[Host(2)],
         entry: Entry::Host(Host(1)),
+        real: &[],
     };
     /// The same beside a changing Service.
     pub const BUSY: Self = Self {
@@ -212,6 +251,31 @@ impl Scene {
         victims: &[Host(4)],
         ..Self::QUIET
     };
+    /// A node of a stacked control plane dies with etcd's leader.
+    pub const API_SERVER: Self = Self {
+        fault: Fault::CutEtcdLeader,
+        real: &[RealClient::Api],
+        ..Self::QUIET
+    };
+    /// One that leads nothing dies with all of CoreDNS. The clients run on a fourth node.
+    pub const CONTROL_PLANE_DNS: Self = Self {
+        workload: Workload::ControlPlaneDns,
+        entry: Entry::Host(Host(4)),
+        real: &[RealClient::Api],
+        ..Self::QUIET
+    };
+
+    /// The same scene with these real clients.
+    #[must_use]
+    pub const fn with(self, real: &'static [RealClient]) -> Self {
+        Self { real, ..self }
+    }
+
+    /// Whether it has this real client.
+    #[must_use]
+    pub fn has(&self, client: RealClient) -> bool {
+        self.real.contains(&client)
+    }
 
     /// No node dies, but the network loses one for this time.
     #[must_use]
@@ -282,9 +346,21 @@ impl Scene {
             batch::fill_nodes(lab)?;
         }
         let (victims, started) = (self.victim_names(), Moment::now());
+        if self.fault == Fault::CutEtcdLeader {
+            lab.move_etcd_leader_to(&host(lab, victims.first().context("no victim")?)?)?;
+        }
         let census = Census::start(lab, self.workload.namespace())?;
         let watcher = &census.workload;
-        let clients = Clients::start(lab, self.workload, self.entry)?;
+        if self.has(RealClient::Api) {
+            // The connections must be able to draw the API server that has just returned.
+            await_idle_proxies(watcher)?;
+        }
+        let mut rivals = if self.has(RealClient::Locks) {
+            Rivals::start(lab)?
+        } else {
+            Rivals::default()
+        };
+        let clients = Clients::start(lab, self)?;
         let draws = DrawLog::start(lab, self.entry, self.victims)?;
         await_idle_proxies(watcher)?;
         if self.workload == Workload::PreferClose {
@@ -293,7 +369,13 @@ impl Scene {
         sleep(pause);
 
         let Span { began, lost, ended } = cause(watcher)?;
-        self.await_outcome(lab, watcher, began)?;
+        let election = if self.fault == Fault::CutEtcdLeader {
+            lab.await_etcd_leader()?;
+            Some(Moment::now().ms_since(began))
+        } else {
+            None
+        };
+        self.await_outcome(lab, watcher, began, &mut rivals)?;
         await_idle_proxies(watcher)?;
 
         let requests = clients.stop()?;
@@ -311,12 +393,14 @@ impl Scene {
             length: ended.map(|at| at.ms_since(began)),
             clients: requests
                 .iter()
-                .map(|(name, requests)| (*name, tally(requests)))
+                .map(|(name, requests)| (name.clone(), tally(requests)))
                 .collect(),
+            locks: rivals.stop(began)?,
+            election,
         })
     }
 
-    fn await_outcome(&self, lab: &Lab, watcher: &Watcher, began: Moment) -> Result<()> {
+    fn await_outcome(&self, lab: &Lab, watcher: &Watcher, began: Moment, rivals: &mut Rivals) -> Result<()> {
         let (victims, clock) = (self.victim_names(), Instant::now());
         let timeline = || Timeline::of_group(&victims, began, &[], &watcher.changes(), &[]);
         match self.fault {
@@ -326,7 +410,20 @@ impl Scene {
                 let has_moved = timeline().endpoints.is_some() && self.unreplaced(&watcher.changes()) == 0;
                 Ok(has_moved || clock.elapsed() > MOVE_LIMIT)
             }),
-            Fault::Cut | Fault::CutWithoutApi => until(
+            _ if !self.real.is_empty() => until("the failover has ended, or will not", LIMIT, || {
+                let so_far = timeline();
+                ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
+                let has_moved = so_far.endpoints.is_some() && so_far.ready.is_some();
+                // New connections are at risk for as long as the Service has the dead API server.
+                let is_api_settled = || {
+                    clock.elapsed() > LEASE_DURATION
+                        && matches!(control_plane::has_all_api_servers(lab), Ok(false))
+                };
+                let has_ended =
+                    has_moved && rivals.have_ended() && (!self.has(RealClient::Api) || is_api_settled());
+                Ok(has_ended || clock.elapsed() > REAL_LIMIT)
+            }),
+            Fault::Cut | Fault::CutWithoutApi | Fault::CutEtcdLeader => until(
                 "the endpoints are gone, and the replacements Ready",
                 LIMIT,
                 || {
@@ -355,7 +452,7 @@ impl Scene {
     fn cause_fault(&self, lab: &Lab, watcher: &Watcher) -> Result<Span> {
         let victims = self.victim_names();
         let cut = match self.fault {
-            Fault::Cut | Fault::CutAfterGaps => lab.cut_together(&victims)?,
+            Fault::Cut | Fault::CutAfterGaps | Fault::CutEtcdLeader => lab.cut_together(&victims)?,
             Fault::CutWithoutApi => {
                 let state = lab.state()?;
                 let signal = |signal| state.programs.signal(state.supervisor, API_SERVER, signal);

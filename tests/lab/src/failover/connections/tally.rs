@@ -6,6 +6,9 @@ use super::draws::Drawn;
 use crate::client::{Outcome, Request};
 use crate::moment::Moment;
 
+/// A client has not recovered if a request failed in its last so many ms.
+const CALM_MS: f64 = 500.0;
+
 /// What a fault has cost one client.
 #[derive(Debug, Default, PartialEq)]
 pub struct Tally {
@@ -17,6 +20,10 @@ pub struct Tally {
     pub delayed: usize,
     /// Number of failed connections that were open at the fault.
     pub failed_open: usize,
+    /// Number of requests that failed after their answer had begun. They do not count as failed.
+    pub interrupted: usize,
+    /// When the last failed or delayed request ended, in ms from the fault, or 0 without one. None: requests failed until the end.
+    pub recovered: Option<f64>,
     /// For each answered connection that drew a dead pod once the agent knew of it: how much longer it took than the median of
     /// the other new ones until then, in ms.
     pub added_delays: Vec<f64>,
@@ -44,7 +51,16 @@ impl Tally {
         let until = redrawn.last().map_or(0.0, start);
         let others = others.iter().filter(|request| start(request) <= until);
         let usual = median(others.map(|request| request.took_ms).collect()).unwrap_or_default();
-        let was_open = |request: &&Request| start(request) + request.took_ms >= 0.0;
+        let end = |request: &Request| start(request) + request.took_ms;
+        let was_open = |request: &&Request| end(request) >= 0.0;
+        let harmed = || {
+            requests
+                .iter()
+                .filter(was_open)
+                .filter(|request| request.outcome != Outcome::Answered)
+        };
+        let calm_from = requests.last().map_or(0.0, start) - CALM_MS;
+        let still_fails = harmed().any(|request| has_failed(request) && end(request) > calm_from);
         Self {
             sent: new.len(),
             failed: failed.iter().map(start).collect(),
@@ -53,6 +69,10 @@ impl Tally {
                 .filter(|request| request.outcome == Outcome::Late)
                 .count(),
             failed_open: old.iter().filter(was_open).copied().filter(has_failed).count(),
+            interrupted: harmed()
+                .filter(|request| request.outcome == Outcome::Interrupted)
+                .count(),
+            recovered: (!still_fails).then(|| harmed().map(end).fold(0.0, f64::max)),
             added_delays: redrawn.iter().map(|request| request.took_ms - usual).collect(),
         }
     }
@@ -76,6 +96,7 @@ mod tests {
         };
         let requests = [
             (500, 1.0, Outcome::Failed),
+            (998, 900.0, Outcome::Interrupted),
             (999, 3_000.0, Outcome::TimedOut),
             (1_010, 1_001.0, Outcome::Late),
             (1_020, 1.0, Outcome::Answered),
@@ -83,7 +104,7 @@ mod tests {
             (1_200, 2.5, Outcome::Answered),
             (1_210, 3_000.0, Outcome::TimedOut),
             (1_300, 9.0, Outcome::Answered),
-            (1_310, 9.0, Outcome::Answered),
+            (5_000, 9.0, Outcome::Answered),
         ]
         .map(|(ms, took_ms, outcome)| Request {
             started: moment(ms),
@@ -99,9 +120,15 @@ mod tests {
             failed: vec![30.0, 210.0],
             delayed: 1,
             failed_open: 1,
+            interrupted: 1,
+            recovered: Some(3_210.0),
             added_delays: vec![1.5],
         };
         assert_eq!(tally, expected);
         assert_eq!(tally.failed_from(130.0), 1);
+
+        let [earlier @ .., _] = requests;
+        let tally = Tally::new(&earlier, moment(1_000), moment(1_001), None, &drawn);
+        assert_eq!(tally.recovered, None);
     }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::{LIMIT, Scene, batch, clients};
+use super::{LIMIT, RealClient, Scene, batch, clients, control_plane, go_clients, locks};
 use crate::add_on::{self, AddOn};
 use crate::failover::add_ons::INGRESS;
 use crate::lab::Lab;
@@ -27,6 +27,8 @@ pub enum Workload {
     FullNode,
     /// Two pods of CoreDNS, of which one is on the victim. The six pods run too.
     Dns,
+    /// Two pods of CoreDNS, both on the victim, which has the taint of a control plane.
+    ControlPlaneDns,
     /// The six pods, while batch pods of lower priority request all spare CPU.
     Packed,
     /// The six pods behind Traefik, which runs on the clients' node.
@@ -38,7 +40,7 @@ pub enum Workload {
 impl Workload {
     pub(super) const fn namespace(self) -> &'static str {
         match self {
-            Self::Dns => "coredns",
+            Self::Dns | Self::ControlPlaneDns => "coredns",
             _ => "default",
         }
     }
@@ -54,7 +56,7 @@ impl Workload {
         match self {
             Self::SixPods | Self::Packed | Self::Traefik => NGINX_PODS,
             Self::FullNode | Self::PreferClose => REPLICAS,
-            Self::Dns => 2,
+            Self::Dns | Self::ControlPlaneDns => 2,
         }
     }
 }
@@ -65,8 +67,15 @@ impl Scene {
     /// # Errors
     /// Fails if its pods do not become Ready.
     pub fn deploy(&self, lab: &Lab) -> Result<()> {
+        let servers = if self.has(RealClient::Pools) {
+            go_clients::import_server(lab)?
+        } else {
+            NGINX.to_owned()
+        };
         match self.workload {
+            Workload::SixPods if self.has(RealClient::Pools) => lab.apply(&servers)?,
             Workload::SixPods => deploy_nginx(lab, LIMIT)?,
+            Workload::ControlPlaneDns => control_plane::deploy_dns(lab)?,
             Workload::Packed => {
                 lab.apply(batch::OBJECTS)?;
                 deploy_nginx(lab, LIMIT)?;
@@ -93,7 +102,7 @@ impl Scene {
             }
             Workload::FullNode => {
                 let manifests = (0..SERVICES).map(|number| {
-                    NGINX
+                    servers
                         .replace(": nginx", &format!(": web-{number}"))
                         .replace(&NGINX_PORT.to_string(), &(NGINX_PORT + number).to_string())
                         .replace(
@@ -106,12 +115,25 @@ impl Scene {
             }
         }
         clients::deploy_pod(lab, self.entry)?;
+        if self.has(RealClient::Locks) {
+            locks::deploy(lab)?;
+        }
+        if !self.real.is_empty() {
+            self.arrange(lab)?;
+        }
         self.await_workload(lab)
     }
 
     /// Puts the pods where the scene needs them, so that each round and each version loses as many.
     pub(super) fn arrange(&self, lab: &Lab) -> Result<()> {
+        if self.has(RealClient::Api) {
+            control_plane::arrange(lab)?;
+        }
+        if self.has(RealClient::Locks) {
+            locks::arrange(lab, self.victims)?;
+        }
         match (self.workload, self.victims) {
+            (Workload::ControlPlaneDns, _) => control_plane::crowd_dns(lab, self.victims)?,
             (Workload::Dns, _) => {
                 // With one pod on each node, the ReplicaSet has kept the replacement.
                 let entry = self.entry.host().name();
@@ -149,7 +171,7 @@ impl Scene {
 }
 
 /// Runs an action while only these nodes get new pods.
-fn only_on(lab: &Lab, nodes: &[Host], action: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(super) fn only_on(lab: &Lab, nodes: &[Host], action: impl FnOnce() -> Result<()>) -> Result<()> {
     let mut others = lab.state()?.hosts;
     others.retain(|host| nodes.iter().all(|node| node.name() != host.name));
     while_cordoned(
