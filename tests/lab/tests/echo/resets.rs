@@ -214,6 +214,7 @@ fn ports_end_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
                 ensure_connect(&hosts.pod, PORT, Some(ErrorKind::ConnectionRefused))?;
                 hosts.silence(&[])?;
                 await_ended_ports(&agent, 0)?;
+                hosts.route_answers(false)?;
                 ensure_connect(&hosts.pod, PORT, None)?;
             }
             Ok(())
@@ -280,6 +281,7 @@ fn clients_leave_a_dead_api_server_until_it_answers() -> Result<()> {
 
 /// The list is false; a firewall drops all but the API server's port; or it drops the agent's tries, while a watch gets an event.
 #[test]
+#[ignore = "required: .ci/run"]
 fn living_api_server_keeps_its_clients() -> Result<()> {
     let filters = ["tcp sport 1", "th sport != 80", "tcp flags syn"];
     for filter in filters {
@@ -305,6 +307,7 @@ fn living_api_server_keeps_its_clients() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn pods_of_a_returned_host_learn_which_connections_are_gone() -> Result<()> {
     let hosts = Hosts::with_service(false)?;
     let _process = hosts.server.spawn(&["sleep", "60"])?;
