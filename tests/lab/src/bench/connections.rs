@@ -325,6 +325,7 @@ impl Part {
                 .may_be_empty();
             if is_real {
                 report.count(name("interrupted"), tally.interrupted);
+                report.push(name("unblocked"), Unit::Ms, tally.unblocked);
                 report
                     .add(name("recovered"), vec![tally.recovered.unwrap_or(NEVER)])
                     .may_be_empty();

@@ -24,6 +24,8 @@ pub struct Tally {
     pub interrupted: usize,
     /// When the last failed or delayed request ended, in ms from the fault, or 0 without one. None: requests failed until the end.
     pub recovered: Option<f64>,
+    /// When all requests had ended that began up to a second after the fault. Later delays of a busy machine do not change it.
+    pub unblocked: f64,
     /// For each answered connection that drew a dead pod once the agent knew of it: how much longer it took than the median of
     /// the other new ones until then, in ms.
     pub added_delays: Vec<f64>,
@@ -59,6 +61,7 @@ impl Tally {
                 .filter(was_open)
                 .filter(|request| request.outcome != Outcome::Answered)
         };
+        let early = requests.iter().filter(|request| start(request) <= 1_000.0);
         let calm_from = requests.last().map_or(0.0, start) - CALM_MS;
         let still_fails = harmed().any(|request| has_failed(request) && end(request) > calm_from);
         Self {
@@ -73,6 +76,7 @@ impl Tally {
                 .filter(|request| request.outcome == Outcome::Interrupted)
                 .count(),
             recovered: (!still_fails).then(|| harmed().map(end).fold(0.0, f64::max)),
+            unblocked: early.map(end).fold(0.0, f64::max),
             added_delays: redrawn.iter().map(|request| request.took_ms - usual).collect(),
         }
     }
@@ -122,6 +126,7 @@ mod tests {
             failed_open: 1,
             interrupted: 1,
             recovered: Some(3_210.0),
+            unblocked: 3_210.0,
             added_delays: vec![1.5],
         };
         assert_eq!(tally, expected);
