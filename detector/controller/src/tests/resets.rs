@@ -193,3 +193,12 @@ fn invalid_annotation_is_ignored() {
     let mut harness = death(|harness| harness.annotate("n0-web-a", "0"), |_| {});
     assert_eq!(harness.ended_after(2_000, WEB), "to its port");
 }
+
+#[test]
+fn agents_get_at_most_four_changes_a_second() {
+    let (mut harness, second) = (death(|_| {}, |_| {}), [10, 1, 0, 2]);
+    assert_eq!(harness.ended_after(900, WEB), "to its port");
+    harness.add_slice("admin", "admin", &["n0-web-b", "n1-web-b"]);
+    assert_eq!(harness.ended_after(200, second), "none");
+    assert_eq!(harness.ended_after(50, second), "to its port");
+}

@@ -26,6 +26,10 @@ use detector_k8s::objects::{EndpointSlice, Pod};
 /// After this time, rejections end. TCP has given up all connections with waiting data by then.
 pub(super) const TCP_GIVES_UP: Duration = Duration::from_mins(15);
 
+/// Shortest time between two changes of the resets. A slow API server decides pod by pod, and each change makes all agents
+/// read their conntrack tables.
+const RESET_PACE: Duration = Duration::from_millis(250);
+
 /// The pods of one dead node with addresses of their own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodeRejections {
@@ -36,6 +40,8 @@ pub(crate) struct NodeRejections {
     /// By UID, for the verdict at `served_at`.
     served: BTreeMap<String, Served>,
     served_at: Instant,
+    /// The last list of resets, and when it may change.
+    resets: (Vec<RefusedAddress>, Instant),
 }
 
 impl NodeRejections {
@@ -165,7 +171,17 @@ impl NodeRejections {
             }
         }
         context.tell_agents(ListKind::Reject, &node.incident, rejected);
-        context.tell_agents(ListKind::Reset, &node.incident, reset);
+        self.tell_resets(reset, &node.incident, context);
+    }
+
+    fn tell_resets(&mut self, wanted: Vec<RefusedAddress>, incident: &Incident, context: &mut Context) {
+        let (told, may_change_at) = &mut self.resets;
+        if wanted.is_empty() {
+            told.clear();
+        } else if wanted != *told && context.reached(*may_change_at) {
+            (*told, *may_change_at) = (wanted, context.now + RESET_PACE);
+        }
+        context.tell_agents(ListKind::Reset, incident, told.clone());
     }
 }
 
