@@ -140,6 +140,7 @@ impl Hosts {
 
 /// kube-proxy still knows only the dead pod, so no living one can send the reset.
 #[test]
+#[ignore = "required: .ci/run"]
 fn clients_of_a_port_end_before_the_servers_of_its_pod() -> Result<()> {
     for is_bridged in [false, true] {
         let hosts = Hosts::with_service(is_bridged)?;
@@ -181,6 +182,7 @@ fn clients_of_a_port_end_before_the_servers_of_its_pod() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn ports_end_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
     for kind in [ListKind::Reset, ListKind::ApiServer] {
         with_hosts(|hosts| {
@@ -224,6 +226,7 @@ fn ports_end_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn clients_leave_a_dead_api_server_until_it_answers() -> Result<()> {
     for is_bridged in [false, true] {
         let hosts = Hosts::with_service(is_bridged)?;
