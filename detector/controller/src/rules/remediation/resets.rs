@@ -40,7 +40,7 @@ pub(super) struct DeadPod {
     pub(super) serves_webhook: bool,
 }
 
-/// What a pod has served in this silence. An operator that fails over takes it out of its Services.
+/// The Services and ports of a pod in this silence. An operator that fails over takes it out of its Services.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Served {
     pub(super) services: BTreeSet<ServiceName>,
@@ -49,7 +49,7 @@ pub(super) struct Served {
     pub(super) ports: BTreeSet<u16>,
 }
 
-/// What decides for all pods of a node.
+/// The facts that decide for all pods of a node.
 pub(super) struct Resets<'a> {
     node: &'a FailedNode,
     context: &'a Context,
@@ -90,7 +90,7 @@ impl<'a> Resets<'a> {
         }
     }
 
-    /// What ends in any silence, as nobody expects the pod back. A webhook does not wait for that: the API server keeps its
+    /// The connections that end in any silence, as nobody expects the pod back. A webhook does not wait for that: the API server keeps its
     /// connections open, and each replacement pod would wait in one of them.
     const fn usual(&self, pod: &DeadPod) -> Ended {
         let is_gone = pod.is_handed_over || pod.is_replaced || self.is_lost;
@@ -101,7 +101,7 @@ impl<'a> Resets<'a> {
         }
     }
 
-    /// What ends beyond that, if the silence [allows it](FailedNode::allows_early_ends).
+    /// The connections that end beyond that, if the silence [allows it](FailedNode::allows_early_ends).
     fn early(&self, pod: &DeadPod, served: &Served) -> Ended {
         if pod.is_forced || (pod.is_handed_over && self.is_time && self.is_lost) {
             return Ended::BothWays;
