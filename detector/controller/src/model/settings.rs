@@ -69,7 +69,8 @@ impl Force {
     /// before the names of ceph-csi's drivers.
     #[must_use]
     pub fn is_unsafe_driver(driver: &str) -> bool {
-        driver.ends_with(".csi.ceph.com") || driver == "driver.longhorn.io"
+        driver.ends_with(".csi.ceph.com")
+            || matches!(driver, "driver.longhorn.io" | "csi.proxmox.sinextra.dev")
     }
 
     /// Whether a taint with this key says that a host is off.

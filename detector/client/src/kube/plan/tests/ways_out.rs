@@ -85,7 +85,11 @@ fn advised_change_ends_a_block() {
 
 #[test]
 fn driver_that_cannot_lock_a_host_out_is_never_advised() {
-    for driver in ["driver.longhorn.io", "rook-ceph.rbd.csi.ceph.com"] {
+    for driver in [
+        "driver.longhorn.io",
+        "rook-ceph.rbd.csi.ceph.com",
+        "csi.proxmox.sinextra.dev",
+    ] {
         let objects = json!(with_disk(&[])).to_string().replace("disk.example", driver);
         let objects: Vec<Value> = serde_json::from_str(&objects).unwrap();
         assert_eq!(
