@@ -12,7 +12,7 @@ use crate::cache::install_crate;
 use crate::steps::{Log, Steps};
 use crate::workspace::Workspace;
 
-const EXPECTED: Duration = Duration::from_secs(110);
+const EXPECTED: Duration = Duration::from_secs(60);
 
 /// Finds the linker. Otherwise builds one into the cache.
 pub(crate) fn find_or_build(workspace: &Workspace, steps: &Steps, compiler: &Compiler) -> Result<PathBuf> {
