@@ -1,4 +1,5 @@
-//! `cargo xtask figures`: measures all that the README and the page of figures show, except for the pauses and the long runs.
+//! `cargo xtask figures`: measures all that the README and the page of figures show, except for the pauses, the real
+//! clients and the long runs.
 //!
 //! The samples collect in a folder of the commit, and replace the stored ones only when all benches have passed. So a run
 //! can be resumed, and the page never mixes commits.

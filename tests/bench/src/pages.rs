@@ -2,6 +2,7 @@
 //!
 //! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 
+mod clients;
 mod figures;
 mod pauses;
 mod samples;
@@ -17,10 +18,11 @@ const END: &str = "<!-- end -->";
 pub type Part = (&'static str, fn() -> Result<String>);
 
 /// The pages that show the stored samples.
-pub const FIGURES: [(&str, &[Part]); 3] = [
+pub const FIGURES: [(&str, &[Part]); 4] = [
     ("README.md", &[("headline", figures::headline)]),
     ("tests/lab/measured/README.md", figures::PARTS),
     ("tests/bench/README.md", &[("runs", figures::runs)]),
+    ("deploy/clients.md", &[("clients", clients::section)]),
 ];
 
 /// Compares a generated file with the text that it should have. Only `cargo xtask docs` sets the variable that writes it instead.

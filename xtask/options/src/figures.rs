@@ -1,4 +1,4 @@
-//! The runs of `cargo xtask figures`. The manual's tables come from their samples, except for those of `pauses.json`.
+//! The runs of `cargo xtask figures`. The manual's tables come from their samples, except for the pauses and the real clients.
 
 /// The folder of the stored samples, from the top of the repository.
 pub const SAMPLES: &str = "tests/lab/measured";

@@ -7,7 +7,7 @@ use xtask_options::FIGURES;
 
 use super::samples::Samples;
 use super::samples::Statistic::{self, Max, Mean, N, P50, P50AndMax, Seconds, Sum};
-use super::{Part, pauses, table};
+use super::{Part, clients, pauses, table};
 
 /// The parts of the page of figures.
 pub(super) const PARTS: &[Part] = &[
@@ -47,7 +47,7 @@ pub(super) fn headline() -> Result<String> {
         ("No endpoint on it is ready", "endpoints"),
         ("All replacement pods Ready", "ready"),
     ];
-    let (ours, stock) = (Samples::of_pauses()?, Samples::stored()?);
+    let (ours, stock) = (Samples::of_long_bench(pauses::FILE)?, Samples::stored()?);
     let times = rows.into_iter().map(|(label, step)| {
         let time = |scene| ours.cell(&format!("connections/{scene}/ours/{step}"), Seconds);
         let alone = stock.cell(&format!("stock/{step}"), Seconds)?;
@@ -64,11 +64,12 @@ pub(super) fn headline() -> Result<String> {
         "Kubernetes alone",
     ];
     Ok(format!(
-        "{}| Failed new connections | {} | {} | for {} |\n",
+        "{}| Failed new connections | {} | {} | for {} |\n{}",
         table(&header, times.collect::<Result<Vec<_>>>()?),
         failed("quiet")?,
         failed("full")?,
-        stock.cell("stock/client_window", Seconds)?
+        stock.cell("stock/client_window", Seconds)?,
+        clients::headline()?
     ))
 }
 

@@ -13,6 +13,8 @@ type Row = (&'static str, &'static str, &'static [&'static str]);
 /// A title, the end of the name of a series, and what is shown of it.
 type Column = (&'static str, &'static str, Statistic);
 
+pub(super) const FILE: &str = "pauses.json";
+
 const NOT_MEASURED: &str = "?";
 
 const BOTH: &[&str] = &["ours", "previous"];
@@ -44,7 +46,7 @@ const FAILED: Column = ("Failed new connections", "*/failed", Sum);
 const FAILED_OPEN: Column = ("Failed open ones", "*/failed_open", Sum);
 
 pub(super) fn section() -> Result<String> {
-    let samples = Samples::of_pauses()?;
+    let samples = Samples::of_long_bench(FILE)?;
     let cell = |scene: &str, variants: &[&str], series: &str, statistic| -> Result<String> {
         let each = variants.iter().map(|variant| {
             let part = format!("connections/{scene}/{variant}");

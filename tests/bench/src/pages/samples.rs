@@ -15,13 +15,17 @@ pub(super) enum Statistic {
     P50AndMax,
     /// The median of times, in seconds.
     Seconds,
+    /// The same, and the maximum in brackets if it differs.
+    SecondsAndMax,
     Mean,
     Sum,
     /// The number of samples.
     N,
+    /// The number of samples whose event happened.
+    Happened,
 }
 
-/// The reports of one `cargo xtask figures`, or that of the pauses.
+/// The reports of one `cargo xtask figures`, or that of one long bench.
 #[derive(Debug)]
 pub(super) struct Samples(Report);
 
@@ -33,12 +37,12 @@ impl Samples {
         Self::join(reports.collect::<Result<_>>()?).context("run `cargo xtask figures`")
     }
 
-    /// The bench of pauses is too long for `cargo xtask figures`, so it has a commit and a machine of its own.
-    pub(super) fn of_pauses() -> Result<Self> {
-        let report = Report::read(&root().join(SAMPLES).join("pauses.json"));
+    /// A bench that is too long for `cargo xtask figures` has a commit and a machine of its own.
+    pub(super) fn of_long_bench(file: &str) -> Result<Self> {
+        let report = Report::read(&root().join(SAMPLES).join(file));
         report
             .and_then(|report| Self::join(vec![report]))
-            .context("tests/bench/README.md says how to measure the pauses")
+            .with_context(|| format!("tests/bench/README.md says how to measure {file}"))
     }
 
     /// Names the commit and the machine, and counts the false verdicts.
@@ -84,8 +88,8 @@ impl Samples {
         &self.0
     }
 
-    /// Formats a statistic of a series. With a `*` in the name, it covers the samples of all series that match.
-    pub(super) fn cell(&self, name: &str, statistic: Statistic) -> Result<String> {
+    /// With a `*` in the name, this has the samples of all series that match.
+    pub(super) fn series(&self, name: &str) -> Result<Series> {
         let matches = |series: &&Series| match name.split_once('*') {
             Some((start, end)) => series.name.starts_with(start) && series.name.ends_with(end),
             None => series.name == name,
@@ -96,19 +100,39 @@ impl Samples {
             .with_context(|| format!("there is no series {name}"))?
             .clone();
         series.samples.extend(matching.flat_map(|other| &other.samples));
+        Ok(series)
+    }
+
+    /// Formats a statistic of such a series.
+    pub(super) fn cell(&self, name: &str, statistic: Statistic) -> Result<String> {
+        let series = self.series(name)?;
         let text = |figure: Option<f64>| match figure {
             None => "never".to_owned(),
             Some(count) if series.unit == Unit::Count => whole_number(count),
             Some(figure) => number(figure),
         };
+        let seconds = |ms: Option<f64>| ms.map_or_else(|| text(None), |ms| number(ms / 1e3) + " s");
         Ok(match statistic {
             Statistic::P50 => text(series.p50()),
             Statistic::Max => text(series.max()),
             Statistic::P50AndMax => format!("{} ({})", text(series.p50()), text(series.max())),
-            Statistic::Seconds => text(series.p50().map(|ms| ms / 1e3)) + " s",
+            Statistic::SecondsAndMax if series.p50() != series.max() => {
+                format!(
+                    "{} ({})",
+                    seconds(series.p50()),
+                    text(series.max().map(|ms| ms / 1e3))
+                )
+            }
+            Statistic::Seconds | Statistic::SecondsAndMax => seconds(series.p50()),
             Statistic::Mean => text(series.mean()),
             Statistic::Sum => text(Some(series.samples.iter().sum())),
             Statistic::N => whole_number(series.samples.len() as f64),
+            Statistic::Happened => series
+                .samples
+                .iter()
+                .filter(|time| time.is_finite())
+                .count()
+                .to_string(),
         })
     }
 }
@@ -138,6 +162,7 @@ fn whole_number(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NEVER;
 
     fn report(series: &str, count: usize) -> Report {
         let mut report = Report::default();
@@ -157,6 +182,18 @@ mod tests {
         let samples = Samples::join(counts.map(|(name, count)| report(name, count)).into())?;
         assert_eq!(samples.cell("a/*/failed", Statistic::Sum)?, "3");
         assert!(samples.cell("c/*/failed", Statistic::Sum).is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn event_that_is_missing_in_some_rounds_shows_in_its_cell() -> Result<()> {
+        let mut report = report("pods", 1);
+        report.add("mostly", vec![1_200.0, NEVER, 1_300.0]);
+        report.add("once", vec![NEVER, 1_200.0, NEVER]);
+        let samples = Samples::join(vec![report])?;
+        assert_eq!(samples.cell("mostly", Statistic::SecondsAndMax)?, "1.3 s (never)");
+        assert_eq!(samples.cell("once", Statistic::SecondsAndMax)?, "never");
+        assert_eq!(samples.cell("once", Statistic::Happened)?, "1");
         Ok(())
     }
 
