@@ -92,11 +92,12 @@ pub(crate) struct Scene {
 impl Scene {
     /// All scenes of the matrix. Without `whole`, only the slow tests of the key run, which cover pins and boots.
     pub(crate) fn all(programs: &GuestPrograms, whole: bool) -> Vec<Self> {
-        // An emulated guest uses one CPU, so two guests share the work.
-        let names: Vec<_> = programs.echo_names.iter().map(String::as_str).collect();
-        let (first, second) = names.split_at(names.len() / 2);
-        let echo = |name, tests: &[&str]| {
-            let arguments = [tests, &["--exact", "--include-ignored", "--test-threads=1"]].concat();
+        // An emulated guest uses one CPU, so two guests share the work. They take turns, because slow tests have
+        // similar names.
+        let echo = |name, first| {
+            let tests = programs.echo_names.iter().skip(first).step_by(2);
+            let options = ["--exact", "--include-ignored", "--test-threads=1"];
+            let arguments: Vec<_> = tests.map(String::as_str).chain(options).collect();
             Self {
                 name,
                 only: None,
@@ -140,8 +141,8 @@ impl Scene {
             }
         };
         vec![
-            echo("echo-first-half", first),
-            echo("echo-second-half", second),
+            echo("echo-first-half", 0),
+            echo("echo-second-half", 1),
             locked_down("lockdown-integrity", "integrity"),
             locked_down("lockdown-confidentiality", "confidentiality"),
             Self {
