@@ -30,6 +30,10 @@ pub(crate) struct Program {
 }
 
 impl Program {
+    pub(crate) fn title(&self) -> String {
+        format!("{} {}", self.package, self.name)
+    }
+
     /// Starts the program as cargo does: in the folder of its package.
     pub(crate) fn command(&self) -> Command {
         let mut command = tool(&self.executable);

@@ -1,13 +1,13 @@
 //! `cargo xtask lint`: checks format, pages, alert rules, clippy, documentation, dependencies, and the client for
 //! other systems.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
+use crate::background::Background;
 use crate::cache::install_crate;
 use crate::command::{cargo, run as run_command, succeeds, tool, with_time_limit};
 use crate::setup::{self, Need};
@@ -52,36 +52,17 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// `cargo xtask lint` in a process of its own, which gets only the CPU time that nobody else wants.
-pub(crate) struct Background {
-    process: Child,
-    log: PathBuf,
+/// Starts the checks beside other work.
+pub(crate) fn start(workspace: &Workspace) -> Result<Background> {
+    Background::start(&workspace.xtask("lint"), workspace.target.join("lint.log"))
 }
 
-impl Background {
-    pub(crate) fn start(workspace: &Workspace) -> Result<Self> {
-        // The kernel may share the CPUs between sessions first, and only then look at the priorities of processes.
-        const AT_IDLE_PRIORITY: &str =
-            r#"echo 19 >/proc/self/autogroup; exec setpriv --pdeathsig=TERM chrt --idle 0 "$0" xtask lint"#;
-        let log = workspace.target.join("lint.log");
-        let file = File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
-        let mut lint = tool("setsid");
-        lint.args(["sh", "-c", AT_IDLE_PRIORITY])
-            .arg(cargo().get_program())
-            .current_dir(&workspace.root)
-            .stdout(file.try_clone()?)
-            .stderr(file);
-        let process = lint.spawn().context("cannot start setsid")?;
-        Ok(Self { process, log })
-    }
-
-    /// Waits for its end, and prints its output.
-    pub(crate) fn finish(mut self) -> Result<()> {
-        let status = self.process.wait()?;
-        print!("{}", String::from_utf8_lossy(&fs::read(&self.log)?));
-        ensure!(status.success(), "cargo xtask lint failed ({status})");
-        Ok(())
-    }
+/// Waits for their end, and prints their output.
+pub(crate) fn finish(checks: Background) -> Result<()> {
+    let (status, output) = checks.finish()?;
+    print!("{}", String::from_utf8_lossy(&output));
+    ensure!(status.success(), "cargo xtask lint failed ({status})");
+    Ok(())
 }
 
 fn run_in_workspace(workspace: &Workspace, command: &mut Command, deadline: Deadline) -> Result<String> {

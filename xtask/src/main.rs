@@ -8,6 +8,7 @@
 
 mod add_ons;
 mod artifacts;
+mod background;
 mod benches;
 mod build;
 mod cache;

@@ -2,11 +2,12 @@
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
+use crate::background::Background;
 use crate::command::{command_line, with_time_limit};
 use crate::skips::Skips;
 use crate::stages::Count;
@@ -49,14 +50,60 @@ pub(crate) fn run(
     times: &mut Times,
 ) -> Result<(Count, Vec<String>)> {
     let mut limited = with_time_limit(command, limit);
-    let mut skips = Skips::of(&mut limited, scratch)?;
+    let skips = Skips::of(&mut limited, scratch)?;
     let mut child = limited
         .stdout(Stdio::piped())
         .spawn()
         .with_context(|| format!("cannot start {}", command_line(command)))?;
-    let (mut count, mut skipped) = (Count::default(), Vec::new());
     let output = child.stdout.take().context("standard output is a pipe")?;
-    for line in BufReader::new(output).split(b'\n') {
+    let (count, skipped) = show(program, BufReader::new(output), skips, times)?;
+    check_end(
+        program,
+        child.wait().context("cannot wait for a test program")?,
+        count,
+    )?;
+    Ok((count, skipped))
+}
+
+/// A test program that runs in the [`Background`].
+pub(crate) struct Started {
+    program: String,
+    process: Background,
+    skips: Skips,
+}
+
+impl Started {
+    /// Takes the same arguments as [`run`].
+    pub(crate) fn new(program: String, command: &Command, scratch: &Path, limit: Duration) -> Result<Self> {
+        // Other programs leave their notes meanwhile.
+        let scratch = scratch.join("background");
+        std::fs::create_dir_all(&scratch).with_context(|| format!("cannot make {}", scratch.display()))?;
+        let mut limited = with_time_limit(command, limit);
+        let skips = Skips::of(&mut limited, &scratch)?;
+        let process = Background::start(&limited, scratch.join("tests.log"))?;
+        Ok(Self {
+            program,
+            process,
+            skips,
+        })
+    }
+
+    /// Waits for its end, shows its output, and counts its tests.
+    pub(crate) fn finish(self, times: &mut Times) -> Result<Count> {
+        let (status, output) = self.process.finish()?;
+        let (count, _) = show(&self.program, output.as_slice(), self.skips, times)?;
+        check_end(&self.program, status, count).map(|()| count)
+    }
+}
+
+fn show(
+    program: &str,
+    output: impl BufRead,
+    mut skips: Skips,
+    times: &mut Times,
+) -> Result<(Count, Vec<String>)> {
+    let (mut count, mut skipped) = (Count::default(), Vec::new());
+    for line in output.split(b'\n') {
         let line = line.context("output of a test program")?;
         let line = String::from_utf8_lossy(&line);
         if let Some(mut result) = Count::parse(&line) {
@@ -75,12 +122,15 @@ pub(crate) fn run(
             times.0.push((seconds, format!("{program} {test}")));
         }
     }
-    let status = child.wait().context("cannot wait for a test program")?;
+    Ok((count, skipped))
+}
+
+fn check_end(program: &str, status: ExitStatus, count: Count) -> Result<()> {
     if !status.success() && count.failed == 0 {
         // The program printed no result: it crashed, was killed, or reached its time limit.
         bail!("{program} ended early ({status})");
     }
-    Ok((count, skipped))
+    Ok(())
 }
 
 /// Reads seconds and name from `test path::name ... ok <1.234s>`.
@@ -96,7 +146,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use super::{Times, parse_time, run};
+    use super::{Started, Times, parse_time, run};
     use crate::stages::Count;
 
     fn shell(script: &str) -> Command {
@@ -139,6 +189,24 @@ mod tests {
             let error = run_shell(script, 1).unwrap_err();
             assert!(error.to_string().contains("ended early"), "{error}");
         }
+    }
+
+    #[test]
+    fn program_in_the_background_fails_like_any_other() {
+        let scratch = tempfile::tempdir().unwrap();
+        let run = |script| {
+            Started::new(
+                "sh".to_owned(),
+                &shell(script),
+                scratch.path(),
+                Duration::from_mins(5),
+            )?
+            .finish(&mut Times::default())
+        };
+        let count =
+            run("echo 'test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured'; exit 101").unwrap();
+        assert_eq!((count.passed, count.failed), (2, 1));
+        assert!(run("kill -9 $$").unwrap_err().to_string().contains("ended early"));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::artifacts::{Artifacts, Program};
 use crate::build::{self, Profile};
 use crate::command::tool;
 use crate::machine::Level;
-use crate::runner::{self, Times};
+use crate::runner::{self, Started, Times};
 use crate::setup::{self, Need};
 use crate::stages::{Count, Deadline, Stage, Table};
 use crate::steps::Steps;
@@ -60,6 +60,8 @@ const ALL_GUESTS: [&[&str]; 8] = [
 
 /// The package of the labs.
 const LABS: &str = "detector-lab";
+
+const SIMULATION: &str = "detector-sim";
 
 /// How the names of those required tests begin that need the last release.
 const UPGRADE: &str = "upgrade::";
@@ -220,11 +222,7 @@ impl<'a> Tests<'a> {
             }
             let built = build(workspace, &steps, &mut table);
             if let Some(built) = built.as_ref().filter(|_| !self.options.vm) {
-                table.add(self.run_group(Group::Units, built));
-                if self.options.tier() > Tier::Quick {
-                    table.add(self.run_examples());
-                }
-                table.add(self.run_group(Group::Simulation, built));
+                self.run_without_labs(built, &mut table);
             }
             let control_plane = builder.map(|builder| {
                 let panicked = |_| Err(anyhow!("the thread of the control plane panicked"));
@@ -259,6 +257,27 @@ impl<'a> Tests<'a> {
         Ok(table.print())
     }
 
+    /// Runs the unit tests, the examples in docs, and the simulation.
+    fn run_without_labs(&mut self, built: &Artifacts, table: &mut Table) {
+        // The simulation has its own clock, so it can use the time in which unit tests wait. A long one runs by itself,
+        // and shows its progress.
+        let is_beside = !self.options.all && self.options.filter.is_none();
+        let simulation = is_beside.then(|| self.start_simulation(built));
+        table.add(self.run_group(Group::Units, built));
+        if self.options.tier() > Tier::Quick {
+            table.add(self.run_examples());
+        }
+        let Some(simulation) = simulation else {
+            return table.add(self.run_group(Group::Simulation, built));
+        };
+        let finish = || {
+            let (started, mut count) = simulation?;
+            count.add(started.finish(&mut self.times)?);
+            Ok(count)
+        };
+        table.add(count_stage("rest of simulation", once_with(finish)));
+    }
+
     /// Builds and installs what only some labs need, and runs the labs.
     fn run_labs(&mut self, steps: &Steps, built: &Artifacts, table: &mut Table) {
         let workspace = self.workspace;
@@ -283,10 +302,10 @@ impl<'a> Tests<'a> {
             });
         }
         let has_lint = self.options.lint && self.options.required;
-        let lint = has_lint.then(|| lint::Background::start(workspace));
+        let lint = has_lint.then(|| lint::start(workspace));
         table.add(self.run_group(Group::Production, built));
         if let Some(lint) = lint {
-            table.run_stage("rest of lint", || lint?.finish().map(|()| String::new()));
+            table.run_stage("rest of lint", || lint::finish(lint?).map(|()| String::new()));
         }
         table.add(self.run_group(Group::Labs, built));
     }
@@ -414,19 +433,15 @@ impl<'a> Tests<'a> {
         Ok((tests, count))
     }
 
-    fn run_tests(&mut self, program: &Program, built: &Artifacts) -> Result<Count> {
-        let options = self.options;
-        let (tests, mut count) = self.select(program)?;
-        if tests.is_empty() {
-            return Ok(count);
-        }
+    /// The command that runs these tests of a program.
+    fn command(&self, program: &Program, tests: &[(String, Tier)], built: &Artifacts) -> Command {
         let mut command = program.command();
         runner::report_times(&mut command);
         command
             .args(["--include-ignored", "--exact"])
             .args(tests.iter().map(|(name, _)| name))
             .args((program.package == LABS).then_some("--test-threads=1"))
-            .envs(options.all.then_some(("SIM_ALL", "1")))
+            .envs(self.options.all.then_some(("SIM_ALL", "1")))
             .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
             .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
             .envs(
@@ -434,7 +449,29 @@ impl<'a> Tests<'a> {
                     .as_ref()
                     .map(|path| ("DETECTOR_WINDOWS_CLIENT", path)),
             );
-        let name = format!("{} {}", program.package, program.name);
+        command
+    }
+
+    /// Also returns the count of the tests that are left out.
+    fn start_simulation(&self, built: &Artifacts) -> Result<(Started, Count)> {
+        let program = built.test(SIMULATION, "sim")?;
+        let (tests, count) = self.select(program)?;
+        let command = self.command(program, &tests, built);
+        let started = Started::new(
+            program.title(),
+            &command,
+            &self.workspace.target,
+            self.program_limit(),
+        )?;
+        Ok((started, count))
+    }
+
+    fn run_tests(&mut self, program: &Program, built: &Artifacts) -> Result<Count> {
+        let (tests, mut count) = self.select(program)?;
+        if tests.is_empty() {
+            return Ok(count);
+        }
+        let (name, command) = (program.title(), self.command(program, &tests, built));
         println!("-- {name}");
         let (ran, skipped) = runner::run(
             &name,
@@ -447,7 +484,7 @@ impl<'a> Tests<'a> {
         for (test, tier) in &tests {
             // A shallow clone lacks the last release, which the upgrade needs.
             let is_excused = self.previous.is_none() && test.starts_with(UPGRADE);
-            if options.required && *tier == Tier::Required && skipped.contains(test) && !is_excused {
+            if self.options.required && *tier == Tier::Required && skipped.contains(test) && !is_excused {
                 eprintln!(
                     "error: the required test {test} has skipped itself; the lines above say what it needs"
                 );
@@ -587,7 +624,7 @@ impl Group {
         match package {
             LABS if program == "production" => Self::Production,
             LABS => Self::Labs,
-            "detector-sim" => Self::Simulation,
+            SIMULATION if program == "sim" => Self::Simulation,
             _ => Self::Units,
         }
     }
@@ -603,8 +640,7 @@ mod tests {
 
     #[test]
     fn packages_belong_to_their_groups() {
-        let groups =
-            ["detector", "detector-sim", "detector-lab", "xtask"].map(|name| Group::of(name, "mesh"));
+        let groups = ["detector", "detector-sim", "detector-lab", "xtask"].map(|name| Group::of(name, "sim"));
         assert_eq!(
             groups,
             [Group::Units, Group::Simulation, Group::Labs, Group::Units]

@@ -70,23 +70,28 @@ pub fn succeeds(command: &mut Command) -> bool {
 
 /// The same command with a time limit. At the limit, `timeout` ends it and the processes that it started.
 pub fn with_time_limit(command: &Command, limit: Duration) -> Command {
-    let mut timeout = tool("timeout");
     // For `timeout`, zero means no limit.
     let seconds = limit.as_secs().max(1);
-    timeout
-        .args(["--kill-after=10", &seconds.to_string()])
+    wrapped("timeout", &["--kill-after=10", &seconds.to_string()], command)
+}
+
+/// A program that takes the command after its own arguments, and runs it.
+pub fn wrapped(program: &str, arguments: &[&str], command: &Command) -> Command {
+    let mut wrapper = tool(program);
+    wrapper
+        .args(arguments)
         .arg(command.get_program())
         .args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => timeout.env(name, value),
-            None => timeout.env_remove(name),
+            Some(value) => wrapper.env(name, value),
+            None => wrapper.env_remove(name),
         };
     }
     if let Some(folder) = command.get_current_dir() {
-        timeout.current_dir(folder);
+        wrapper.current_dir(folder);
     }
-    timeout
+    wrapper
 }
 
 /// Program and arguments, as a user would type them.
