@@ -15,8 +15,9 @@ use crate::plan::GuestMessage;
 
 /// Parameters that turn off slow features of the kernel. An emulated CPU leaks nothing, so the mitigations
 /// only cost time. `khugepaged` has the lowest priority. On a busy CPU, it can delay RCU for a minute. The
-/// removal of a kernel program then waits too.
-pub(crate) const SLOW_FEATURES_OFF: &str = "mitigations=off init_on_alloc=0 transparent_hugepage=never";
+/// removal of a kernel program then waits too. With random addresses, QEMU translates a program again at each start.
+pub(crate) const SLOW_FEATURES_OFF: &str =
+    "mitigations=off init_on_alloc=0 transparent_hugepage=never norandmaps";
 
 /// The emulated hardware of an architecture.
 struct Board {
