@@ -92,18 +92,24 @@ pub(crate) struct Scene {
 impl Scene {
     /// All scenes of the matrix. Without `whole`, only the slow tests of the key run, which cover pins and boots.
     pub(crate) fn all(programs: &GuestPrograms, whole: bool) -> Vec<Self> {
+        // The tests of signals see the events of the whole kernel, which can remove the namespaces of an earlier test
+        // much later. They therefore run first.
+        let names = programs.echo_names.iter().map(String::as_str);
+        let (signals, others): (Vec<_>, Vec<_>) = names.partition(|name| name.starts_with("signals::"));
         // An emulated guest uses one CPU, so two guests share the work. They take turns, because slow tests have
         // similar names.
-        let echo = |name, first| {
-            let tests = programs.echo_names.iter().skip(first).step_by(2);
-            let options = ["--exact", "--include-ignored", "--test-threads=1"];
-            let arguments: Vec<_> = tests.map(String::as_str).chain(options).collect();
+        let half = |first| others.iter().copied().skip(first).step_by(2).collect::<Vec<_>>();
+        let echo = |name, steps: &[Vec<&str>]| {
+            let step = |tests: &Vec<&str>| {
+                let arguments = [tests, &["--exact", "--include-ignored", "--test-threads=1"][..]].concat();
+                programs.step("echo", &programs.echo, &arguments)
+            };
             Self {
                 name,
                 only: None,
                 parameters: String::new(),
                 disk: false,
-                boots: vec![vec![programs.step("echo", &programs.echo, &arguments)]],
+                boots: vec![steps.iter().map(step).collect()],
             }
         };
         let mount = format!("mkdir -p {DISK_FOLDER} && mount -t ext4 /dev/vda {DISK_FOLDER}");
@@ -141,8 +147,8 @@ impl Scene {
             }
         };
         vec![
-            echo("echo-first-half", 0),
-            echo("echo-second-half", 1),
+            echo("echo-first-half", &[half(0)]),
+            echo("echo-second-half", &[signals, half(1)]),
             locked_down("lockdown-integrity", "integrity"),
             locked_down("lockdown-confidentiality", "confidentiality"),
             Self {
