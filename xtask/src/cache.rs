@@ -34,12 +34,7 @@ impl Entry {
     /// entry waits. A build that fails leaves no entry.
     pub(crate) fn find_or_build(&self, build: impl FnOnce(&Path) -> Result<()>) -> Result<&Path> {
         if self.find().is_none() {
-            if let Some(parent) = self.folder.parent() {
-                fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
-            }
-            let lock = File::create(self.folder.with_extension("lock"))?;
-            lock.lock()
-                .context("cannot wait for another build of the same entry")?;
+            let _lock = lock(&self.folder)?;
             if self.find().is_none() {
                 // A killed build leaves such a folder.
                 let unfinished = self.folder.with_extension("unfinished");
@@ -53,8 +48,19 @@ impl Entry {
     }
 }
 
+/// Waits until no other process builds in this folder. The lock ends when the file is dropped.
+fn lock(folder: &Path) -> Result<File> {
+    if let Some(parent) = folder.parent() {
+        fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
+    }
+    let file = File::create(folder.with_extension("lock"))?;
+    file.lock()
+        .with_context(|| format!("cannot wait for another build in {}", folder.display()))?;
+    Ok(file)
+}
+
 /// Runs `cargo install` for one version of a crate, into a folder of its own. The binary appears there when
-/// it is complete.
+/// it is complete. Another process that installs the same crate waits, because both would use one build folder.
 pub(crate) fn install_crate(
     root: &Path,
     name: &str,
@@ -65,6 +71,7 @@ pub(crate) fn install_crate(
 ) -> Result<()> {
     // On the same disk as the cache: /tmp may be small.
     let scratch = root.join("build");
+    let _lock = lock(&scratch)?;
     fs::create_dir_all(&scratch).with_context(|| format!("cannot make {}", scratch.display()))?;
     let mut install = cargo();
     install
