@@ -47,14 +47,14 @@ pub(super) fn headline() -> Result<String> {
         ("No endpoint on it is ready", "endpoints"),
         ("All replacement pods Ready", "ready"),
     ];
-    let (ours, stock) = (Samples::of_long_bench(pauses::FILE)?, Samples::stored()?);
+    let samples = Samples::stored()?;
     let times = rows.into_iter().map(|(label, step)| {
-        let time = |scene| ours.cell(&format!("connections/{scene}/ours/{step}"), Seconds);
-        let alone = stock.cell(&format!("stock/{step}"), Seconds)?;
+        let time = |scene| samples.cell(&format!("connections/{scene}/ours/{step}"), Seconds);
+        let alone = samples.cell(&format!("stock/{step}"), Seconds)?;
         Ok(vec![label.to_owned(), time("quiet")?, time("full")?, alone])
     });
     let failed = |scene| -> Result<String> {
-        let sum = |count| ours.cell(&format!("connections/{scene}/ours/*/{count}"), Sum);
+        let sum = |count| samples.cell(&format!("connections/{scene}/ours/*/{count}"), Sum);
         Ok(format!("{} of {}", sum("failed")?, sum("sent")?))
     };
     let header = [
@@ -68,21 +68,15 @@ pub(super) fn headline() -> Result<String> {
         table(&header, times.collect::<Result<Vec<_>>>()?),
         failed("quiet")?,
         failed("full")?,
-        stock.cell("stock/client_window", Seconds)?,
+        samples.cell("stock/client_window", Seconds)?,
         clients::headline()?
     ))
 }
 
 fn origin() -> Result<String> {
-    let samples = Samples::stored()?;
-    // Only a commit with the option has this variant.
-    let caveat = match samples.report().get("connections/quiet/at_once/ready") {
-        Some(_) => "",
-        None => "**That commit moved pods at once, as `move-after: 0` does.**\n",
-    };
     Ok(format!(
-        "Except for [Pauses](#pauses), the tables are from {}\n{caveat}",
-        samples.origin("an idle machine")
+        "Except for [Pauses](#pauses), the tables are from {}\n",
+        Samples::stored()?.origin("an idle machine")
     ))
 }
 

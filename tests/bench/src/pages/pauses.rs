@@ -13,7 +13,7 @@ type Row = (&'static str, &'static str, &'static [&'static str]);
 /// A title, the end of the name of a series, and what is shown of it.
 type Column = (&'static str, &'static str, Statistic);
 
-pub(super) const FILE: &str = "pauses.json";
+const FILE: &str = "pauses.json";
 
 const NOT_MEASURED: &str = "?";
 
