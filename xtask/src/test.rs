@@ -159,6 +159,8 @@ struct Tests<'a> {
     times: Times,
     /// The detector of the last release, if a test needs it.
     previous: Option<PathBuf>,
+    /// The optimised detector, if a lab needs it.
+    optimised: Option<PathBuf>,
     /// The client for Windows, if a test needs it.
     windows_client: Option<PathBuf>,
 }
@@ -172,6 +174,7 @@ impl<'a> Tests<'a> {
             deadline: Deadline::in_minutes(minutes),
             times: Times::default(),
             previous: None,
+            optimised: None,
             windows_client: None,
         }
     }
@@ -296,6 +299,11 @@ impl<'a> Tests<'a> {
             });
         }
         if self.options.all {
+            table.run_stage("optimised detector", || {
+                let detector = build::build_detector(workspace, steps, Profile::Release, Arch::HOST)?;
+                self.optimised = Some(detector);
+                Ok(String::new())
+            });
             table.run_stage("client for Windows", || self.build_windows_client(steps));
             table.run_stage("double of Cilium", || {
                 crate::networks::install(workspace, steps, Network::Bypass).map(|()| String::new())
@@ -444,6 +452,7 @@ impl<'a> Tests<'a> {
             .envs(self.options.all.then_some(("SIM_ALL", "1")))
             .envs(built.binary("detector").ok().map(|path| ("DETECTOR_BIN", path)))
             .envs(self.previous.as_ref().map(|path| ("DETECTOR_PREVIOUS", path)))
+            .envs(self.optimised.as_ref().map(|path| ("DETECTOR_OPTIMISED", path)))
             .envs(
                 self.windows_client
                     .as_ref()

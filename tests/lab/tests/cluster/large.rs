@@ -28,7 +28,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::usage::Processes;
-use crate::{LIMIT, REBALANCE_RIGHTS, detector, eventually, up};
+use crate::{LIMIT, REBALANCE_RIGHTS, eventually, optimised_detector, up};
 
 const NODES: &str = "/api/v1/nodes";
 const JSON: &str = "application/json";
@@ -245,7 +245,7 @@ fn restart_stewards(lab: &Lab, numbers: &Range<u32>) -> Result<()> {
 
 /// Starts the lab, and returns the nodes of the two real pods.
 fn start() -> Result<(Lab, [String; 2])> {
-    let mut options = DetectorOptions::new(&detector(), "lan", "enforce");
+    let mut options = DetectorOptions::new(&optimised_detector(), "lan", "enforce");
     options
         .steward_env
         .push(EnvVar::new("DETECTOR_EVACUATE", "GPUHealthy=False:0"));

@@ -60,6 +60,12 @@ fn detector() -> PathBuf {
     std::env::var_os("DETECTOR_BIN").map_or_else(beside, PathBuf::from)
 }
 
+/// The detector for labs that use up the CPUs, in which unoptimised stewards fall many seconds behind. Only
+/// `cargo xtask test --all` builds it; other runs get [`detector`].
+fn optimised_detector() -> PathBuf {
+    std::env::var_os("DETECTOR_OPTIMISED").map_or_else(detector, PathBuf::from)
+}
+
 fn agents_and_stewards(mode: &str) -> DetectorOptions {
     let mut options = DetectorOptions::new(&detector(), "lan", mode);
     options.steward_env.push(rebalance());

@@ -10,7 +10,7 @@ use detector_lab::network::Network;
 use detector_lab::options::{DetectorOptions, Options, ProxyMode};
 use detector_lab::pods::agent_status;
 
-use crate::{LIMIT, detector, up};
+use crate::{LIMIT, detector, optimised_detector, up};
 
 /// Shorter than the default of `move-after`.
 const PAUSE: Scene = Scene::gap(Duration::from_millis(500));
@@ -89,7 +89,8 @@ fn no_connection_fails_until_a_gap_has_settled_beside_a_changing_service() -> Re
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_with_thirty_services() -> Result<()> {
-    let results = run(Scene::FULL, |_| {})?;
+    let detector = DetectorOptions::new(&optimised_detector(), "lan", "enforce");
+    let results = run(Scene::FULL, |options| options.detector = Some(detector))?;
     ensure!(results.endpoint_returns == 0, "dead endpoints were ready again");
     Ok(())
 }
