@@ -25,8 +25,8 @@ use crate::{benches, client, comparison, csi_driver, debian, ebpf, kubernetes, l
 /// CI ends a run after 90 minutes. This limit is shorter, so that xtask still prints its table if a test
 /// hangs.
 const MINUTES: u64 = 85;
-/// Limit of a run with `--all`, which takes some hours.
-const MINUTES_OF_ALL: u64 = 480;
+/// Limit of a run with `--all` or `--vm`, which can take some hours.
+const MINUTES_OF_LONG_RUN: u64 = 480;
 /// Build time on two cores, with all dependencies.
 const BUILD_TIME: Duration = Duration::from_secs(8 * 60);
 const IMAGES_TIME: Duration = Duration::from_secs(10);
@@ -118,6 +118,11 @@ impl Options {
         }
     }
 
+    /// Whether the run can take longer than CI allows. One scene with a whole node can take an hour.
+    const fn is_long(&self) -> bool {
+        self.all || self.vm
+    }
+
     /// The requirements of the selected tests.
     pub(crate) fn level(&self) -> Level {
         if self.no_labs || self.comparison {
@@ -167,7 +172,11 @@ struct Tests<'a> {
 
 impl<'a> Tests<'a> {
     fn new(workspace: &'a Workspace, options: &'a Options) -> Self {
-        let minutes = if options.all { MINUTES_OF_ALL } else { MINUTES };
+        let minutes = if options.is_long() {
+            MINUTES_OF_LONG_RUN
+        } else {
+            MINUTES
+        };
         Self {
             workspace,
             options,
@@ -506,7 +515,7 @@ impl<'a> Tests<'a> {
 
     /// Time limit of the next test program. With their slow tests, the labs of `cluster` take over an hour.
     fn program_limit(&self) -> Duration {
-        let minutes = if self.options.all { 150 } else { 45 };
+        let minutes = if self.options.is_long() { 150 } else { 45 };
         self.deadline.at_most(Duration::from_mins(minutes))
     }
 
