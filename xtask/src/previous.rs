@@ -17,7 +17,7 @@ use crate::workspace::Workspace;
 const EXPECTED: Duration = Duration::from_secs(4 * 60);
 
 /// The commit of the last release. Change it with each release.
-const RELEASED: &str = "d53db013564573bbf71467d3d98927c6ac5fd0bc";
+const RELEASED: &str = "f1b133c7d3cc4631c7896c3a12b701715465a300";
 
 const PROGRAM: &str = "detector";
 
