@@ -309,6 +309,7 @@ impl Refusals {
                 is_of_node.then_some(scope)
             }
             ListKind::ApiServer => is_of_node.then_some(RefusalScope::Redraw),
+            ListKind::Reset if port.is_some() => is_of_pod.then_some(scope),
             ListKind::Reset => (*earlier.addresses.get(&address)? >= RefusalScope::New).then_some(scope),
         }
     }
@@ -625,7 +626,7 @@ mod tests {
     }
 
     #[test]
-    fn resets_apply_only_to_pods_that_are_rejected_in_the_same_silence() {
+    fn whole_pod_is_reset_only_while_rejected_but_a_port_by_itself() {
         let (mut refusals, port) = (Refusals::default(), (address(1), 80).into());
         let resets = [
             RefusedAddress::port(port, RefusalScope::All),
@@ -633,7 +634,12 @@ mod tests {
         ];
         let rejected = list(0, 1, &[1, 2]).addresses;
         tell(&mut refusals, ListKind::Reset, &resets);
-        assert!(refusals.wanted(at(0)).is_empty());
+        let wanted = refusals.wanted(at(0));
+        assert!(wanted.addresses.is_empty());
+        assert_eq!(wanted.ports, [(port, RefusalScope::All)].into());
+        let mut of_node = refusals.clone();
+        of_node.set_node_addresses([address(1)]);
+        assert!(of_node.wanted(at(0)).is_empty());
         tell(&mut refusals, ListKind::Reject, &rejected);
         let wanted = refusals.wanted(at(0));
         assert!(wanted.ends(port) && !wanted.ends((address(1), 81).into()));

@@ -37,7 +37,8 @@ pub enum ListKind {
     Redraw,
     /// The port of the host's API server, which each agent [tries itself](crate::port_tries). Agents know it since 0.4.0.
     ApiServer,
-    /// Further connections of rejected pods that end. It adds to `Reject`, and ends with it. Agents know it since 0.4.0.
+    /// Further connections of pods that end. It adds to `Reject`, and ends with it. Agents know it since 0.4.0.
+    /// Since 0.5.0, they also apply a single port of a pod that is not rejected.
     Reset,
     /// Pods on any host that are about to be deleted, because the subject is back. Agents know it since 0.3.0.
     Surplus,
