@@ -367,6 +367,7 @@ impl Cluster {
             name: "web".to_owned(),
             port: None,
             tcp_ports: Vec::new(),
+            has_hostnames: false,
             endpoints: vec![Some(endpoint)],
             service: String::new(),
         };

@@ -55,8 +55,8 @@ pub struct ApiServer {
     pub pods: BTreeMap<String, Pod>,
     /// EndpointSlices by [`key`].
     pub slices: BTreeMap<String, EndpointSlice>,
-    /// The Services with `publishNotReadyAddresses`.
-    pub publish_unready: BTreeSet<ServiceName>,
+    /// The Services whose routing is not the default.
+    pub services: BTreeMap<ServiceName, Routing>,
     /// Whether the admission policies are those of the first release. They refuse `serving`, `ContainersReady`, and a restore.
     pub has_old_policies: bool,
     /// Whether the admission policy allows the phase `Failed` only for a pod that a finalizer keeps after its forced delete.
@@ -122,13 +122,8 @@ impl ApiServer {
             .filter(|pod| has_label(pod))
             .map(Self::pod_event);
         let config_maps = [ApiEvent::Ledger(self.ledger.clone()), ApiEvent::Paused(None)];
-        let services = self.publish_unready.iter().map(|name| ApiEvent::Service {
-            name: name.clone(),
-            routing: Routing {
-                publishes_unready: true,
-                ..Routing::default()
-            },
-        });
+        let services = self.services.clone().into_iter();
+        let services = services.map(|(name, routing)| ApiEvent::Service { name, routing });
         let namespaces = self
             .namespaces
             .iter()

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use detector_k8s::call::Lane;
 use detector_k8s::objects::webhook::ServiceName;
-use detector_k8s::objects::{Endpoint, EndpointSlice, Routing};
+use detector_k8s::objects::{Endpoint, EndpointSlice, Routing, Tie};
 
 /// Namespace and name of an EndpointSlice.
 pub(crate) type SliceKey = (String, String);
@@ -19,6 +19,7 @@ pub(crate) struct SliceIndex {
     services: BTreeMap<ServiceName, BTreeSet<SliceKey>>,
     /// The Services whose routing is not the default.
     routing: BTreeMap<ServiceName, Routing>,
+    default_routing: Routing,
     /// The EndpointSlices that were patched, and that the watch has not shown since.
     patched: BTreeSet<SliceKey>,
     /// Positions that a dry run has set to not ready. They count until the EndpointSlice changes.
@@ -81,7 +82,7 @@ impl SliceIndex {
 
     /// Stores how a Service uses its endpoints.
     pub(crate) fn set_service(&mut self, service: ServiceName, routing: Routing) {
-        if routing == Routing::default() {
+        if routing == self.default_routing {
             self.routing.remove(&service);
         } else {
             self.routing.insert(service, routing);
@@ -89,11 +90,15 @@ impl SliceIndex {
     }
 
     /// How the Service of this EndpointSlice uses it.
-    pub(crate) fn routing_of(&self, slice: &EndpointSlice) -> Routing {
+    pub(crate) fn routing_of(&self, slice: &EndpointSlice) -> &Routing {
         self.routing
             .get(&slice.service_name())
-            .copied()
-            .unwrap_or_default()
+            .unwrap_or(&self.default_routing)
+    }
+
+    /// What the clients of this EndpointSlice lose for good with one of its endpoints.
+    pub(crate) fn tie_of(&self, slice: &EndpointSlice) -> Option<Tie> {
+        self.routing_of(slice).tie_of(slice)
     }
 
     /// Notes that a dry run has set these positions to not ready.
@@ -291,6 +296,7 @@ mod tests {
             name: name.into(),
             port: None,
             tcp_ports: Vec::new(),
+            has_hostnames: false,
             service: String::new(),
             endpoints: endpoints
                 .iter()

@@ -12,7 +12,7 @@ use detector_core::profile::{CONFIRMATION_VALID, LONGEST_TRY};
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;
 use detector_k8s::objects::ledger::Ledger;
-use detector_k8s::objects::{Endpoint, EndpointSlice, Node, OwnTaint, Pod, PodRef, Taint};
+use detector_k8s::objects::{Endpoint, EndpointSlice, Node, OwnTaint, Pod, PodRef, Port, Taint};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -63,7 +63,11 @@ impl RemediationHarness {
             namespace: "shop".into(),
             name: name.into(),
             port: None,
-            tcp_ports: vec![80],
+            tcp_ports: vec![Port {
+                name: String::new(),
+                number: 80,
+            }],
+            has_hostnames: false,
             service: service.into(),
             endpoints: pods.iter().map(endpoint).collect(),
         });

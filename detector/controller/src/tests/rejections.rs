@@ -201,6 +201,7 @@ fn address_that_belongs_to_others_is_left_out() {
         name: "other".into(),
         port: None,
         tcp_ports: Vec::new(),
+        has_hostnames: false,
         endpoints: vec![None, Some(endpoint)],
         service: String::new(),
     }));

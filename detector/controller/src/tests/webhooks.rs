@@ -63,6 +63,7 @@ pub(super) fn add_backend(harness: &mut RemediationHarness, node: &str) {
         name: format!("injector-{node}"),
         port: None,
         tcp_ports: Vec::new(),
+        has_hostnames: false,
         service: "injector".into(),
         endpoints: vec![Some(Endpoint {
             node: node.into(),

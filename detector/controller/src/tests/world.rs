@@ -304,6 +304,7 @@ impl RemediationHarness {
             name: format!("web-{name}"),
             port: None,
             tcp_ports: Vec::new(),
+            has_hostnames: false,
             endpoints: endpoints.to_vec(),
             service: String::new(),
         };

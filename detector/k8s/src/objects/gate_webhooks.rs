@@ -16,21 +16,11 @@ const MAX_DELAY_SECONDS: u32 = 5;
 /// The timeout of a webhook that names none.
 const DEFAULT_TIMEOUT_SECONDS: u32 = 10;
 
-const WRITE: Admission = Admission {
-    operation: "UPDATE",
-    group: "",
-    resource: "nodes",
-    subresource: "",
-    is_namespaced: false,
-};
-
 /// The webhooks that make the agent's write to a Node with these labels fail if they cannot be reached: those with `Fail`, and
 /// those with `Ignore` if their timeouts add up to too much. Of `matchConditions`, only [`AGENTS_EXEMPTION`] is understood.
 pub fn blocking_webhooks<'a>(all: impl Iterator<Item = &'a Webhook>, node: &Labels) -> Vec<&'a Webhook> {
     let is_called = |webhook: &&Webhook| {
-        let mut conditions = webhook.match_conditions.iter();
-        webhook.matches(WRITE, Some(node), None)
-            && !conditions.any(|condition| condition.expression.trim().replace('"', "'") == AGENTS_EXEMPTION)
+        webhook.matches(Admission::NODE, Some(node), None) && !webhook.has_condition(AGENTS_EXEMPTION)
     };
     let mut called: Vec<&Webhook> = all.filter(is_called).collect();
     let delay = called

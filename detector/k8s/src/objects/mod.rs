@@ -10,6 +10,7 @@ pub mod lease;
 pub mod ledger;
 pub mod placement;
 pub mod selector;
+mod service;
 pub mod webhook;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use crate::objects::webhook::ServiceName;
 use detector_core::gate::{Label, NodeState, Record};
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::names;
+pub use service::{Port, Routing, Tie};
 
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
@@ -275,15 +277,6 @@ impl Node {
     pub fn is_tainted(&self) -> bool {
         self.own_taint(OwnTaint::Dead).is_some()
     }
-}
-
-/// How a Service uses its endpoints.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Routing {
-    /// `publishNotReadyAddresses`: its endpoints are ready even if their pods are not.
-    pub publishes_unready: bool,
-    /// A traffic policy is `Local`, so kube-proxy drops that traffic on a node without an endpoint.
-    pub is_node_local: bool,
 }
 
 /// Identity of a pod.
@@ -810,7 +803,9 @@ pub struct EndpointSlice {
     /// The first port of its endpoints.
     pub port: Option<u16>,
     /// All their TCP ports.
-    pub tcp_ports: Vec<u16>,
+    pub tcp_ports: Vec<Port>,
+    /// Whether an endpoint has a `hostname`, and so a DNS name of its own.
+    pub has_hostnames: bool,
     /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
     pub endpoints: Vec<Option<Endpoint>>,
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::Deserialize;
 
 use super::{Meta, Object};
-use crate::objects::{Endpoint, EndpointSlice, Routing};
+use crate::objects::{Endpoint, EndpointSlice, Port, Routing, Tie};
 
 /// Label with the controller that manages an EndpointSlice.
 pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
@@ -15,6 +15,9 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// The only controller whose EndpointSlices are patched, as it corrects our mistakes.
 pub const SLICE_CONTROLLER: &str = "endpointslice-controller.k8s.io";
+
+/// The port of DNS. Any server can answer the next query, so its flows hold no state.
+const DNS_PORT: u16 = 53;
 
 /// `discovery.k8s.io/v1/EndpointSlice`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -31,6 +34,7 @@ object!(SliceView);
 #[serde(rename_all = "camelCase", default)]
 struct EndpointView {
     addresses: Vec<String>,
+    hostname: Option<String>,
     node_name: Option<String>,
     target_ref: Option<TargetRef>,
     conditions: EndpointConditions,
@@ -54,8 +58,27 @@ struct EndpointConditions {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct PortView {
+    name: Option<String>,
     port: Option<u16>,
     protocol: Option<String>,
+}
+
+impl PortView {
+    /// None: it has another protocol, or no number.
+    fn tcp(&self) -> Option<Port> {
+        let is_tcp = self.protocol.as_ref().is_none_or(|protocol| protocol == "TCP");
+        Some(Port {
+            number: self.port.filter(|_| is_tcp)?,
+            name: self.name.clone().unwrap_or_default(),
+        })
+    }
+
+    fn has_flows(&self) -> bool {
+        match self.protocol.as_deref() {
+            Some("UDP") => self.port != Some(DNS_PORT),
+            protocol => protocol == Some("SCTP"),
+        }
+    }
 }
 
 /// `v1/Service`.
@@ -74,19 +97,35 @@ struct ServiceSpec {
     publish_not_ready_addresses: bool,
     internal_traffic_policy: Option<String>,
     external_traffic_policy: Option<String>,
+    session_affinity: Option<String>,
+    #[serde(rename = "type")]
+    kind: Option<String>,
+    ports: Option<Vec<PortView>>,
 }
 
 impl ServiceView {
     /// How it uses its endpoints.
     #[must_use]
     pub fn routing(&self) -> Routing {
-        let policies = [
-            &self.spec.internal_traffic_policy,
-            &self.spec.external_traffic_policy,
+        let spec = &self.spec;
+        let is = |field: &Option<String>, value: &str| field.as_deref() == Some(value);
+        let is_external_local = is(&spec.external_traffic_policy, "Local");
+        let ports = || spec.ports.iter().flatten();
+        let ties = [
+            (is_external_local && is(&spec.kind, "LoadBalancer")).then_some(Tie::LocalAddress),
+            is(&spec.session_affinity, "ClientIP").then_some(Tie::Affinity),
+            ports().any(PortView::has_flows).then_some(Tie::Flows),
         ];
+        let tcp_ports = Vec::from_iter(ports().filter_map(PortView::tcp));
         Routing {
-            publishes_unready: self.spec.publish_not_ready_addresses,
-            is_node_local: policies.into_iter().flatten().any(|policy| policy == "Local"),
+            publishes_unready: spec.publish_not_ready_addresses,
+            is_node_local: is_external_local || is(&spec.internal_traffic_policy, "Local"),
+            tie: ties.into_iter().flatten().max(),
+            tcp_ports: if tcp_ports.len() > 1 {
+                tcp_ports
+            } else {
+                Vec::new()
+            },
         }
     }
 }
@@ -121,10 +160,12 @@ impl SliceView {
                 .cloned()
                 .unwrap_or_default(),
             port: self.port(),
-            tcp_ports: (self.ports.iter().flatten())
-                .filter(|port| port.protocol.as_ref().is_none_or(|protocol| protocol == "TCP"))
-                .filter_map(|port| port.port)
-                .collect(),
+            tcp_ports: self.ports.iter().flatten().filter_map(PortView::tcp).collect(),
+            has_hostnames: self
+                .endpoints
+                .iter()
+                .flatten()
+                .any(|view| view.hostname.is_some()),
             endpoints: self.endpoints.iter().flatten().map(endpoint).collect(),
         }
     }
@@ -151,8 +192,8 @@ impl SliceView {
 #[cfg(test)]
 #[expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 mod tests {
-    use super::SliceView;
-    use crate::objects::Endpoint;
+    use super::{ServiceView, SliceView};
+    use crate::objects::{Endpoint, Tie};
     use crate::view::read;
     use serde_json::json;
     use std::net::IpAddr;
@@ -188,9 +229,66 @@ mod tests {
             ]
         );
         assert_eq!(slice.slice().port, Some(6443));
-        assert_eq!(slice.slice().tcp_ports, [6443, 80]);
+        let tcp_ports = slice.slice().tcp_ports.into_iter().map(|port| port.number);
+        assert_eq!(Vec::from_iter(tcp_ports), [6443, 80]);
         assert_eq!(slice.sockets().len(), 3);
         assert_eq!(slice.sockets()[0], (IpAddr::from([10, 0, 0, 1]), 6443));
+    }
+
+    #[test]
+    fn endpoints_are_tied_if_their_removal_destroys_state() {
+        let port = |protocol: &str, port: u16| json!({"protocol": protocol, "port": port});
+        let local = |kind: &str| json!({"type": kind, "externalTrafficPolicy": "Local"});
+        for (spec, hostname, tie) in [
+            (
+                json!({"ports": [port("TCP", 80)], "sessionAffinity": "None"}),
+                None,
+                None,
+            ),
+            (json!({"ports": [port("UDP", 53), port("TCP", 53)]}), None, None),
+            (
+                json!({"ports": [port("UDP", 53), port("UDP", 443)]}),
+                None,
+                Some(Tie::Flows),
+            ),
+            (json!({"ports": [port("SCTP", 53)]}), None, Some(Tie::Flows)),
+            (
+                json!({"sessionAffinity": "ClientIP"}),
+                Some("db-0"),
+                Some(Tie::Affinity),
+            ),
+            (json!({}), Some("db-0"), Some(Tie::Hostname)),
+            (local("LoadBalancer"), None, Some(Tie::LocalAddress)),
+            (local("NodePort"), None, None),
+            (
+                json!({"type": "LoadBalancer", "internalTrafficPolicy": "Local"}),
+                None,
+                None,
+            ),
+        ] {
+            let routing = read::<ServiceView>(&json!({"spec": spec})).routing();
+            let slice = read::<SliceView>(&json!({"endpoints": [{}, {"hostname": hostname}]})).slice();
+            assert_eq!(routing.tie_of(&slice), tie, "{spec} {hostname:?}");
+        }
+    }
+
+    #[test]
+    fn target_port_is_found_by_its_name() {
+        let target = |ports, targets| {
+            let routing = read::<ServiceView>(&json!({"spec": {"ports": ports}})).routing();
+            routing.target_of(443, &read::<SliceView>(&json!({"ports": targets})).slice())
+        };
+        let port = |name: &str, port: u16| json!({"name": name, "port": port});
+        let (one, two) = (
+            json!([{"port": 443}]),
+            json!([port("xds", 15_010), port("hook", 443)]),
+        );
+        assert_eq!(target(&one, json!([{"port": 8443}])), Some(8443));
+        assert_eq!(
+            target(&two, json!([port("xds", 443), port("hook", 15_017)])),
+            Some(15_017)
+        );
+        assert_eq!(target(&two, json!([port("xds", 15_010)])), None);
     }
 
     #[test]
@@ -201,7 +299,7 @@ mod tests {
             ("Cluster", Some("Cluster"), false),
         ] {
             let service = serde_json::json!({"spec": {"internalTrafficPolicy": internal, "externalTrafficPolicy": external}});
-            let view: super::ServiceView = serde_json::from_value(service).expect("a Service");
+            let view: ServiceView = serde_json::from_value(service).expect("a Service");
             assert_eq!(view.routing().is_node_local, is_node_local, "{view:?}");
         }
     }

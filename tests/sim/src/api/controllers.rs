@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detector_k8s::objects::{Endpoint, EndpointSlice, PodRef, Taint};
+use detector_k8s::objects::{Endpoint, EndpointSlice, PodRef, Port, Taint};
 
 use super::{Api, MS, set_of, timestamp};
 
@@ -184,7 +184,11 @@ impl Api {
             endpoints,
             service: set.to_owned(),
             port: Some(80),
-            tcp_ports: vec![80],
+            tcp_ports: vec![Port {
+                name: String::new(),
+                number: 80,
+            }],
+            has_hostnames: false,
         });
     }
 }

@@ -4,12 +4,9 @@ use std::fmt;
 
 use detector_controller::rehearsal::report::Write;
 use detector_k8s::objects::Labels;
+pub(super) use detector_k8s::objects::webhook::STEWARDS_EXEMPTION as EXEMPTION;
 use detector_k8s::objects::webhook::{Admission, Phase, Webhook};
 use detector_k8s::view::WebhooksView;
-
-/// The condition under which a webhook does not get the stewards' requests.
-pub(super) const EXEMPTION: &str =
-    "request.userInfo.username != 'system:serviceaccount:node-failure-detector:steward'";
 
 /// A webhook, and the object in which an operator finds it.
 #[derive(Debug)]
@@ -28,18 +25,11 @@ pub(super) struct Target {
 
 /// A write, as admission sees it.
 pub(super) const fn admission(write: Write) -> Admission {
-    let (group, resource, subresource) = match write {
-        Write::Taint => ("", "nodes", ""),
-        Write::Slice => ("discovery.k8s.io", "endpointslices", ""),
-        Write::Handover => ("", "pods", ""),
-        Write::Mark => ("", "pods", "status"),
-    };
-    Admission {
-        operation: "UPDATE",
-        group,
-        resource,
-        subresource,
-        is_namespaced: !matches!(write, Write::Taint),
+    match write {
+        Write::Taint => Admission::NODE,
+        Write::Slice => Admission::SLICE,
+        Write::Handover => Admission::POD,
+        Write::Mark => Admission::POD_STATUS,
     }
 }
 
@@ -59,10 +49,7 @@ impl ConfiguredWebhook {
 
     /// Whether the API server may call it for this write. Of `matchConditions`, only [`EXEMPTION`] is understood.
     pub(super) fn matches(&self, write: Write, target: &Target) -> bool {
-        let mut conditions = self.webhook.match_conditions.iter();
-        let is_exempt =
-            conditions.any(|condition| condition.expression.trim().replace('"', "'") == EXEMPTION);
-        !is_exempt
+        !self.webhook.has_condition(EXEMPTION)
             && self.webhook.matches(
                 admission(write),
                 target.object.as_ref(),

@@ -102,6 +102,7 @@ impl Cluster {
             name: pod.id.name.clone(),
             port: None,
             tcp_ports: Vec::new(),
+            has_hostnames: false,
             service: String::new(),
             endpoints: vec![
                 None,

@@ -104,7 +104,9 @@ impl NodeRejections {
             for endpoint in endpoints.filter(|endpoint| endpoint.node == node.incident.node) {
                 let Some(uid) = &endpoint.pod else { continue };
                 let served = self.served.entry(uid.clone()).or_default();
-                served.ports.extend(&slice.tcp_ports);
+                served
+                    .ports
+                    .extend(slice.tcp_ports.iter().map(|port| port.number));
                 if served.services.insert(slice.service_name()) && is_last {
                     served.as_last.insert(slice.service_name());
                 }
