@@ -57,6 +57,20 @@ impl Webhooks {
         services.any(|service| slice.belongs_to(service))
     }
 
+    /// The ports on which they do, each with whether one of its webhooks can hold up the writes of stewards.
+    pub(crate) fn ports_in(&self, slice: &EndpointSlice, slices: &SliceIndex) -> BTreeMap<u16, bool> {
+        let mut ports = BTreeMap::new();
+        for webhook in self.0.values().flatten() {
+            if webhook.service().is_some_and(|service| slice.belongs_to(service))
+                && let Some(port) = webhook.service_port()
+                && let Some(target) = slices.routing_of(slice).target_of(port, slice)
+            {
+                *ports.entry(target).or_default() |= webhook.can_hold_up_stewards();
+            }
+        }
+        ports
+    }
+
     /// UIDs of the pods on this node that serve a webhook.
     pub(crate) fn backends_on(&self, node: &str, slices: &SliceIndex) -> BTreeSet<String> {
         slices

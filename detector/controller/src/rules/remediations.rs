@@ -10,7 +10,7 @@ use crate::model::task::Incident;
 use crate::rules::remediation::NodeRemediation;
 use crate::rules::remediation::endpoints::Patches;
 use crate::rules::remediation::recovery::Deaths;
-use crate::rules::remediation::redraws::Redraws;
+use crate::rules::remediation::traffic::{Rejections, Traffic};
 use crate::rules::rule::Subject;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::silence::Silences;
@@ -32,7 +32,8 @@ const MAX_OPEN_LISTS: usize = 128;
 pub(crate) struct Remediations {
     by_member: BTreeMap<MemberId, NodeRemediation>,
     pub(crate) rules: Rules,
-    redraws: Redraws,
+    /// The traffic of the members that are silent or have a remediation.
+    traffic: BTreeMap<MemberId, Traffic>,
     /// When the next step of each member is due.
     timers: BTreeMap<MemberId, Instant>,
     /// The members to check again.
@@ -88,9 +89,9 @@ impl Remediations {
         self.dirty.extend(due.map(|(&subject, _)| subject));
     }
 
-    /// Schedules all remediations and redraws.
+    /// Schedules all remediations and silent members.
     pub(crate) fn touch_all(&mut self) {
-        self.dirty.extend(self.redraws.members());
+        self.dirty.extend(self.traffic.keys());
         self.dirty.extend(self.by_member.keys());
     }
 
@@ -136,11 +137,11 @@ impl Remediations {
             remediation.watch(context);
             &mut remediation.node
         });
-        self.redraws.update(
-            &incident,
-            failure.as_ref().is_some_and(|node| node.is_dead()),
-            context,
-        );
+        let traffic = self.traffic.entry(member).or_default();
+        if !traffic.update(&incident, failure.as_deref(), Rejections::Undecided, context) && failure.is_none()
+        {
+            self.traffic.remove(&member);
+        }
         self.rules
             .step_cut_off(&mut Subject { incident, failure }, context);
     }
@@ -148,23 +149,24 @@ impl Remediations {
     fn step(&mut self, member: MemberId, patches: &mut Patches, context: &mut Context) {
         let incident = self.incident_of(member, context);
         let mut remediation = self.by_member.get_mut(&member);
+        let traffic = self.traffic.entry(member).or_default();
         if let Some(remediation) = &mut remediation {
             if let Some(since) = remediation.node.healthy_since
                 && context.reached(since + self.deaths.recovery_time(member, context))
             {
                 remediation.handle_healthy_rounds(context.now);
             }
-            remediation.step(patches, context);
+            remediation.step(patches, traffic, context);
             if std::mem::take(&mut remediation.node.has_restarted) {
                 self.rules.end_failure(&incident, context);
             }
         }
+        let (failure, rejections) = match &remediation {
+            Some(remediation) => (Some(&remediation.node), remediation.rejections(context)),
+            None => (None, Rejections::Undecided),
+        };
+        let is_silent = traffic.update(&incident, failure, rejections, context);
         let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
-        self.redraws.update(
-            &incident,
-            failure.as_ref().is_some_and(|node| node.is_dead()),
-            context,
-        );
         let mut subject = Subject { incident, failure };
         let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
         if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
@@ -177,6 +179,9 @@ impl Remediations {
                 .stalls
                 .forget(member, |write| write == WriteKind::Untaint);
             self.rules.end_failure(&incident, context);
+        }
+        if !is_silent && !self.by_member.contains_key(&member) {
+            self.traffic.remove(&member);
         }
     }
 
@@ -219,24 +224,28 @@ impl Remediations {
             let node = &remediation.node;
             let is_concerned =
                 node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
-            let changes_lists = remediation.rejections.handle_slice(&slice);
-            if changes_lists || serves_webhook || is_concerned {
+            if serves_webhook || is_concerned {
                 self.dirty.insert(subject);
             }
             if is_webhook_back {
                 remediation.try_again(context);
             }
         }
-        self.dirty.extend(self.redraws.handle_slice(&slice));
+        for (&subject, traffic) in &mut self.traffic {
+            self.dirty.extend(traffic.handle_slice(&slice).then_some(subject));
+        }
         context.slices.insert(slice);
     }
 
     /// Handles that a pod was handed over, perhaps by another steward.
     pub(crate) fn note_handover(&mut self, pod: &Pod) {
-        let mut remediations = self.by_member.iter_mut();
+        let mut remediations = self.by_member.iter();
         let of_node = remediations.find(|(_, remediation)| remediation.node.incident.node == pod.node);
-        if let Some((subject, remediation)) = of_node {
-            remediation.rejections.note_handover(&pod.id.uid);
+        if let Some((subject, _)) = of_node {
+            self.traffic
+                .entry(*subject)
+                .or_default()
+                .note_handover(&pod.id.uid);
             self.dirty.insert(*subject);
         }
     }
@@ -252,6 +261,7 @@ impl Remediations {
         if let Some(remediation) = self.touch(subject) {
             remediation.start_again(context);
         }
+        self.traffic.entry(subject).and_modify(Traffic::forget_own_moves);
         self.rules.start_again(subject, context);
     }
 
@@ -268,7 +278,7 @@ impl Remediations {
         let mut remediation = NodeRemediation::new(incident, at, context);
         if let Some(old) = self.by_member.remove(&subject) {
             remediation.continue_from(old, context);
-            self.redraws.forget(subject);
+            self.traffic.remove(&subject);
         }
         self.by_member.insert(subject, remediation);
     }

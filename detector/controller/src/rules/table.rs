@@ -15,7 +15,6 @@ use crate::rules::force::{self, ForcedMove, PodRelease, Unfence};
 use crate::rules::group::kubelets::Kubelets;
 use crate::rules::group::pace::ReplacementCount;
 use crate::rules::health::{condition, degraded, living_kubelet, ready_node, retire, shutdown, unheard};
-use crate::rules::remediation::api_server::{self, ApiServer};
 use crate::rules::returns::handovers::Handovers;
 use crate::rules::returns::rebalance::Rebalancer;
 use crate::rules::returns::restore;
@@ -27,7 +26,7 @@ use detector_core::identity::MemberId;
 enum When {
     /// While this holds for a member.
     Member(fn(MemberId, &Context) -> bool),
-    /// The same for a rule that goes by the word of Kubernetes, or must take back a list. It also runs while the steward is cut off from the mesh.
+    /// The same for a rule that goes by the word of Kubernetes. It also runs while the steward is cut off from the mesh.
     EvenCutOff(fn(MemberId, &Context) -> bool),
     /// While this holds for a failed node. The rule starts again whenever the remediation does, and delays its end.
     Failed(fn(&FailedNode, &Context) -> bool),
@@ -72,7 +71,6 @@ const NODE_RULES: &[(When, Start)] = &[
     (When::EvenCutOff(unheard::is_needed), start::<unheard::Unheard>),
     (When::EvenCutOff(cold_start::is_needed), start::<Waiver>),
     (When::Member(retire::has_left), start::<retire::Retire>),
-    (When::EvenCutOff(api_server::is_silent), start::<ApiServer>),
 ];
 
 /// Whether a rule about the cluster also runs while the steward is cut off from the mesh.

@@ -29,7 +29,12 @@ impl RemediationHarness {
 
 /// One of three API servers dies with `n0` after this change, and the others answer nothing.
 fn death_after(change: Change) -> RemediationHarness {
+    death_with(false, change)
+}
+
+fn death_with(delays_early_ends: bool, change: Change) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
+    harness.delays_early_ends = delays_early_ends;
     harness.move_after = ms(1_000);
     for (node, member) in (0..).zip(&mut harness.members) {
         member.addresses = vec![server(node).ip()];
@@ -63,6 +68,17 @@ fn list_needs_no_request_and_lasts_while_the_node_is_dead() {
     }
     harness.verdict("n0", Verdict::Alive, None);
     assert_eq!(harness.listed_after(1), []);
+}
+
+#[test]
+fn option_end_connections_after_protects_its_streams() {
+    let mut harness = death_with(true, |_| {});
+    for (time, scope) in [(9_999, Redraw), (2, All)] {
+        assert_eq!(
+            harness.listed_after(time),
+            [RefusedAddress::port(server(0), scope)]
+        );
+    }
 }
 
 #[test]

@@ -2,17 +2,22 @@
 
 use std::net::IpAddr;
 
+use serde_json::json;
+
 use super::judge::changed;
 use super::rejections::told;
 use super::slow_api::handed_over;
-use super::webhooks::{add_backend, add_webhook};
+use super::webhooks::{WEBHOOK_PORT, add_backend, add_webhook};
 use super::world::{RemediationHarness, ms, steps, uid};
+use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
 use detector_core::identity::BootId;
 use detector_core::message::GoodbyeReason;
+use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Verdict};
-use detector_k8s::objects::webhook::Phase;
+use detector_k8s::objects::webhook::{Phase, STEWARDS_EXEMPTION};
+use detector_k8s::objects::{Routing, Tie};
 
 const WINDOW: u64 = 120;
 
@@ -204,17 +209,163 @@ fn steward_that_has_slept_through_the_return_gives_nothing_up() {
     assert_eq!(moves(&harness), (0, 0));
 }
 
-#[test]
-fn connections_to_a_webhook_end_at_the_verdict_only_if_it_has_an_alternative() {
-    for nodes in [&["n0"][..], &["n0", "n1"]] {
-        let mut harness = cluster(1_000);
-        add_webhook(&mut harness, Phase::Mutating, "CREATE", "Fail");
-        nodes.iter().for_each(|node| add_backend(&mut harness, node));
-        harness.kill_node("n0");
-        harness.run(ms(30));
-        let ended = vec![(address("n0-tools-0"), true)];
-        assert_eq!(told(&harness, 0), (nodes.len() > 1).then_some(ended));
+/// `n0-tools-0` serves this webhook, whose other pods are on these nodes. `n0` has just been declared dead.
+fn death_of_webhook(change: serde_json::Value, others: &[&str]) -> RemediationHarness {
+    let mut harness = cluster(1_000);
+    let mut webhook = json!({"clientConfig": {"service": {"namespace": "tools", "name": "injector"}}});
+    webhook
+        .as_object_mut()
+        .unwrap()
+        .extend(serde_json::from_value::<serde_json::Map<_, _>>(change).unwrap());
+    harness.show(&ApiEvent::Webhooks {
+        phase: Phase::Validating,
+        name: "injector".into(),
+        webhooks: vec![serde_json::from_value(webhook).unwrap()],
+    });
+    for node in ["n0"].iter().chain(others) {
+        add_backend(&mut harness, node);
     }
+    harness.kill_node("n0");
+    harness
+}
+
+fn rules(operation: &str, group: &str, resource: &str) -> serde_json::Value {
+    json!([{"operations": [operation], "apiGroups": [group], "resources": [resource]}])
+}
+
+#[test]
+fn port_of_a_webhook_ends_at_the_verdict_only_if_stewards_would_wait_for_it() {
+    let port = RefusedAddress::port((address("n0-tools-0"), WEBHOOK_PORT).into(), RefusalScope::All);
+    let (all, exempt) = (
+        rules("*", "*", "*/*"),
+        json!([{"expression": STEWARDS_EXEMPTION}]),
+    );
+    for (webhook, others, due) in [
+        (json!({"rules": rules("UPDATE", "", "nodes")}), &["n1"][..], 30),
+        (
+            json!({"rules": rules("UPDATE", "", "pods/status"), "failurePolicy": "Ignore"}),
+            &["n1"],
+            30,
+        ),
+        (json!({"rules": rules("CREATE", "", "pods")}), &["n1"], 881),
+        (
+            json!({"rules": rules("*", "networking.k8s.io", "ingresses")}),
+            &["n1"],
+            881,
+        ),
+        (json!({"rules": all, "matchConditions": exempt}), &["n1"], 881),
+        (json!({"rules": all}), &[], 1_100),
+    ] {
+        let mut harness = death_of_webhook(webhook.clone(), others);
+        harness.run(ms(30));
+        assert_eq!(told(&harness, 0), None, "{webhook}");
+        if due > 30 {
+            harness.run(ms(849));
+            assert_eq!(harness.last_list(ListKind::Reset), [], "{webhook}");
+            harness.run(ms(due - 879));
+        }
+        assert_eq!(harness.last_list(ListKind::Reset), [port], "{webhook}");
+        assert!(
+            !told(&harness, 0)
+                .unwrap_or_default()
+                .iter()
+                .any(|(_, is_ended)| *is_ended)
+        );
+    }
+}
+
+/// Only the end of the rejections also takes back the resets of other stewards.
+#[test]
+fn return_frees_the_port_of_a_webhook_even_if_a_steward_has_died() {
+    let mut harness = death_of_webhook(json!({"rules": rules("UPDATE", "", "nodes")}), &["n1"]);
+    harness.run(ms(300));
+    harness.verdict("n0", Verdict::Alive, None);
+    harness.run(ms(1));
+    assert_eq!(harness.last_list(ListKind::Reset), []);
+    assert_eq!(told(&harness, 0), Some(Vec::new()));
+}
+
+/// `n0-web-a` also serves the Service `tied`.
+fn cluster_with_tie(move_after: u64, tie: Tie) -> RemediationHarness {
+    let mut harness = cluster(move_after);
+    harness.set_deployment();
+    harness.address_endpoints();
+    harness.add_slice("tied", "tied", &["n0-web-a", "n1-web-a"]);
+    let name = harness.api.slices["shop/tied"].service_name();
+    let routing = Routing {
+        tie: Some(tie),
+        ..Routing::default()
+    };
+    harness.show(&ApiEvent::Service { name, routing });
+    harness.run(ms(10));
+    harness
+}
+
+#[test]
+fn tied_endpoint_and_its_pod_wait_for_move_after() {
+    for (tie, is_redrawn) in [
+        (Tie::Hostname, true),
+        (Tie::LocalAddress, true),
+        (Tie::Affinity, false),
+        (Tie::Flows, false),
+    ] {
+        for move_after in [500, 1_000, 8_000] {
+            let mut harness = cluster_with_tie(move_after, tie);
+            let state = |harness: &RemediationHarness| {
+                let is_listed = |kind| {
+                    harness
+                        .last_list(kind)
+                        .iter()
+                        .any(|entry| entry.address == address("n0-web-a"))
+                };
+                let pod = &harness.api.pods[&uid("n0-web-a")];
+                (
+                    harness.endpoint("tied").0,
+                    pod.marked,
+                    is_listed(ListKind::Redraw),
+                    is_listed(ListKind::Reject),
+                )
+            };
+            harness.kill_node("n0");
+            harness.run(ms(move_after - WINDOW - 1));
+            assert_eq!(
+                state(&harness),
+                (true, false, is_redrawn, false),
+                "{tie:?} {move_after}"
+            );
+            assert_eq!(
+                harness.endpoint("web-n0"),
+                (false, false),
+                "its plain Service does not wait"
+            );
+            assert!(harness.api.pods[&uid("n0-web-b")].marked);
+            harness.run(ms(20));
+            assert_eq!(state(&harness), (false, true, true, true), "{tie:?} {move_after}");
+            assert_eq!(handed_over(&harness, "n0").len(), 3);
+        }
+    }
+}
+
+#[test]
+fn tied_endpoint_of_a_leaving_node_does_not_wait() {
+    let mut harness = cluster_with_tie(40_000, Tie::Flows);
+    harness.verdict("n0", Verdict::Leaving, Some(GoodbyeReason::Reboot));
+    harness.run(ms(30));
+    assert_eq!(harness.endpoint("tied"), (false, false));
+}
+
+/// The judge takes such a silence for a reboot.
+#[test]
+fn silence_after_the_restart_of_an_agent_waits_too() {
+    let mut harness = cluster(1_000);
+    harness.verdict("n0", Verdict::Dead, Some(GoodbyeReason::Reboot));
+    harness.run(ms(879));
+    assert_eq!((moves(&harness), harness.endpoint("db")), ((0, 0), (true, true)));
+    harness.run(ms(20));
+    assert_eq!(
+        (moves(&harness), harness.endpoint("db")),
+        ((1, 0), (false, false))
+    );
 }
 
 #[test]

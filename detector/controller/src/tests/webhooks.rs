@@ -11,13 +11,14 @@ use crate::Force;
 use crate::double::{ApiFault, Effect, Resource};
 use crate::model::api::ApiEvent;
 use detector_core::judge::JudgeRequest;
-use detector_core::message::refusal_list::{ListKind, RefusalScope};
+use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::names;
 use detector_k8s::objects::webhook::Phase;
-use detector_k8s::objects::{Endpoint, EndpointSlice};
+use detector_k8s::objects::{Endpoint, EndpointSlice, Port};
 
 const BACKEND: &str = "n0-tools-0";
+pub(super) const WEBHOOK_PORT: u16 = 8443;
 const BACKEND_ADDRESS: [u8; 4] = [10, 1, 0, 9];
 
 /// A webhook for this operation on the pods of the namespace `shop`. Its only pod runs on `n0`.
@@ -62,7 +63,10 @@ pub(super) fn add_backend(harness: &mut RemediationHarness, node: &str) {
         namespace: "tools".into(),
         name: format!("injector-{node}"),
         port: None,
-        tcp_ports: Vec::new(),
+        tcp_ports: vec![Port {
+            name: String::new(),
+            number: WEBHOOK_PORT,
+        }],
         has_hostnames: false,
         service: "injector".into(),
         endpoints: vec![Some(Endpoint {
@@ -107,9 +111,11 @@ fn backend_goes_first_and_its_connections_end_at_once() {
         scopes.collect::<Vec<_>>(),
         [
             (IpAddr::from([10, 1, 0, 1]), RefusalScope::New),
-            (BACKEND_ADDRESS.into(), RefusalScope::All)
+            (BACKEND_ADDRESS.into(), RefusalScope::New)
         ]
     );
+    let port = RefusedAddress::port((BACKEND_ADDRESS, WEBHOOK_PORT).into(), RefusalScope::All);
+    assert_eq!(harness.last_list(ListKind::Reset), [port]);
 }
 
 #[test]

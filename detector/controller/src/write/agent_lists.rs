@@ -49,21 +49,32 @@ impl AgentLists {
             Vec::new()
         };
         let is_renewed = kind.is_renewed() && !addresses.is_empty();
-        // An end also takes back the lists of other stewards, so only a list that was sent gets one.
-        if was_sent || !addresses.is_empty() {
-            let incident = list.incident.id;
-            queue
-                .commands
-                .push_back(Command::Ask(JudgeRequest::SendRefusalList {
-                    kind,
-                    subject,
-                    incident,
-                    addresses,
-                }));
-        }
-        let renew_at = if is_renewed { now + RENEWAL } else { Instant::NEVER };
         let (incident, enforced) = (list.incident.clone(), list.is_sent);
         let before = self.summary(subject, enforced);
+        let mut send = |kind, addresses| {
+            let request = JudgeRequest::SendRefusalList {
+                kind,
+                subject,
+                incident: incident.id,
+                addresses,
+            };
+            queue.commands.push_back(Command::Ask(request));
+        };
+        // An end also takes back the lists of other stewards, so only a list that was sent gets one.
+        let is_end = was_sent && addresses.is_empty();
+        if is_end || !addresses.is_empty() {
+            send(kind, addresses);
+        }
+        // Agents end all resets together with the rejections. Nothing else takes back those of a steward that has died.
+        if kind == ListKind::Reject && (is_end || list.addresses.is_empty()) {
+            let resets = self.0.remove(&(subject, ListKind::Reset));
+            if resets.is_some_and(|(resets, _)| resets.is_sent) {
+                send(ListKind::Reset, Vec::new());
+            }
+        } else if kind == ListKind::Reset && is_end && !self.0.contains_key(&(subject, ListKind::Reject)) {
+            send(ListKind::Reject, Vec::new());
+        }
+        let renew_at = if is_renewed { now + RENEWAL } else { Instant::NEVER };
         if list.addresses.is_empty() {
             self.0.remove(&key);
         } else {
@@ -89,12 +100,10 @@ impl AgentLists {
                 .filter(|entry| entry.scope == RefusalScope::All)
                 .count()
         };
-        let refused = entries(ListKind::Reject).count();
-        let of_pods = if refused == 0 { 0 } else { ended(ListKind::Reset) };
         Step::Connections {
-            refused,
+            refused: entries(ListKind::Reject).count(),
             ended: ended(ListKind::Reject),
-            ports: NonZeroUsize::new(of_pods + ended(ListKind::ApiServer)),
+            ports: NonZeroUsize::new(ended(ListKind::Reset) + ended(ListKind::ApiServer)),
             enforced,
         }
     }

@@ -137,7 +137,7 @@ fn sentence(step: &Step, report: &NodeIncident) -> Option<String> {
             ..
         } => {
             let would = if *enforced { "Told" } else { "Would tell" };
-            format!("{would} all hosts to end the connections to its API server.")
+            format!("{would} all hosts to end the connections to its API server or webhooks.")
         }
         Step::Connections { refused: 0, .. } => "Connections to its pods are allowed again.".to_owned(),
         Step::Connections {

@@ -1,15 +1,12 @@
 //! The remediation of one node. The taint and the endpoints come first, as they are easy to undo. The pods
 //! follow when the node is `Dead`, and has been [silent for long enough](super::shared::failure::silence).
 
-pub(super) mod api_server;
 pub(super) mod endpoints;
 mod leases;
 mod ownership;
 mod pods;
 pub(crate) mod recovery;
-pub(super) mod redraws;
-mod rejections;
-mod resets;
+pub(super) mod traffic;
 mod work;
 
 use std::time::Duration;
@@ -23,7 +20,7 @@ use crate::rules::remediation::endpoints::Patches;
 use crate::rules::remediation::ownership::{Activity, Ownership};
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::recovery::Recovery;
-use crate::rules::remediation::rejections::NodeRejections;
+use crate::rules::remediation::traffic::{Rejections, Traffic};
 use crate::rules::remediation::work::Work;
 use crate::rules::shared::failure::off::OffTaint;
 use crate::rules::shared::failure::{FailedNode, Phase};
@@ -49,7 +46,6 @@ pub(crate) struct NodeRemediation {
     /// None: another steward works on the node, or none does.
     work: Option<Work>,
     pods: NodePods,
-    pub(crate) rejections: NodeRejections,
     recovery: Recovery,
     /// Whether the Node itself had our taint when it last had none that says Off.
     is_off_ordered: bool,
@@ -65,7 +61,6 @@ impl NodeRemediation {
             ownership: Ownership::default(),
             work: None,
             pods: NodePods::default(),
-            rejections: NodeRejections::default(),
             recovery: Recovery::default(),
             is_off_ordered: false,
             is_taint_waived: false,
@@ -95,7 +90,6 @@ impl NodeRemediation {
     /// Starts again, and drops all that it has concluded from its own writes.
     pub(crate) fn start_again(&mut self, context: &mut Context) {
         self.restart(context.now, context);
-        self.rejections.forget_own_moves();
         if !self.is_off_ordered && self.node.off_taint != OffTaint::Old {
             self.node.off_taint = OffTaint::Unseen;
         }
@@ -258,11 +252,10 @@ impl NodeRemediation {
     }
 
     /// Takes in what has ended, and does all that is due. The patches of EndpointSlices are only added to `patches`.
-    pub(crate) fn step(&mut self, patches: &mut Patches, context: &mut Context) {
+    pub(crate) fn step(&mut self, patches: &mut Patches, traffic: &mut Traffic, context: &mut Context) {
         self.watch(context);
         if self.pods.observe(&self.node, context) {
-            self.rejections
-                .handle_list(self.pods.facts.listed(), &self.node, context);
+            traffic.handle_list(self.pods.facts.listed(), &self.node, context);
         }
         if let Some(work) = &mut self.work {
             work.observe(&mut self.pods, &mut self.node, context);
@@ -270,6 +263,27 @@ impl NodeRemediation {
         self.recovery.observe(&mut self.node, context);
         self.remediate(patches, context);
         self.note_off_taint(context);
+    }
+
+    /// What it allows for the connections of the node's pods.
+    pub(crate) fn rejections(&self, context: &Context) -> Rejections<'_> {
+        let subject = self.node.incident.subject;
+        if self.node.verdict().is_none() && !context.is_gone(subject) {
+            Rejections::Undecided
+        } else if !self.node.needs_remediation() || self.is_left_alone(context) {
+            Rejections::Ended
+        } else if self.entry(context).is_some() {
+            Rejections::Allowed(&self.pods)
+        } else {
+            Rejections::Undecided
+        }
+    }
+
+    /// Its entry in the ledger, unless that is revoked or about another boot.
+    fn entry<'a>(&self, context: &'a Context) -> Option<&'a LedgerEntry> {
+        let Incident { subject, boot, .. } = self.node.incident;
+        let entry = context.ledger.get(subject);
+        entry.filter(|entry| entry.boot == boot && entry.progress != Progress::Revoked)
     }
 
     /// Keeps up with the Node and the time, and writes nothing.
@@ -289,7 +303,7 @@ impl NodeRemediation {
     }
 
     fn remediate(&mut self, patches: &mut Patches, context: &mut Context) {
-        let (subject, boot) = (self.node.incident.subject, self.node.incident.boot);
+        let subject = self.node.incident.subject;
         self.ownership.note_entry(&mut self.node, context);
         self.node.note_taint(context);
         let is_gone = context.is_gone(subject);
@@ -298,7 +312,6 @@ impl NodeRemediation {
             return;
         }
         if !self.node.needs_remediation() || is_gone {
-            rejections::end(&self.node.incident, context);
             suspects::note_return(&self.node, context);
             if !self.ownership.revoke(&self.node, context) {
                 self.recovery.step(&mut self.node, context);
@@ -306,12 +319,13 @@ impl NodeRemediation {
             return;
         }
         let hold = context.hold_of(subject);
-        if self.has_booted_untainted(context) || hold.is_some() || context.nodes.get(subject).is_none() {
+        self.is_taint_waived = !context.nodes.has_taint(subject, OwnTaint::Dead)
+            && (self.is_taint_waived || cold_start::is_waived(subject, context));
+        if self.is_left_alone(context) {
             if self.work.is_some() {
                 self.stop_work(context);
             }
             self.ownership.set_hold(hold, &self.node, context);
-            rejections::end(&self.node.incident, context);
             // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the policy yet.
             let is_refused = self.ownership.is_own || context.watches.policy_allows_reserved == Some(false);
             if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && is_refused) {
@@ -319,10 +333,7 @@ impl NodeRemediation {
             }
             return;
         }
-        let entry = context.ledger.get(subject);
-        let entry = entry.filter(|entry| entry.boot == boot && entry.progress != Progress::Revoked);
-        let entry = entry.cloned();
-        let has_entry = entry.is_some();
+        let entry = self.entry(context).cloned();
         // If the taint has gone, this steward may have been paused. So the ledger must allow the work anew.
         let has_lost_taint = self.work.as_ref().is_some_and(|work| work.is_taint_written)
             && cold_start::lacks_taint(subject, context)
@@ -352,22 +363,19 @@ impl NodeRemediation {
                 }
             }
         }
-        if has_entry {
-            self.rejections.update(&self.node, &self.pods, context);
-        }
     }
 
-    /// Whether the node is Ready in a new boot, with no taint to keep pods away. The verdict on its old boot lasts for some
-    /// seconds more, and must not cost these pods anything.
-    fn has_booted_untainted(&mut self, context: &Context) -> bool {
+    /// Whether the node is held, has no Node, or is Ready in a new boot with no taint to keep pods away. The verdict on its
+    /// old boot lasts for some seconds more, and must not cost these pods anything.
+    fn is_left_alone(&self, context: &Context) -> bool {
         let Incident { subject, boot, .. } = self.node.incident;
-        self.is_taint_waived = !context.nodes.has_taint(subject, OwnTaint::Dead)
-            && (self.is_taint_waived || cold_start::is_waived(subject, context));
-        self.is_taint_waived
-            && context
-                .nodes
-                .ready(subject)
-                .is_some_and(|(ready, _)| ready != boot)
+        let has_booted = context
+            .nodes
+            .ready(subject)
+            .is_some_and(|(ready, _)| ready != boot);
+        (self.is_taint_waived && has_booted)
+            || context.hold_of(subject).is_some()
+            || context.nodes.get(subject).is_none()
     }
 
     /// Sends the taint while the first entry is on its way, which saves a round trip. The taint needs no place in the

@@ -13,6 +13,7 @@ use crate::rules::remediation::leases::NodeLeases;
 use crate::rules::remediation::ownership::Activity;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::failure::silence::{Shift, Stage};
 use crate::rules::shared::failure::{FailedNode, Phase};
 use crate::rules::shared::taints::{self, TaintChange};
 use crate::write::queue::retry::End;
@@ -225,18 +226,18 @@ impl Work {
     }
 }
 
-/// The endpoints that stay in their Services, because they may still serve clients that have no others.
+/// The endpoints that stay in their Services: they may still serve clients that have no others, or that are tied to them.
 fn spared_endpoints(node: &FailedNode, context: &Context) -> LastEndpoints {
     if !node.may_serve() {
         return LastEndpoints::default();
     }
     let (name, slices) = (&node.incident.node, &context.slices);
     let mut spared = context.last_endpoints(name);
-    if node.is_leaving() {
-        for slice in slices
-            .on(name)
-            .filter(|slice| slices.routing_of(slice).is_node_local)
-        {
+    for slice in slices.on(name) {
+        let is_tied = !node
+            .silence
+            .allows(Stage::of(Shift::Removal, slices.tie_of(slice)));
+        if is_tied || (node.is_leaving() && slices.routing_of(slice).is_node_local) {
             spared.add(slice, name);
         }
     }

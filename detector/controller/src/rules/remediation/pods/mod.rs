@@ -142,14 +142,9 @@ impl NodePods {
         }
     }
 
-    /// Sends all that is due, except deletes. The node has the taint. `last_endpoints` are the UIDs of the pods whose
-    /// Services have no other.
-    pub(crate) fn step(
-        &mut self,
-        last_endpoints: &BTreeSet<String>,
-        node: &mut FailedNode,
-        context: &mut Context,
-    ) {
+    /// Sends all that is due, except deletes. The node has the taint. `spared` are the UIDs of the pods that must stay
+    /// in their Services.
+    pub(crate) fn step(&mut self, spared: &BTreeSet<String>, node: &mut FailedNode, context: &mut Context) {
         let subject = node.incident.subject;
         let is_entered = context
             .ledger
@@ -185,7 +180,7 @@ impl NodePods {
         self.decide(is_dead && node.is_given_up(), node, context);
         let has_lost_place = has_lost_place(node, context);
         for work in &mut self.pods {
-            work.is_last_endpoint = last_endpoints.contains(&work.pod.id.uid);
+            work.is_spared = spared.contains(&work.pod.id.uid);
             if has_lost_place && work.needs_delete() {
                 work.replace = Write::Unneeded;
                 record_stay(work, "an older steward has left it to Kubernetes", node, context);

@@ -82,8 +82,8 @@ pub(super) struct PodWork {
     pub(super) is_wait_reported: bool,
     pub(super) serves_webhook: bool,
     pub(super) has_endpoint: bool,
-    /// Whether one of its Services has no ready endpoint on another node.
-    pub(super) is_last_endpoint: bool,
+    /// Whether it must stay in a Service, whose clients have no other pod or are tied to this one.
+    pub(super) is_spared: bool,
 }
 
 impl PodWork {
@@ -107,7 +107,7 @@ impl PodWork {
             is_wait_reported: false,
             serves_webhook: false,
             has_endpoint: false,
-            is_last_endpoint: false,
+            is_spared: false,
         }
     }
 
@@ -266,7 +266,7 @@ impl PodWork {
 
     /// Whether its replacement is more urgent than the marks: other replacements need it, or its clients have no other pod.
     pub(super) const fn skips_mark_wait(&self) -> bool {
-        (self.serves_webhook || self.is_last_endpoint) && !matches!(self.mark, Write::Sent(_))
+        (self.serves_webhook || self.is_spared) && !matches!(self.mark, Write::Sent(_))
     }
 
     /// Whether its delete is the next write. The API server deletes only marked pods.
@@ -292,7 +292,7 @@ impl PodWork {
             || self.is_deleted_first();
         let is_useful =
             gets_replacement || (node.is_confirmed() && (self.has_endpoint || node.is_given_up()));
-        if !is_useful || (node.may_serve() && self.is_last_endpoint) {
+        if !is_useful || (node.may_serve() && self.is_spared) {
             Instant::NEVER
         } else if self.pod.owner.as_ref().is_some_and(Owner::is_custom) {
             node.operator_marks_due()

@@ -162,11 +162,9 @@ impl FailedNode {
     /// Brings the stage of its silence up to date.
     pub(crate) fn follow_silence(&mut self, context: &Context) {
         if self.needs_remediation() {
+            // The goodbye `Reboot` alone is not enough, as the judge also takes any silence after an agent's restart for one.
             let is_final = planned::of(self.incident.subject, context).is_shutdown()
-                || matches!(
-                    self.goodbye,
-                    Some((GoodbyeReason::PowerOff | GoodbyeReason::Reboot, _))
-                )
+                || matches!(self.goodbye, Some((GoodbyeReason::PowerOff, _)))
                 || self.off_taint.proves_since().is_some();
             self.silence.advance(is_final, context);
         }

@@ -1,7 +1,7 @@
 //! The option `move-after`: which steps a silence of a given length allows.
 //!
-//! Living nodes pause far more often than they die. So clients are helped at the verdict, and all that would cost a living
-//! node something waits. [`Stage`] is the table. A step also has a time of its own, and comes at the later of the two.
+//! Living nodes pause far more often than they die. So **before `move-after`, stewards take only steps that the node's return
+//! undoes completely.** [`Stage`] is the table. A step also has a time of its own, and comes at the later of the two.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use crate::context::Context;
 use crate::model::settings::Config;
 use detector_core::identity::MemberId;
 use detector_core::time::Instant;
+use detector_k8s::objects::Tie;
 
 /// TCP repeats a SYN after this time. A client that is not rejected earlier outlasts a shorter pause.
 pub(super) const SYN_REPEAT: Duration = Duration::from_secs(1);
@@ -21,19 +22,55 @@ const CALM: Duration = Duration::from_secs(3);
 /// endpoint on another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// Redraws, the ledger entry and the taint. Endpoints with an alternative are patched, and their pods are marked.
-    /// Connections to a webhook's pod end if it has an alternative.
+    /// The ledger entry and the taint, and most [shifts](Self::of) for the pods with an alternative.
     #[default]
     Verdict,
-    /// New connections to pods with an alternative are rejected.
+    /// New connections to most pods with an alternative are rejected.
     Rejected,
     /// Handovers, deletes, releases of pods and Leases, votes of guards, forced moves and requests for a fence. The last
-    /// endpoints of a Service, all other rejections and resets, and the marks on which operators fail over or
+    /// endpoints of a Service, all other shifts, rejections and resets, and the marks on which operators fail over or
     /// load balancers drop a pod.
     GivenUp,
 }
 
+/// A step that sends the clients of a pod to its alternative.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shift {
+    /// A new connection through a Service gets another pod.
+    Redraw,
+    /// The endpoint leaves its Service, by a patch or by the mark of its pod.
+    Removal,
+    /// A new connection is refused.
+    Rejection,
+    /// The connections to the port of a webhook end. The API server opens new ones by itself.
+    WebhookReset { holds_up_stewards: bool },
+}
+
 impl Stage {
+    /// The stage from which a shift is allowed, for clients with this tie.
+    pub(crate) const fn of(shift: Shift, tie: Option<Tie>) -> Self {
+        match (shift, tie) {
+            // A name or an address depends only on the endpoint. A flow or a sticky client would stay with the next pod.
+            (Shift::Redraw, None | Some(Tie::Hostname | Tie::LocalAddress)) => Self::Verdict,
+            (_, Some(_)) => Self::GivenUp,
+            (Shift::Removal, None) => Self::Verdict,
+            (Shift::Rejection, None) => Self::Rejected,
+            // That costs the admissions in flight, which is only worth it if all other steps would wait for the webhook.
+            (
+                Shift::WebhookReset {
+                    holds_up_stewards: true,
+                },
+                None,
+            ) => Self::Verdict,
+            (
+                Shift::WebhookReset {
+                    holds_up_stewards: false,
+                },
+                None,
+            ) => Self::GivenUp,
+        }
+    }
+
     /// The silence after which it begins.
     pub(crate) fn silence(self, config: &Config) -> Duration {
         match self {
@@ -56,6 +93,11 @@ pub(crate) struct Silence {
 }
 
 impl Silence {
+    /// The stage that it has reached.
+    pub(crate) const fn stage(&self) -> Stage {
+        self.stage
+    }
+
     /// Whether it has reached this stage.
     pub(crate) fn allows(&self, stage: Stage) -> bool {
         self.stage >= stage
