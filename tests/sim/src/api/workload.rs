@@ -3,7 +3,10 @@
 use std::net::IpAddr;
 
 use detector_controller::double::{ApiServer, key};
-use detector_k8s::objects::{self, Deployment, Owner, Pod, PodRef, ReplicaSet, Toleration, VolumeSource};
+use detector_k8s::objects::webhook::ServiceName;
+use detector_k8s::objects::{
+    self, Deployment, Owner, Pod, PodRef, ReplicaSet, Routing, Tie, Toleration, VolumeSource,
+};
 
 use super::DISKS;
 
@@ -70,6 +73,8 @@ pub struct Workload {
     pub volume: Option<Volume>,
     /// Whether its pods have the annotation `suspect: never`.
     pub is_never_suspect: bool,
+    /// What ties the clients of its Service to their pod.
+    pub tie: Option<Tie>,
 }
 
 impl Workload {
@@ -85,6 +90,7 @@ impl Workload {
             opt_out: None,
             volume: None,
             is_never_suspect: false,
+            tie: None,
         }
     }
 
@@ -101,10 +107,21 @@ impl Workload {
             }
     }
 
-    /// Creates namespace, claim, ReplicaSet and Deployment.
+    /// Creates namespace, Service, claim, ReplicaSet and Deployment.
     pub(super) fn create_in(&self, server: &mut ApiServer) {
         let namespace = server.namespaces.entry(self.namespace.to_owned()).or_default();
         namespace.opted_out |= self.opt_out == Some(OptOut::Namespace);
+        if self.tie.is_some() {
+            let service = ServiceName {
+                namespace: self.namespace.to_owned(),
+                name: self.name.to_owned(),
+            };
+            let routing = Routing {
+                tie: self.tie,
+                ..Routing::default()
+            };
+            server.services.insert(service, routing);
+        }
         let key = key(self.namespace, self.name);
         if self.has_claim() {
             let is_shared = self.volume == Some(Volume::SharedClaim);

@@ -41,6 +41,13 @@ impl Cluster {
         self.refusals[host as usize].refused(self.world.now())
     }
 
+    /// Whether the agent of this host was last told to end any open connection.
+    #[must_use]
+    pub fn ends_connections(&self, host: u32) -> bool {
+        let applied = self.refusals[host as usize].agent.applied();
+        !applied.with_scope(RefusalScope::All).is_empty()
+    }
+
     /// Whether a client on this host gets a connection to the endpoint.
     #[must_use]
     pub fn may_connect(&self, host: u32, endpoint: &Endpoint) -> bool {

@@ -6,10 +6,12 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use detector_controller::double::{ApiFault, Effect, Resource, Verb};
+use detector_core::message::GoodbyeReason;
+use detector_core::message::refusal_list::RefusalScope;
 use detector_core::profile::Profile;
 use detector_core::time::nanos;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::PodRef;
+use detector_k8s::objects::{PodRef, Tie};
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::members::name;
@@ -44,6 +46,21 @@ const WORKLOADS: [Workload; 10] = [
     on(&[A, C], "rollout", Controller::ReplicaSet),
 ];
 
+/// Workloads whose clients would lose state with an endpoint.
+const TIED: [Workload; 4] = [
+    tied("calls", Controller::Deployment, Tie::Flows),
+    tied("sessions", Controller::Deployment, Tie::Affinity),
+    tied("ingress", Controller::Deployment, Tie::LocalAddress),
+    tied("named", Controller::StatefulSet, Tie::Hostname),
+];
+
+const fn tied(name: &'static str, controller: Controller, tie: Tie) -> Workload {
+    Workload {
+        tie: Some(tie),
+        ..on(&[A, B, CLIENT], name, controller)
+    }
+}
+
 /// A workload with one pod for each of these hosts.
 const fn on(hosts: &'static [u32], name: &'static str, controller: Controller) -> Workload {
     Workload {
@@ -54,11 +71,11 @@ const fn on(hosts: &'static [u32], name: &'static str, controller: Controller) -
 }
 
 fn cluster(seed: u64) -> Cluster {
-    cluster_with(seed, 0)
+    cluster_with(seed, 0, &[])
 }
 
 /// With an even seed, the stewards run on nodes.
-fn cluster_with(seed: u64, move_after: u64) -> Cluster {
+fn cluster_with(seed: u64, move_after: u64, more: &[Workload]) -> Cluster {
     let setup = if seed.is_multiple_of(2) {
         Setup::new(seed, NODES)
     } else {
@@ -67,7 +84,7 @@ fn cluster_with(seed: u64, move_after: u64) -> Cluster {
     let setup = Setup {
         replicas: Some(2 * NODES as usize),
         move_after: Duration::from_nanos(move_after),
-        other_workloads: WORKLOADS.to_vec(),
+        other_workloads: [&WORKLOADS, more].concat(),
         ..setup
     };
     settled(setup, 0.0)
@@ -112,6 +129,44 @@ fn assert_nothing_is_lost(cluster: &Cluster, pods: &[PodRef]) {
             cluster.world().now() / MS
         );
     }
+}
+
+/// No open connection ends, and no tied client loses its pod. A redraw would move only flows and sticky clients.
+fn assert_all_can_be_undone(cluster: &Cluster) {
+    let at = cluster.world().now() / MS;
+    assert!(!cluster.ends_connections(CLIENT), "connections end at {at} ms");
+    let refused = cluster.refused_by(CLIENT);
+    for Workload {
+        name, replicas, tie, ..
+    } in TIED
+    {
+        let allowed = (tie < Some(Tie::Affinity)).then_some(&RefusalScope::Redraw);
+        let ready = cluster.api().ready_endpoints(name);
+        let untouched = ready.filter(|endpoint| {
+            endpoint
+                .addresses
+                .iter()
+                .all(|address| refused.get(address) <= allowed)
+        });
+        assert_eq!(
+            untouched.count(),
+            replicas,
+            "{name} at {at} ms; refused: {refused:?}"
+        );
+    }
+}
+
+/// The agent of this host ends a moment before `at`, and the next one starts after `until`.
+fn restart_of_agent(host: u32, at: u64, until: u64) -> Vec<(u64, Fault)> {
+    let ttl = Duration::from_mins(2);
+    vec![
+        (
+            at - 200 * MS,
+            Fault::Goodbye(host, GoodbyeReason::Restart { ttl }),
+        ),
+        (at - 100 * MS, Fault::KillAgent(host)),
+        (until + 100 * MS, Fault::StartAgent(host)),
+    ]
 }
 
 /// Gaps of one to four hosts that begin at about `at`. Returns when the last one ends. The first is long enough for a
@@ -297,8 +352,8 @@ fn pods_serve_within_a_second_after_a_long_gap() {
     });
 }
 
-/// The invariant of `move-after`, at each change and for random values, while stewards and writes fail. The death at the end
-/// shows that the pods do move, and on time.
+/// The invariant of `move-after`, at each change and for random values, while agents restart, and stewards and writes
+/// fail. The death at the end shows that the pods do move, and on time.
 #[test]
 fn shorter_silence_moves_no_pod() {
     /// The stewards need up to this time to learn that a host is back.
@@ -308,7 +363,7 @@ fn shorter_silence_moves_no_pod() {
         let range = *rng.pick(&[SECOND, 3 * SECOND, 12 * SECOND, 59 * SECOND]);
         let move_after = 700 * MS + rng.below(range);
         eprintln!("move-after: {} ms", move_after / MS);
-        let mut cluster = cluster_with(seed, move_after);
+        let mut cluster = cluster_with(seed, move_after, &TIED);
         let before = pods(&cluster);
         let check = |cluster: &Cluster| {
             assert_keeps_pods(cluster, &before);
@@ -319,14 +374,18 @@ fn shorter_silence_moves_no_pod() {
             // Kubernetes itself takes the endpoints of a node that it has lost.
             if move_after < 30 * SECOND {
                 assert_nothing_is_lost(cluster, &before);
+                assert_all_can_be_undone(cluster);
             }
         };
         for _ in 0..2 {
-            let (at, longest) = (cluster.world().now(), move_after - NEWS);
+            let (at, longest) = (cluster.world().now() + 200 * MS, move_after - NEWS);
             let count = *rng.pick(&[1, 1, 2, 4]);
             for victim in VICTIMS.into_iter().take(count) {
                 let length = longest - rng.below(longest / 3) * rng.below(2);
                 schedule(&mut cluster, gap(victim, at, length, rng.chance(0.4)));
+                if rng.chance(0.3) {
+                    schedule(&mut cluster, restart_of_agent(victim, at, at + length));
+                }
             }
             match rng.below(3) {
                 0 => random_api_faults(&mut cluster, &mut rng, at),
@@ -349,7 +408,7 @@ fn shorter_silence_moves_no_pod() {
 #[test]
 fn host_that_is_heard_now_and_then_loses_its_pods() {
     seeds::each(8, |seed| {
-        let mut cluster = cluster_with(seed, seed * SECOND);
+        let mut cluster = cluster_with(seed, seed * SECOND, &[]);
         let seconds = seed * 5 / 4 + 2;
         for second in 0..seconds {
             schedule(&mut cluster, gap(A, SETTLED + second * SECOND, 800 * MS, false));
