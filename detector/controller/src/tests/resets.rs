@@ -202,3 +202,14 @@ fn agents_get_at_most_four_changes_a_second() {
     assert_eq!(harness.ended_after(200, second), "none");
     assert_eq!(harness.ended_after(50, second), "to its port");
 }
+
+#[test]
+fn port_of_a_reused_address_is_freed_without_that_wait() {
+    let mut harness = death(|_| {}, |_| {});
+    assert_eq!(harness.ended_after(900, WEB), "to its port");
+    harness.add_slice("admin", "admin", &["n0-web-b", "n1-web-b"]);
+    assert_eq!(harness.ended_after(250, [10, 1, 0, 2]), "to its port");
+    harness.api.pods.get_mut("uid-n2-web-a").unwrap().addresses = vec![WEB.into()];
+    harness.add_slice("other", "other", &["n2-web-a"]);
+    assert_eq!(harness.ended_after(2, WEB), "none");
+}

@@ -70,21 +70,18 @@ struct Lists {
 /// A list of resets.
 #[derive(Debug, Default)]
 struct Resets {
-    entries: Vec<RefusedAddress>,
+    entries: BTreeSet<RefusedAddress>,
     /// Those of them that belong to webhooks.
     webhooks: BTreeSet<SocketAddr>,
     may_change_at: Instant,
 }
 
 impl Resets {
-    /// Takes the wanted list, if the pace allows it. Webhooks do not wait, as replacements count on the end of their connections.
+    /// Takes the wanted list. Only further entries wait for the pace, and those of webhooks never do, because replacements
+    /// count on the end of their connections.
     fn follow(&mut self, wanted: Self, context: &Context) {
-        if wanted.entries.is_empty() {
-            self.entries.clear();
-            self.webhooks.clear();
-        } else if wanted.entries != self.entries
-            && (wanted.webhooks != self.webhooks || context.reached(self.may_change_at))
-        {
+        let is_urgent = wanted.webhooks != self.webhooks || !self.entries.is_subset(&wanted.entries);
+        if is_urgent || (wanted.entries != self.entries && context.reached(self.may_change_at)) {
             *self = wanted;
             self.may_change_at = context.now + RESET_PACE;
         }
@@ -148,7 +145,8 @@ impl Traffic {
         if !matches!(rejections, Rejections::Undecided) {
             self.resets.follow(lists.resets, context);
             tell(ListKind::Reject, lists.rejected, incident, context);
-            tell(ListKind::Reset, self.resets.entries.clone(), incident, context);
+            let resets = self.resets.entries.iter().copied().collect();
+            tell(ListKind::Reset, resets, incident, context);
         }
         tell(ListKind::Redraw, lists.redrawn, incident, context);
         tell(ListKind::ApiServer, lists.api_server, incident, context);
@@ -202,6 +200,7 @@ impl Traffic {
     /// The facts about the node. Without `dead`, its verdict may be held because so many others are silent.
     fn facts(&self, dead: Option<&FailedNode>, may_shift: bool, context: &Context) -> SilentNode {
         let settings = &context.config.settings;
+        // A held node has no remediation that counts its silence.
         let is_overdue = self.redraws.as_ref().is_some_and(|redraws| {
             dead.is_none() && context.reached(redraws.began_at + Stage::GivenUp.silence(&context.config))
         });
