@@ -1,5 +1,7 @@
 //! The heartbeats of one agent: when they are due, and how healthy its host is.
 
+use std::time::Duration;
+
 use detector_common::packet::health;
 
 use crate::canary::ReceivePathState;
@@ -8,6 +10,9 @@ use crate::long_window::LongWindow;
 use crate::message::{GoodbyeReason, Heartbeat, Message};
 use crate::profile::{HEARTBEAT_INTERVAL, MIN_REPORTED_STALL_MS, Profile};
 use crate::time::Instant;
+
+/// From this length on, a stall is reported while it still runs. That is well before the earliest verdict `Deaf`.
+const LONG_STALL: Duration = Duration::from_millis(250);
 
 /// The state that heartbeats report, and the times of the heartbeats.
 pub(super) struct Heartbeats {
@@ -22,6 +27,8 @@ pub(super) struct Heartbeats {
     pub(super) receive_path: ReceivePathState,
     /// Whether the own receive path is stalled, see [`Profile::stall_limit`].
     is_stalled: bool,
+    /// The length of a long stall that still runs, in ms. It is rounded up to a power of two, so the health word seldom changes.
+    running_stall: u32,
     pub(super) goodbye: Option<GoodbyeReason>,
     sent_at: Instant,
     /// When the next regular heartbeat is due.
@@ -38,6 +45,7 @@ impl Heartbeats {
             health_bits: 0,
             receive_path: ReceivePathState::BLIND,
             is_stalled: false,
+            running_stall: 0,
             goodbye: None,
             sent_at: now,
             due_at: Instant::NEVER,
@@ -56,10 +64,21 @@ impl Heartbeats {
     pub(super) fn set_receive_path(&mut self, state: ReceivePathState, now: Instant) {
         self.receive_path = state;
         self.is_stalled = state.is_stalled(self.profile.stall_limit(), now);
+        self.running_stall = if state.is_stalled(LONG_STALL, now) {
+            let ms = now.since(state.oldest).as_millis();
+            u32::try_from(ms.next_power_of_two()).unwrap_or(u32::MAX)
+        } else {
+            0
+        };
     }
 
-    /// The health word that echoes and heartbeats carry.
+    /// The health word that echoes and heartbeats carry. Heartbeats without echoes would make a stalled host `Deaf`, so its
+    /// window must outgrow the stall while that runs.
     pub(super) fn health_word(&self) -> u32 {
+        self.word_with(self.running_stall)
+    }
+
+    fn word_with(&self, running_stall: u32) -> u32 {
         let is_leaving = matches!(
             self.goodbye,
             Some(GoodbyeReason::PowerOff | GoodbyeReason::Reboot)
@@ -68,7 +87,7 @@ impl Heartbeats {
         let stall = u32::try_from(self.receive_path.worst.as_millis()).unwrap_or(u32::MAX);
         // Short stalls happen on each busy host, so they are not reported.
         let stall = if stall < MIN_REPORTED_STALL_MS { 0 } else { stall };
-        health::word(self.health_bits | leaving, stall)
+        health::word(self.health_bits | leaving, stall.max(running_stall))
     }
 
     /// The window that follows from this host's health, if it is longer than the profile's.
@@ -82,7 +101,8 @@ impl Heartbeats {
         if self.goodbye.is_some() || !(self.is_stalled || is_isolated) {
             return Instant::NEVER;
         }
-        let profile = self.profile.of_host(Some(self.health_word()));
+        // Stewards learn of a running stall only from these heartbeats, so it must not slow them.
+        let profile = self.profile.of_host(Some(self.word_with(0)));
         self.sent_at + profile.extra_heartbeat_interval()
     }
 

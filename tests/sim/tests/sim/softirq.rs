@@ -26,7 +26,7 @@ fn stalled_host_stays_alive_by_its_heartbeats() {
             let mut cluster = cluster_that_can_stall(seed, nodes);
             cluster.at(SETTLED, Fault::StallReceivePath(nodes - 1, length));
             cluster.run(SETTLED + length + 12 * SECOND);
-            assert_none_dead(&cluster);
+            assert_none_dead_or_deaf(&cluster);
             assert_eq!(cluster.results().last_verdict(0, nodes - 1), Some(Verdict::Alive));
         }
     });
