@@ -9,20 +9,22 @@
 
 use std::io;
 use std::path::Path;
+use std::pin::pin;
 use std::time::Duration;
 
 use detector_core::message::GoodbyeReason;
+use futures::future::{FusedFuture as _, FutureExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use zbus::connection::Builder;
 use zbus::connection::socket::ReadHalf as _;
 use zbus::message::Type;
 use zbus::zvariant::{OwnedObjectPath, OwnedValue};
 use zbus::{Connection, Message};
 
-use super::shutdown::{HostState, shutdown_in_jobs};
+use super::shutdown::{HostState, goodbye_reason, shutdown_in_jobs};
 
 /// systemd's private socket.
 pub const SYSTEMD_SOCKET: &str = "/run/systemd/private";
@@ -30,12 +32,14 @@ pub const SYSTEMD_SOCKET: &str = "/run/systemd/private";
 /// The system bus.
 pub const BUS_SOCKET: &str = "/run/dbus/system_bus_socket";
 
-/// Longest wait for systemd. It is busiest when a shutdown begins, but it stops the network only after that. The kubelet
-/// kills the agent 5 s after SIGTERM.
-const SYSTEMD_PATIENCE: Duration = Duration::from_secs(2);
+/// Longest wait for systemd and logind. The kubelet kills the agent 5 s after SIGTERM, so the last goodbye has a second.
+const PATIENCE: Duration = Duration::from_secs(4);
 
-/// Longest wait for logind.
-const LOGIND_PATIENCE: Duration = Duration::from_millis(300);
+/// Longest wait for logind on a host without systemd. The bus of Talos serves only one client, which is the kubelet.
+const PATIENCE_WITHOUT_SYSTEMD: Duration = Duration::from_millis(300);
+
+/// Longest wait before a host with a gate announces a restart. The gate then has the time of a goodbye to switch off.
+const GATE_PATIENCE: Duration = Duration::from_secs(2);
 
 /// The line with which systemd accepts a client has 37 bytes.
 const MAX_GREETING: usize = 64;
@@ -54,21 +58,36 @@ pub async fn await_shutdown(systemd: &Path, service_ended: &Notify) -> GoodbyeRe
     }
 }
 
-/// Asks systemd, and then logind unless the shutdown is already certain. The goodbye must leave while the host has a network.
-pub async fn host_state(systemd: &Path, bus: &Path) -> HostState {
-    let starting = starting(systemd).await;
-    let answer = match starting.as_deref().and_then(shutdown_in_jobs) {
-        Some(_) => None,
-        None => timeout(LOGIND_PATIENCE, logind(bus))
-            .await
-            .ok()
-            .and_then(Result::ok),
+/// Asks systemd and logind together why the agent must end, and calls `say` whenever that reason changes.
+///
+/// The first goodbye is `Restart`, at once, because the network can go before any answer comes. Stewards take a silence after
+/// it for a reboot. But `Restart` also switches off a gate, which a host that goes down should keep, so such a host waits a while.
+pub async fn say_goodbyes(systemd: &Path, bus: &Path, has_gate: bool, mut say: impl FnMut(GoodbyeReason)) {
+    let patience = if systemd.exists() {
+        PATIENCE
+    } else {
+        PATIENCE_WITHOUT_SYSTEMD
     };
-    let (preparing, scheduled) = answer.unzip();
-    HostState {
-        starting,
-        preparing,
-        scheduled,
+    let mut of_systemd = pin!(starting(systemd).fuse());
+    let mut of_logind = pin!(timeout(patience, logind(bus)).fuse());
+    let mut gate_wait = pin!(sleep(GATE_PATIENCE));
+    let (mut state, mut said, mut keeps_gate) = (HostState::default(), None, has_gate);
+    loop {
+        let reason = goodbye_reason(&state);
+        let is_final = state.starting.as_deref().and_then(shutdown_in_jobs).is_some()
+            || (of_systemd.is_terminated() && of_logind.is_terminated());
+        let must_wait = keeps_gate && !is_final && matches!(reason, GoodbyeReason::Restart { .. });
+        if !must_wait && said.replace(reason) != Some(reason) {
+            say(reason);
+        }
+        if is_final {
+            return;
+        }
+        tokio::select! {
+            starting = &mut of_systemd => state.starting = starting,
+            answer = &mut of_logind => (state.preparing, state.scheduled) = answer.ok().and_then(Result::ok).unzip(),
+            () = &mut gate_wait, if keeps_gate => keeps_gate = false,
+        }
     }
 }
 
@@ -77,7 +96,7 @@ type Job = (u32, String, String, String, OwnedObjectPath, OwnedObjectPath);
 
 /// The units for which systemd has start jobs. None: it does not answer.
 async fn starting(socket: &Path) -> Option<Vec<String>> {
-    let answer = timeout(SYSTEMD_PATIENCE, list_jobs(socket)).await;
+    let answer = timeout(PATIENCE, list_jobs(socket)).await;
     let jobs = answer.unwrap_or_else(|late| Err(io::Error::from(late).into()));
     let jobs = jobs.inspect_err(|error| {
         tracing::debug!(
@@ -155,22 +174,28 @@ async fn logind_property(connection: &Connection, name: &str) -> zbus::Result<Ow
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "a test may panic")]
-    use super::{Job, await_shutdown, host_state};
-    use crate::host::shutdown::{HostState, goodbye_reason};
-    use detector_core::message::GoodbyeReason;
-    use std::path::{Path, PathBuf};
+    use super::{GATE_PATIENCE, Job, await_shutdown, say_goodbyes};
+    use crate::host::shutdown::RESTART_TTL;
+    use detector_core::message::GoodbyeReason::{self, PowerOff, Reboot};
+    use std::path::PathBuf;
     use std::time::Duration;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::UnixListener;
     use tokio::sync::Notify;
+    use tokio::time::{sleep, timeout};
     use zbus::connection::Builder;
     use zbus::connection::socket::ReadHalf as _;
     use zbus::names::UniqueName;
     use zbus::zvariant::OwnedObjectPath;
     use zbus::{Connection, Message};
 
-    /// This is less than the 5 s after which the kubelet kills the agent, and enough for a busy machine.
-    const LIMIT: Duration = Duration::from_secs(3);
+    /// The kubelet kills the agent after this time.
+    const LIMIT: Duration = Duration::from_secs(5);
+
+    /// The time that a service needs for its answer on a busy host.
+    const SLOW: Duration = Duration::from_millis(2_500);
+
+    const RESTART: GoodbyeReason = GoodbyeReason::Restart { ttl: RESTART_TTL };
 
     /// A fake of systemd on its private socket, with a start job for this unit. A test cannot shut down the real host.
     /// Like systemd 252, it sends a signal that nobody has asked for, and gives a sender that is no unique name.
@@ -269,40 +294,81 @@ mod tests {
         server.unwrap().p2p()
     }
 
+    /// The goodbyes that an agent says within this time, while the host's services do this.
+    async fn goodbyes(
+        sockets: &Sockets,
+        has_gate: bool,
+        limit: Duration,
+        host: impl Future,
+    ) -> Vec<GoodbyeReason> {
+        let mut said = Vec::new();
+        let agent = say_goodbyes(&sockets.systemd, &sockets.bus, has_gate, |reason| {
+            said.push(reason)
+        });
+        timeout(limit, async { tokio::join!(agent, host) }).await.unwrap();
+        said
+    }
+
     #[tokio::test]
-    async fn host_state_has_the_answers_of_systemd_and_logind() {
+    async fn slow_logind_still_reports_the_shutdown() {
         let (sockets, systemd, bus) = sockets();
-        let ((), _logind, state) = tokio::join!(
-            systemd_answers(&systemd, "cron.service"),
-            logind_answers(&bus),
-            host_state(&sockets.systemd, &sockets.bus)
-        );
-        let expected = HostState {
-            starting: Some(vec!["cron.service".to_owned()]),
-            preparing: Some(true),
-            scheduled: Some("poweroff".to_owned()),
+        let host = async {
+            systemd_answers(&systemd, "cron.service").await;
+            sleep(SLOW).await;
+            logind_answers(&bus).await
         };
-        assert_eq!(state, expected);
+        assert_eq!(goodbyes(&sockets, false, LIMIT, host).await, [RESTART, PowerOff]);
     }
 
     #[tokio::test]
-    async fn logind_is_not_asked_once_systemd_shuts_down() {
+    async fn slow_systemd_has_the_last_word() {
         let (sockets, systemd, bus) = sockets();
-        let ((), state) = tokio::join!(
-            systemd_answers(&systemd, "reboot.target"),
-            host_state(&sockets.systemd, &sockets.bus)
+        let host = async {
+            let _logind = logind_answers(&bus).await;
+            sleep(SLOW).await;
+            systemd_answers(&systemd, "reboot.target").await;
+        };
+        assert_eq!(
+            goodbyes(&sockets, false, LIMIT, host).await,
+            [RESTART, PowerOff, Reboot]
         );
-        assert_eq!(goodbye_reason(&state), GoodbyeReason::Reboot);
-        assert!(bus.into_std().unwrap().accept().is_err());
     }
 
     #[tokio::test]
-    async fn silent_systemd_does_not_prevent_the_goodbye() {
-        let (sockets, _silent, bus) = sockets();
-        let asked = async { tokio::join!(logind_answers(&bus), host_state(&sockets.systemd, &sockets.bus)) };
-        let (_logind, state) = tokio::time::timeout(LIMIT, asked).await.unwrap();
-        assert_eq!(state.starting, None);
-        assert_eq!(goodbye_reason(&state), GoodbyeReason::PowerOff);
+    async fn silent_services_do_not_outlast_the_grace_period() {
+        let (sockets, _systemd, _bus) = sockets();
+        assert_eq!(goodbyes(&sockets, false, LIMIT, async {}).await, [RESTART]);
+    }
+
+    #[tokio::test]
+    async fn logind_is_not_awaited_once_systemd_shuts_down() {
+        let (sockets, systemd, _bus) = sockets();
+        let host = systemd_answers(&systemd, "reboot.target");
+        assert_eq!(goodbyes(&sockets, false, SLOW, host).await, [RESTART, Reboot]);
+    }
+
+    #[tokio::test]
+    async fn silent_bus_hardly_delays_a_host_without_systemd() {
+        let (sockets, _, _bus) = sockets();
+        std::fs::remove_file(&sockets.systemd).unwrap();
+        for has_gate in [false, true] {
+            assert_eq!(
+                goodbyes(&sockets, has_gate, GATE_PATIENCE / 2, async {}).await,
+                [RESTART]
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn host_that_shuts_down_keeps_its_gate_unless_the_answer_is_slow() {
+        for (delay, expected) in [(Duration::ZERO, [Reboot].as_slice()), (SLOW, &[RESTART, Reboot])] {
+            let (sockets, systemd, _bus) = sockets();
+            let host = async {
+                sleep(delay).await;
+                systemd_answers(&systemd, "reboot.target").await;
+            };
+            assert_eq!(goodbyes(&sockets, true, LIMIT, host).await, expected);
+        }
     }
 
     #[tokio::test]
@@ -321,15 +387,7 @@ mod tests {
                 await_shutdown(&sockets.systemd, &service_ended)
             )
         };
-        let ((), reason) = tokio::time::timeout(LIMIT, asked).await.unwrap();
-        assert_eq!(reason, GoodbyeReason::PowerOff);
-    }
-
-    #[tokio::test]
-    async fn host_without_systemd_has_an_empty_state() {
-        assert_eq!(
-            host_state(Path::new("/nowhere"), Path::new("/nowhere")).await,
-            HostState::default()
-        );
+        let ((), reason) = timeout(LIMIT, asked).await.unwrap();
+        assert_eq!(reason, PowerOff);
     }
 }

@@ -54,6 +54,10 @@ pub enum ToAgent {
     ReleaseGates,
     /// Send the goodbye and end.
     Goodbye(GoodbyeReason),
+    /// Send a goodbye that a later one may replace, and stay until [`ToAgent::End`].
+    ProvisionalGoodbye(GoodbyeReason),
+    /// The last goodbye stands, so end when it is over.
+    End,
     /// Send [`FromAgent::Status`].
     Status,
 }
@@ -171,6 +175,15 @@ impl HooksNotifier {
     }
 }
 
+/// How far the goodbye has come.
+#[derive(Default)]
+struct Departure {
+    /// The time limit of the last goodbye.
+    until: Option<Instant>,
+    /// Whether the loop ends after it.
+    is_final: bool,
+}
+
 /// Parts of the loop.
 pub struct AgentLoop {
     /// State machine of the agent.
@@ -214,7 +227,7 @@ impl AgentLoop {
     }
 
     fn run_until_end(&mut self, scheduling: &Scheduling) -> std::io::Result<()> {
-        let mut goodbye_until: Option<Instant> = None;
+        let mut departure = Departure::default();
         let mut wakeup = Wakeup::UNKNOWN;
         loop {
             // 1. Received datagrams, so that they are known before any decision.
@@ -229,7 +242,7 @@ impl AgentLoop {
                 self.inbox.clear_wakeup();
             }
             while let Some(message) = self.inbox.take() {
-                goodbye_until = self.handle(message, scheduling).or(goodbye_until);
+                self.handle(message, scheduling, &mut departure);
             }
             // 3. Timers. The timestamp for the kernel program comes first, as it shows that the agent runs.
             let now = clock::now();
@@ -254,6 +267,7 @@ impl AgentLoop {
             // 4. Output of the state machine.
             self.execute_commands();
             self.hooks.report(&self.datapath, now);
+            let goodbye_until = departure.until.filter(|_| departure.is_final);
             if let Some(by) = goodbye_until
                 && (now >= by || !(self.agent.is_goodbye_pending() || self.agent.waits_for_gate()))
             {
@@ -292,8 +306,8 @@ impl AgentLoop {
         Ok(())
     }
 
-    /// Handles a message from tokio. If it starts the goodbye, the time limit of the goodbye is returned.
-    fn handle(&mut self, message: ToAgent, scheduling: &Scheduling) -> Option<Instant> {
+    /// Handles a message from tokio.
+    fn handle(&mut self, message: ToAgent, scheduling: &Scheduling, departure: &mut Departure) {
         let now = clock::now();
         match message {
             ToAgent::Roster(neighbours) => self.agent.handle_agent_roster(*neighbours, now),
@@ -304,10 +318,14 @@ impl AgentLoop {
             ToAgent::EndOutage => self.agent.end_outage(now),
             ToAgent::Gate(input) => self.agent.handle_gate_input(input, &self.datapath, now),
             ToAgent::ReleaseGates => self.agent.release_gates(now),
-            ToAgent::Goodbye(reason) => {
+            // The kernel has reported its shutdown meanwhile.
+            ToAgent::ProvisionalGoodbye(_) if departure.is_final => {}
+            ToAgent::Goodbye(reason) | ToAgent::ProvisionalGoodbye(reason) => {
                 self.agent.handle_goodbye(reason, now);
-                return Some(now + GOODBYE);
+                departure.until = Some(now + GOODBYE);
+                departure.is_final = matches!(message, ToAgent::Goodbye(_));
             }
+            ToAgent::End => departure.is_final = true,
             ToAgent::Status => {
                 let snapshot = AgentSnapshot {
                     scheduling: scheduling.to_string(),
@@ -324,7 +342,6 @@ impl AgentLoop {
                 self.outbox.post(FromAgent::Status(Box::new(snapshot)));
             }
         }
-        None
     }
 
     fn execute_commands(&mut self) {

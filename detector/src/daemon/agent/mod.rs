@@ -23,8 +23,7 @@ use detector::clock;
 use detector::datapath::{Config, Datapath, HookEvents, find_or_mount_bpffs, update_echo_routes};
 use detector::disk::StateDir;
 use detector::gate::{GateWorker, may_be_virtual};
-use detector::host::shutdown::goodbye_reason;
-use detector::host::systemd::{BUS_SOCKET, SYSTEMD_SOCKET, await_shutdown, host_state};
+use detector::host::systemd::{SYSTEMD_SOCKET, await_shutdown};
 use detector::host::{kernel_log, kubelet};
 use detector::metrics::server::MetricsServer;
 use detector::netlink::monitor::CarrierMonitor;
@@ -294,8 +293,8 @@ async fn main_loop(config: &AgentConfig, started: Started) -> anyhow::Result<()>
         tokio::select! {
             biased;
             // 1. Requests to end: the goodbye comes before all other work.
-            _ = terminate.recv(), if !service.is_leaving => service.leave(read_goodbye_reason().await),
-            _ = interrupt.recv(), if !service.is_leaving => service.leave(read_goodbye_reason().await),
+            _ = terminate.recv(), if !service.is_leaving => service.leave_on_signal(gate.is_on()),
+            _ = interrupt.recv(), if !service.is_leaving => service.leave_on_signal(gate.is_on()),
             reason = &mut shutdown, if !service.is_leaving => service.leave(reason),
             // 2. Messages of the real-time thread.
             message = mesh_thread.next() => {
@@ -411,8 +410,4 @@ fn follow_echo_routes(bpffs: PathBuf) -> watch::Sender<Vec<IpAddr>> {
         }
     });
     sender
-}
-
-async fn read_goodbye_reason() -> GoodbyeReason {
-    goodbye_reason(&host_state(Path::new(SYSTEMD_SOCKET), Path::new(BUS_SOCKET)).await)
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use detector::host::pod_checks::TcpCheckCounts;
 use detector::host::problems::HostCondition;
+use detector::host::systemd::{BUS_SOCKET, SYSTEMD_SOCKET, say_goodbyes};
 use detector::mailbox::Outbox;
 use detector::metrics;
 use detector::realtime::agent::{AgentSnapshot, FromAgent, ToAgent};
@@ -102,12 +103,36 @@ pub(super) struct AgentService {
 impl AgentService {
     /// Starts the goodbye. The agent ends when the stewards have acknowledged it.
     pub(super) fn leave(&mut self, reason: GoodbyeReason) {
-        if !std::mem::replace(&mut self.is_leaving, true) {
+        if self.begin_leaving() {
             tracing::info!(?reason, "sending the goodbye");
-            // No network card may reset any more, as the goodbye must arrive.
-            self.hooks.post(ToHooks::StopRepairs);
             self.mesh.post(ToAgent::Goodbye(reason));
         }
+    }
+
+    /// Starts the goodbye after a signal, which does not tell whether the host shuts down too.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the main loop must serve the gate while systemd is asked"
+    )]
+    pub(super) fn leave_on_signal(&mut self, has_gate: bool) {
+        if self.begin_leaving() {
+            let mesh = self.mesh.clone();
+            tokio::spawn(async move {
+                let say = |reason| {
+                    tracing::info!(?reason, "sending the goodbye");
+                    mesh.post(ToAgent::ProvisionalGoodbye(reason));
+                };
+                say_goodbyes(SYSTEMD_SOCKET.as_ref(), BUS_SOCKET.as_ref(), has_gate, say).await;
+                mesh.post(ToAgent::End);
+            });
+        }
+    }
+
+    /// Returns false if the goodbye was started before.
+    fn begin_leaving(&mut self) -> bool {
+        // No network card may reset any more, as the goodbye must arrive.
+        self.hooks.post(ToHooks::StopRepairs);
+        !std::mem::replace(&mut self.is_leaving, true)
     }
 
     /// Handles a new roster. `revision` is its newest resource version.

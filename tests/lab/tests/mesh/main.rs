@@ -16,6 +16,7 @@ mod missing_features;
 mod netns;
 mod replays;
 mod shared;
+mod slow_systemd;
 
 use std::time::Duration;
 

@@ -15,14 +15,15 @@ use detector_lab::progress::Progress;
 use detector_lab::wait::until;
 use rustix::process::Signal;
 
-use crate::{FALSE_VERDICT_TIME, VERDICT_LIMIT, WAIT_LIMIT, cut_and_check_verdicts, options};
+use crate::{FALSE_VERDICT_TIME, VERDICT_LIMIT, WAIT_LIMIT, cut_and_check_verdicts, options, slow_systemd};
 
 type Step = fn(&mut Mesh) -> Result<()>;
 
-const STEPS: [(&str, Step); 5] = [
+const STEPS: [(&str, Step); 6] = [
     ("a healthy host is left as it is", healthy_host),
     ("a node dies and comes back", cut_and_heal),
     ("agents come and go", come_and_go),
+    ("a busy node reboots", slow_systemd::reboot),
     ("a node hears nobody", hears_nobody),
     ("a node loses its hook over and over", loses_its_hook),
 ];
