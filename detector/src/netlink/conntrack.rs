@@ -81,7 +81,7 @@ pub(crate) struct Connection {
     /// The local and the peer address of the client's socket. None: the protocol is not TCP, or both sides have closed.
     pub(crate) client_socket: Option<(SocketAddr, SocketAddr)>,
     /// The attributes that identify it.
-    key: Vec<u8>,
+    pub(crate) key: Vec<u8>,
 }
 
 impl Netlink {

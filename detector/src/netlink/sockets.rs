@@ -56,6 +56,19 @@ pub(crate) struct Socket {
     id: SocketId,
 }
 
+#[cfg(test)]
+impl Socket {
+    pub(crate) const fn new(local: SocketAddr, peer: SocketAddr, silent_for: Option<Duration>) -> Self {
+        Self {
+            local,
+            peer,
+            silent_for,
+            family: IPV4,
+            id: [0; _],
+        }
+    }
+}
+
 impl Netlink {
     /// Opens sock_diag in the network namespace of the calling thread.
     pub(crate) fn open_sock_diag() -> io::Result<Self> {

@@ -6,12 +6,13 @@
 
 use std::io;
 use std::sync::mpsc::{self, SyncSender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use detector_core::time::Instant;
 use rustix::thread::gettid;
 
+use super::lock;
 use crate::{clock, thread};
 
 /// Length of a turn. The first one with real-time priority can be twice as long.
@@ -83,8 +84,4 @@ impl Drop for Brake {
 
 pub(super) fn warn(error: &io::Error) {
     tracing::warn!(%error, "cannot brake a real-time thread, so a long system call of it can delay ordinary work");
-}
-
-fn lock(activity: &Mutex<Activity>) -> MutexGuard<'_, Activity> {
-    activity.lock().unwrap_or_else(PoisonError::into_inner)
 }

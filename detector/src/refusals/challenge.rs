@@ -28,7 +28,7 @@ const TCP_HEADER: u8 = 20;
 const SEND_BUFFER: usize = 4 << 20;
 
 /// A segment that provokes a packet.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Challenge {
     from: SocketAddr,
     to: SocketAddr,

@@ -3,25 +3,15 @@
 //! A reset only answers a packet. An idle client sends none, and one that retransmits pauses for longer each time. "Network
 //! unreachable" would keep its pauses short, but the kernel sends each client only one a second, for all its connections.
 //!
-//! **Each client** that conntrack knows gets a [challenge](super::challenge), which makes it send a packet at once. In the scope
-//! `BothWays`, so does each server of a dead pod.
+//! So each connection that conntrack knows gets the [chosen steps](choice::for_tracked), such as a [challenge](super::challenge),
+//! which makes its client send a packet at once.
 //!
 //! **Sockets of the host** get theirs first, and are [closed](super::leftovers) if that fails. An API server keeps up to 25 idle
-//! connections to a webhook and does not repeat a failed call, so each of them would cost one admission.
-//!
-//! **Connections of Services** are forgotten by the kernel if nobody has answered them yet, or if their reset would not
-//! arrive. The kernel then chooses a living pod for their next packet, which accepts a new connection and resets an old one.
-//! Without the rules of the redraws, our reset does not reach a client behind a bridge with `br_netfilter`, because the kernel does
-//! not put the address of the Service back into it. The kernel also forgets one whose client has called the pod itself from
-//! the same port, because it would take the challenge for that second connection as a reply on the first.
-//!
-//! All this takes seconds on a large host, so it has a thread of its own, with ordinary priority. No list waits for it.
+//! connections to a webhook and does not repeat a failed call, so each of them would cost one admission. By default, it calls the
+//! address of the Service, and only conntrack knows the pod behind that.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use std::{fs, io, mem};
 
 use detector_core::message::refusal_list::RefusalScope;
@@ -29,97 +19,67 @@ use detector_core::refusals::Refused;
 use detector_core::time::Instant;
 
 use super::challenge::{CHALLENGE_AGAIN, Challenge, Challenger};
+use super::choice;
 use super::leftovers::Leftovers;
 use super::lookups::keep_refused;
+use super::worker::RETRY;
+use crate::clock;
 use crate::netlink::Netlink;
 use crate::netlink::conntrack::{Connection, Selection};
 use crate::netlink::conntrack_walk::ConntrackWalk;
 use crate::netlink::sockets::{Detail, Socket};
-use crate::{clock, thread};
-
-/// Wait after a failure.
-const RETRY: Duration = Duration::from_secs(10);
 
 /// Number of connections that are ended together. They need about 10 MiB.
 const BATCH: usize = 32_768;
 
-/// The thread that ends connections. It ends with this handle.
-#[derive(Debug)]
-pub(super) struct DeadConnections {
-    /// The addresses for its next walk. In the scope `New`, only unanswered connections are forgotten.
-    pending: Arc<Mutex<Refused>>,
-    wake: SyncSender<()>,
-}
-
-impl DeadConnections {
-    pub(super) fn start() -> io::Result<Self> {
-        let (wake, woken) = mpsc::sync_channel(1);
-        let pending = Arc::default();
-        let handle = Self {
-            pending: Arc::clone(&pending),
-            wake,
-        };
-        let ender = Ender {
-            netfilter: Netlink::open_netfilter()?,
-            walk: None,
-            challenges: VecDeque::new(),
-            challenger: Challenger::default(),
-            leftovers: Leftovers::default(),
-        };
-        thread::start("connections", false, move |_| ender.run(&pending, &woken))?;
-        Ok(handle)
-    }
-
-    /// Adds the connections to addresses that are newly refused, or have a new scope.
-    pub(super) fn add(&self, refused: Refused) {
-        if !refused.is_empty() {
-            self.pending
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .extend(refused);
-            let _is_woken_already = self.wake.try_send(());
-        }
-    }
-}
-
-/// The state of that thread. Its sockets stay open, because closing one waits until nftables has freed its old elements.
-struct Ender {
+/// The walks through conntrack. Their sockets stay open, because closing one waits until nftables has freed its old elements.
+pub(super) struct HostConnections {
     netfilter: Netlink,
     walk: Option<ConntrackWalk>,
+    /// The addresses of a walk that has failed, and when it is repeated.
+    failed: Refused,
+    retry_at: Instant,
     /// When to repeat a challenge, as the first one may get lost. The oldest is first.
     challenges: VecDeque<(Instant, Challenge)>,
     challenger: Challenger,
     leftovers: Leftovers,
 }
 
-impl Ender {
-    fn run(mut self, pending: &Mutex<Refused>, woken: &Receiver<()>) {
-        let (mut due, mut retry_at) = (Refused::default(), Instant::NEVER);
-        loop {
-            let next = self
-                .challenges
-                .front()
-                .map_or(retry_at, |(at, ..)| retry_at.min(*at))
-                .min(self.leftovers.poll_timeout());
-            if woken.recv_timeout(next.since(clock::now())) == Err(RecvTimeoutError::Disconnected) {
-                return;
-            }
-            self.follow_up();
-            let new = mem::take(&mut *pending.lock().unwrap_or_else(PoisonError::into_inner));
-            if new.is_empty() && clock::now() < retry_at {
-                continue;
-            }
-            due.extend(new);
-            if let Err(error) = self.end(&mut due) {
-                tracing::warn!(
-                    %error,
-                    "cannot end all connections to dead pods, so some end only with their next packet; trying again (it needs \
-                     CAP_NET_RAW and the kernel module nf_conntrack_netlink)"
-                );
-                retry_at = clock::now() + RETRY;
-            } else {
-                (due, retry_at) = (Refused::default(), Instant::NEVER);
-            }
+impl HostConnections {
+    pub(super) fn open() -> io::Result<Self> {
+        Ok(Self {
+            netfilter: Netlink::open_netfilter()?,
+            walk: None,
+            failed: Refused::default(),
+            retry_at: Instant::NEVER,
+            challenges: VecDeque::new(),
+            challenger: Challenger::default(),
+            leftovers: Leftovers::default(),
+        })
+    }
+
+    /// When to call [`Self::advance`].
+    pub(super) fn poll_timeout(&self) -> Instant {
+        let again = self.challenges.front().map_or(Instant::NEVER, |(at, _)| *at);
+        self.retry_at.min(again).min(self.leftovers.poll_timeout())
+    }
+
+    /// Does what is due, and walks for the `new` addresses. A walk calls `meanwhile` for each connection that it sees.
+    pub(super) fn advance(&mut self, new: Refused, meanwhile: impl FnMut()) {
+        self.follow_up();
+        if new.is_empty() && clock::now() < self.retry_at {
+            return;
+        }
+        let mut due = mem::take(&mut self.failed);
+        due.extend(new);
+        self.retry_at = Instant::NEVER;
+        if let Err(error) = self.end(&mut due, meanwhile) {
+            tracing::warn!(
+                %error,
+                "cannot end all connections to dead pods, so some end only with their next packet; trying again (it needs \
+                 CAP_NET_RAW and the kernel module nf_conntrack_netlink)"
+            );
+            (self.failed, self.retry_at) = (due, clock::now() + RETRY);
         }
     }
 
@@ -133,7 +93,7 @@ impl Ender {
     }
 
     /// Ends all that it can. Returns the first error.
-    fn end(&mut self, due: &mut Refused) -> io::Result<()> {
+    fn end(&mut self, due: &mut Refused, mut meanwhile: impl FnMut()) -> io::Result<()> {
         keep_refused(&mut self.netfilter, due)?;
         if due.is_empty() {
             return Ok(());
@@ -149,59 +109,40 @@ impl Ender {
         let (mut batch, mut first_error) = (Vec::new(), None);
         walk.run(selection, |connection| {
             self.follow_up();
-            if must_end(&connection, due) || of_dead_client(&connection, due).is_some() {
+            meanwhile();
+            if choice::has_step(&connection, due) {
                 batch.push(connection);
             }
             if batch.len() == BATCH
-                && let Err(error) = self.end_batch(mem::take(&mut batch), due)
+                && let Err(error) = self.end_batch(&mem::take(&mut batch), due)
             {
                 first_error.get_or_insert(error);
             }
             Ok(())
         })?;
         self.walk = Some(walk);
-        first_error.map_or(self.end_batch(batch, due), Err)
+        first_error.map_or(self.end_batch(&batch, due), Err)
     }
 
-    fn end_batch(&mut self, mut connections: Vec<Connection>, due: &mut Refused) -> io::Result<()> {
+    fn end_batch(&mut self, connections: &[Connection], due: &mut Refused) -> io::Result<()> {
         keep_refused(&mut self.netfilter, due)?;
-        let mut result = self.challenge(
-            connections
-                .iter()
-                .filter_map(|connection| of_dead_client(connection, due)),
-        );
-        connections.retain(|connection| must_end(connection, due));
-        if connections.is_empty() {
-            return result;
+        let steps = choice::for_tracked(connections, due);
+        let mut result = self.challenge(steps.servers);
+        if !steps.close.is_empty() {
+            self.end_sockets(|socket| steps.close.contains(&(socket.local, socket.peer)));
         }
-        // By default, an API server calls a webhook at the address of its Service. Only conntrack knows the pod behind it.
-        // A socket that still connects stays, because its next SYN gets another pod.
-        let translated = connections.iter().filter(|connection| connection.is_translated);
-        let clients: BTreeSet<_> = translated
-            .filter(|connection| connection.is_answered)
-            .filter_map(|connection| connection.client_socket)
-            .collect();
-        if !clients.is_empty() {
-            self.end_sockets(|socket| clients.contains(&(socket.local, socket.peer)));
+        for connection in steps
+            .forget
+            .into_iter()
+            .chain(behind_bridges(steps.forget_if_bridged)?)
+        {
+            result = result.and(self.netfilter.forget_connection(connection));
         }
-
-        let bridged = bridged_clients(&connections)?;
-        let local = |connection: &Connection| connection.client_socket.map(|(local, _)| local);
-        let direct = connections.iter().filter(|connection| !connection.is_translated);
-        let direct: BTreeSet<_> = direct.filter_map(local).collect();
-        for connection in connections.iter().filter(|connection| connection.is_translated) {
-            let shares_port = local(connection).is_some_and(|local| direct.contains(&local));
-            if !connection.is_answered || bridged.contains(&connection.client) || shares_port {
-                result = result.and(self.netfilter.forget_connection(connection));
-            }
-        }
-        let answered = connections.iter().filter(|connection| connection.is_answered);
-        let sockets = answered.filter_map(|connection| connection.client_socket);
-        result.and(self.challenge(sockets.map(|(local, peer)| Challenge::to_socket(local, peer))))
+        result.and(self.challenge(steps.clients))
     }
 
     /// Sends all of these now, and once more later. Returns the first error.
-    fn challenge(&mut self, challenges: impl Iterator<Item = Challenge>) -> io::Result<()> {
+    fn challenge(&mut self, challenges: Vec<Challenge>) -> io::Result<()> {
         let mut result = Ok(());
         for challenge in challenges {
             result = result.and(self.challenger.send(challenge));
@@ -230,28 +171,10 @@ impl Ender {
     }
 }
 
-/// Whether its server is dead, and there is anything to forget or to challenge.
-fn must_end(connection: &Connection, due: &Refused) -> bool {
-    match due.scope_at(connection.server) {
-        Some(RefusalScope::All | RefusalScope::BothWays) => {
-            connection.is_translated || connection.client_socket.is_some()
-        }
-        Some(_) => connection.is_translated && !connection.is_answered,
-        None => false,
-    }
-}
-
-/// The challenge for its server, if that must learn of the client's death.
-fn of_dead_client(connection: &Connection, due: &Refused) -> Option<Challenge> {
-    let (client, called) = connection.client_socket?;
-    let ends = due.addresses.get(&client.ip()) == Some(&RefusalScope::BothWays);
-    (ends && connection.is_answered).then_some(Challenge::to_server(client, called))
-}
-
-/// The clients of these connections that are behind a bridge whose packets nftables sees.
-fn bridged_clients(connections: &[Connection]) -> io::Result<BTreeSet<IpAddr>> {
-    if !sees_bridges() {
-        return Ok(BTreeSet::new());
+/// Those of these connections whose client is behind a bridge whose packets nftables sees.
+fn behind_bridges(mut connections: Vec<&Connection>) -> io::Result<Vec<&Connection>> {
+    if connections.is_empty() || !sees_bridges() {
+        return Ok(Vec::new());
     }
     let mut netlink = Netlink::open()?;
     let links = netlink.links()?.into_iter();
@@ -265,7 +188,8 @@ fn bridged_clients(connections: &[Connection]) -> io::Result<BTreeSet<IpAddr>> {
         let interface = netlink.interface_to(*client).ok().flatten();
         interface.is_some_and(|interface| bridges.contains(&interface))
     });
-    Ok(clients)
+    connections.retain(|connection| clients.contains(&connection.client));
+    Ok(connections)
 }
 
 /// Whether nftables also sees the packets of bridges.

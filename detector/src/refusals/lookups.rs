@@ -1,7 +1,8 @@
 //! IO: asks the sets of our nftables table what they hold now, while another thread may change them.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use detector_core::message::refusal_list::RefusalScope;
 use detector_core::refusals::Refused;
@@ -27,6 +28,18 @@ pub(super) fn keep_refused(netlink: &mut Netlink, due: &mut Refused) -> io::Resu
         }
     }
     Ok(())
+}
+
+/// Those of these addresses at which connections still end, as a whole or at single ports.
+pub(super) fn unheard(netlink: &mut Netlink, addresses: &BTreeSet<IpAddr>) -> io::Result<BTreeSet<IpAddr>> {
+    let mut unheard = BTreeSet::new();
+    for &address in addresses {
+        let family = Family::of(address);
+        if has(netlink, family.ended, address)? || has(netlink, family.with_ports, address)? {
+            unheard.insert(address);
+        }
+    }
+    Ok(unheard)
 }
 
 /// Whether this host redraws for this server now.

@@ -1,31 +1,33 @@
 //! IO: refuses connections to dead pods on this host. [`table`] explains the answers that clients get. Clients of a Service
 //! first get another pod ([`redraw`]).
 //!
-//! Where a network plugin bypasses nftables, eBPF programs give the same answers ([`rejections`]), and the agent ends the open
-//! connections inside of the pods ([`pod_sockets`]).
+//! Where a network plugin bypasses nftables, eBPF programs give the same answers ([`mod@bypass`]), and the agent ends the open
+//! connections inside of the pods ([`pod_sockets`]). A real-time thread applies the lists, and leaves all slow work to the [`worker`].
 
 mod brake;
+mod bypass;
 mod challenge;
+mod choice;
 mod connections;
 mod family;
 mod grace;
 mod leftovers;
+mod listed;
 mod lookups;
 mod namespaces;
 mod network;
-mod own_pods;
 mod ping;
 mod pod_sockets;
 mod priority;
 mod redraw;
-mod rejections;
 mod support;
 mod table;
 mod tries;
+mod worker;
 
 use std::io;
 use std::net::IpAddr;
-use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use detector_core::caps::CapCounts;
@@ -39,17 +41,15 @@ use rustix::event::{PollFd, PollFlags, poll};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use self::connections::DeadConnections;
+use self::bypass::Bypass;
 use self::network::PodNetwork;
-use self::own_pods::OwnPods;
-use self::pod_sockets::PodSockets;
 use self::priority::Priority;
-use self::rejections::Rejections;
 use self::tries::OpenTries;
+use self::worker::Worker;
 use crate::mailbox::{Inbox, Outbox, mailbox};
 use crate::netlink::monitor::SAMPLE;
+use crate::netlink::nftables::QueueModule;
 use crate::netlink::plugin::NetworkPlugin;
-use crate::netlink::{LINKS, discard_events, subscribe};
 use crate::{clock, thread};
 
 pub use detector_options::choices::RefusalChoice;
@@ -60,17 +60,8 @@ pub use table::{RefusalTable, cleanup};
 /// Number of messages that wait for the thread.
 const MAILBOX: usize = 1_024;
 
-/// Wait after a failed change of the table.
+/// Wait after a failed change of the table, or a failed reading of the pod network.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// Interval at which the agent looks for a network plugin, which may start after it.
-const PLUGIN_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Interval at which the eBPF programs follow interfaces that come and go.
-const LINK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Interval at which nftables learns of the pods that only the eBPF programs have heard.
-const HEARD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The chains are emptied this long after their last address has gone. A packet that waits for its redraw still needs them.
 const EMPTY_AFTER: Duration = Duration::from_secs(2);
@@ -165,6 +156,8 @@ enum ToThread {
     /// The addresses of the Nodes have changed.
     CheckNodes,
     ProvokeOwnPods,
+    /// The worker has read the pod network.
+    NetworkRead,
 }
 
 /// Takes the lists from the thread of the mesh. On a busy node, the way through tokio could take seconds.
@@ -208,42 +201,43 @@ impl RefusalThread {
         let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
         let (caps_sender, caps) = watch::channel(CapCounts::default());
         let (node_addresses, nodes) = watch::channel(Vec::new());
-        thread::start("refusals", false, move |_| match open(options.choice) {
-            Ok((table, connections)) => {
-                let queue = if options.may_redraw {
-                    support::check_redraws().and_then(|module| {
-                        redraw::start(redraw_sender.clone(), options.realtime).map(|()| module)
-                    })
-                } else {
-                    Err("switched off by --redraw".to_owned())
-                };
-                if let Err(reason) = &queue {
-                    tracing::info!(reason, "this host does not redraw");
-                    redraw_sender.send_modify(|status| status.obstacle = Some(reason.clone()));
+        let (bypass, reports) = (Arc::<Mutex<Bypass>>::default(), messages.clone());
+        lock(&bypass).listed.ranges = options.ranges.clone();
+        thread::start("refusals", false, move |_| {
+            match open(options.choice, &bypass, reports) {
+                Ok((table, worker)) => {
+                    let queue = if options.may_redraw {
+                        support::check_redraws().and_then(|module| {
+                            redraw::start(redraw_sender.clone(), options.realtime).map(|()| module)
+                        })
+                    } else {
+                        Err("switched off by --redraw".to_owned())
+                    };
+                    if let Err(reason) = &queue {
+                        tracing::info!(reason, "this host does not redraw");
+                        redraw_sender.send_modify(|status| status.obstacle = Some(reason.clone()));
+                    }
+                    let refusal_loop = RefusalLoop {
+                        table,
+                        queue: queue.ok(),
+                        bypass,
+                        refusals: Refusals::new(options.ranges),
+                        node_addresses: nodes,
+                        may_refuse: true,
+                        empty_at: Instant::NEVER,
+                        worker,
+                        tries: OpenTries::default(),
+                        status: sender,
+                        redraws: redraw_sender,
+                        caps: caps_sender,
+                        priority: Priority::raised(options.realtime),
+                    };
+                    refusal_loop.run(&inbox);
                 }
-                let refusal_loop = RefusalLoop {
-                    rejections: Rejections::new(table, queue.ok()),
-                    refusals: Refusals::new(options.ranges.clone()),
-                    node_addresses: nodes,
-                    may_refuse: true,
-                    empty_at: Instant::NEVER,
-                    connections,
-                    pod_sockets: PodSockets::new(options.ranges),
-                    tries: OpenTries::default(),
-                    own_pods: OwnPods::default(),
-                    some_nodes: Vec::new(),
-                    network_due: clock::now(),
-                    link_events: subscribe(LINKS).ok(),
-                    status: sender,
-                    redraws: redraw_sender,
-                    caps: caps_sender,
-                    priority: Priority::raised(options.realtime),
-                };
-                refusal_loop.run(&inbox);
-            }
-            Err(reason) => {
-                tracing::info!(reason, "this host refuses no connections to dead pods");
-                sender.send_replace(RefusalStatus::unavailable(reason));
+                Err(reason) => {
+                    tracing::info!(reason, "this host refuses no connections to dead pods");
+                    sender.send_replace(RefusalStatus::unavailable(reason));
+                }
             }
         })?;
         Ok(Self {
@@ -289,7 +283,11 @@ impl RefusalThread {
 }
 
 /// Opens the table, if this host can use it. An earlier agent may have left one that is not wanted any more.
-fn open(choice: RefusalChoice) -> Result<(RefusalTable, DeadConnections), String> {
+fn open(
+    choice: RefusalChoice,
+    bypass: &Arc<Mutex<Bypass>>,
+    reports: Outbox<ToThread>,
+) -> Result<(RefusalTable, Worker), String> {
     if choice == RefusalChoice::Off {
         let removed = cleanup().map_err(|error| error.to_string());
         removed.map_err(|error| format!("switched off, but an earlier table cannot be removed: {error}"))?;
@@ -297,49 +295,43 @@ fn open(choice: RefusalChoice) -> Result<(RefusalTable, DeadConnections), String
     }
     check_support()?;
     RefusalTable::open()
-        .and_then(|table| Ok((table, DeadConnections::start()?)))
+        .and_then(|table| Ok((table, Worker::start(Arc::clone(bypass), reports)?)))
         .map_err(|error| error.to_string())
 }
 
+fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 struct RefusalLoop {
-    rejections: Rejections,
+    table: RefusalTable,
+    /// How packets reach the thread that redraws. None: there is no such thread.
+    queue: Option<QueueModule>,
+    bypass: Arc<Mutex<Bypass>>,
     refusals: Refusals,
     node_addresses: watch::Receiver<Vec<IpAddr>>,
     /// Whether the table may hold addresses, also those of an earlier agent.
     may_refuse: bool,
     /// When to empty the chains.
     empty_at: Instant,
-    connections: DeadConnections,
-    pod_sockets: PodSockets,
+    worker: Worker,
     tries: OpenTries,
-    own_pods: OwnPods,
-    /// The addresses of a few Nodes, whose routes show the uplinks.
-    some_nodes: Vec<IpAddr>,
-    /// When to read the pod network again.
-    network_due: Instant,
-    /// Events of interfaces. Without them, new interfaces are found later.
-    link_events: Option<OwnedFd>,
     status: watch::Sender<RefusalStatus>,
     redraws: watch::Sender<RedrawStatus>,
     caps: watch::Sender<CapCounts>,
-    /// It is lowered for the work that can take long: to end connections in pods, and to read the pod network.
     priority: Priority,
 }
 
 impl RefusalLoop {
     fn run(mut self, inbox: &Inbox<ToThread>) {
-        self.follow_network();
         // The addresses that an earlier agent has refused have expired by then.
         let (mut due, mut dropped) = (clock::now() + REFUSED_FOR, 0);
         while !self.status.is_closed() {
             let next = due
-                .min(self.network_due)
                 .min(self.refusals.next_ping_at())
                 .min(self.refusals.tries.poll_timeout())
-                .min(self.empty_at)
-                .min(self.pod_sockets.poll_timeout());
-            let wait = next.since(clock::now()).min(self.poll_interval());
-            self.priority.raise();
+                .min(self.empty_at);
+            let wait = next.since(clock::now()).min(lock(&self.bypass).poll_interval());
             let _interrupted = poll(
                 &mut [PollFd::new(inbox, PollFlags::IN)],
                 wait.try_into().ok().as_ref(),
@@ -366,15 +358,10 @@ impl RefusalLoop {
                     }
                 };
                 self.priority.end(work);
+                self.priority.raise();
             }
             self.priority.rest();
             self.caps.send_replace(self.refusals.caps().clone());
-            let now = clock::now();
-            if now >= self.pod_sockets.poll_timeout() {
-                self.priority.lower();
-            }
-            self.follow_network();
-            self.pod_sockets.handle_timeout(&mut self.rejections, now);
             if let Some(address) = self.refusals.poll_ping(clock::now())
                 && let Err(error) = ping::send(address)
             {
@@ -386,26 +373,15 @@ impl RefusalLoop {
 
     fn empty_idle_chains(&mut self) -> io::Result<()> {
         if clock::now() >= self.empty_at {
-            self.rejections.empty_chains()?;
+            self.table.empty_chains()?;
             self.empty_at = Instant::NEVER;
         }
         Ok(())
     }
 
-    /// The longest wait until the loop looks at what sends it no message.
-    fn poll_interval(&self) -> Duration {
-        if self.rejections.has_programs() && self.may_refuse {
-            HEARD_INTERVAL
-        } else if self.rejections.bypassing_pods().is_some() {
-            LINK_INTERVAL
-        } else {
-            PLUGIN_INTERVAL
-        }
-    }
-
     /// Notes the addresses from which the eBPF programs have seen a packet. Returns whether nftables must learn of any.
     fn note_heard(&mut self) -> bool {
-        let heard = self.rejections.heard_by_programs();
+        let heard = lock(&self.bypass).heard();
         if heard.is_empty() {
             return false;
         }
@@ -414,25 +390,14 @@ impl RefusalLoop {
         true
     }
 
-    /// Reads the pod network if that is due, or if the programs may have to follow an interface.
-    fn follow_network(&mut self) {
-        let now = clock::now();
-        let has_events = self.link_events.as_ref().is_some_and(discard_events);
-        if now < self.network_due && !(has_events && self.rejections.bypassing_pods().is_some()) {
-            return;
-        }
-        self.priority.lower();
-        self.network_due = match self.rejections.follow_network(&self.some_nodes, now) {
-            Ok(()) => now + PLUGIN_INTERVAL,
-            Err(error) => {
-                tracing::warn!(%error, "cannot read the interfaces to find the network plugin; trying again");
-                now + RETRY
-            }
-        };
+    /// Publishes what follows from the pod network. The rules of the redraws also apply under IPVS, because its interface can be
+    /// left from an earlier mode.
+    fn note_network(&self) {
+        let has_ipvs = lock(&self.bypass).network.has_ipvs;
         self.update_status();
         self.redraws.send_modify(|status| {
             status.obstacle.take_if(|obstacle| obstacle == IPVS);
-            if self.rejections.has_ipvs() {
+            if has_ipvs {
                 status.obstacle.get_or_insert_with(|| IPVS.to_owned());
             }
         });
@@ -449,17 +414,16 @@ impl RefusalLoop {
             ToThread::CheckNodes => {
                 let addresses = self.node_addresses.borrow_and_update();
                 self.refusals.set_node_addresses(addresses.iter().copied());
-                let some_nodes: Vec<_> = addresses.iter().take(SAMPLE).copied().collect();
-                if some_nodes != self.some_nodes {
-                    (self.some_nodes, self.network_due) = (some_nodes, clock::now());
-                }
+                let nodes = addresses.iter().take(SAMPLE).copied().collect();
+                self.worker.request(|requests| requests.nodes = Some(nodes));
                 true
             }
             ToThread::ProvokeOwnPods => {
-                // A thread inherits the priority.
-                self.priority.lower();
-                self.own_pods.provoke(self.some_nodes.clone());
-                self.priority.raise();
+                self.worker.request(|requests| requests.has_returned = true);
+                false
+            }
+            ToThread::NetworkRead => {
+                self.note_network();
                 false
             }
         }
@@ -468,7 +432,8 @@ impl RefusalLoop {
     /// Makes the table of the kernel agree with the lists.
     fn apply(&mut self) -> io::Result<()> {
         let now = clock::now();
-        let can_redraw = self.rejections.can_redraw();
+        // A plugin's own programs may keep state beside a packet, which its copy would lack.
+        let can_redraw = self.queue.is_some() && !lock(&self.bypass).is_bypassed();
         self.refusals.set_can_redraw(can_redraw);
         if self.refusals.is_fresh(now) {
             return Ok(());
@@ -477,15 +442,17 @@ impl RefusalLoop {
             self.priority.lower();
         }
         if self.may_refuse
-            && let Some(remaining) = self
-                .rejections
-                .remaining(self.refusals.applied().all_addresses())?
+            && let Some(remaining) = self.table.remaining(self.refusals.applied().all_addresses())?
         {
-            self.refusals.handle_remaining(&remaining, now);
+            self.refusals
+                .handle_remaining(&(&remaining - &lock(&self.bypass).heard()), now);
         }
         let wanted = self.refusals.wanted(now);
         if self.may_refuse || !wanted.is_empty() {
-            self.rejections.replace(&wanted, now)?;
+            // The programs go first, because a transaction of nftables takes milliseconds.
+            lock(&self.bypass).replace(&wanted, &self.refusals.tries, now);
+            self.table.set_queue(self.queue.filter(|_| can_redraw));
+            self.table.replace(&wanted)?;
             self.empty_at = if wanted.is_empty() {
                 clock::now() + EMPTY_AFTER
             } else {
@@ -495,7 +462,7 @@ impl RefusalLoop {
         self.may_refuse = !wanted.is_empty();
         let mut new = self.refusals.note_applied(wanted.clone(), now);
         self.update_status();
-        let redraws = can_redraw && !self.rejections.has_ipvs();
+        let redraws = can_redraw && !lock(&self.bypass).network.has_ipvs;
         let addresses = if redraws { wanted.all_addresses().len() } else { 0 };
         if self
             .redraws
@@ -508,21 +475,19 @@ impl RefusalLoop {
         }
         // Redraws alone end no connection.
         new.keep_from(RefusalScope::New);
-        if !new.is_empty() {
-            // A plugin, a tunnel or a pod may have come since the last look.
-            self.network_due = now;
-        }
-        self.pod_sockets.note(&wanted, &new, now);
-        // A redraw forgets an unanswered connection with its next packet, which saves a walk through conntrack.
-        if redraws {
-            new.keep_from(RefusalScope::All);
-        }
-        self.connections.add(new);
+        self.worker.request(|requests| {
+            requests.new.extend(new.clone());
+            // A redraw forgets an unanswered connection with its next packet, which saves a walk through conntrack.
+            if redraws {
+                new.keep_from(RefusalScope::All);
+            }
+            requests.to_walk.extend(new);
+        });
         Ok(())
     }
 
     fn update_status(&self) {
-        let status = self.rejections.status(self.refusals.applied());
+        let status = lock(&self.bypass).status(self.refusals.applied());
         if self.status.send_replace(status.clone()) != status {
             tracing::info!(
                 refused = status.refused,

@@ -8,15 +8,15 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd as _;
 use std::path::PathBuf;
+use std::thread::{self, Builder};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::netlink::Netlink;
 use crate::netlink::namespace::NamespaceId;
-use crate::thread;
 
 /// Network namespaces that are still to be visited. They are not held open, so a pod that ends leaves nothing behind.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PodNamespaces {
     /// A process in each namespace that `/proc` shows. The last one is next.
     processes: Vec<u32>,
@@ -57,37 +57,37 @@ impl PodNamespaces {
     }
 
     /// Calls `visit` inside of one namespace after the other, until it returns false. It runs on a thread of its own, so that
-    /// no thread of the agent can stay in a pod. Returns `state`, and the number of visits.
-    pub(super) fn visit<T: Send + 'static>(
-        &mut self,
-        mut state: T,
-        visit: impl Fn(&mut T) -> bool + Send + 'static,
-    ) -> io::Result<(T, usize)> {
+    /// no thread of the agent can stay in a pod. Returns the number of visits.
+    #[expect(clippy::disallowed_methods, reason = "this file does IO: it starts a thread")]
+    pub(super) fn visit(&mut self, mut visit: impl FnMut() -> bool + Send) -> io::Result<usize> {
         let mut host = Netlink::open()?;
-        let mut rest = std::mem::take(self);
-        let visitor = thread::start("pod-sockets", false, move |_| {
+        let visit_all = || {
             let mut visits = 0;
-            while let Some(process) = rest.processes.pop() {
+            while let Some(process) = self.processes.pop() {
                 // The ID is that of the open file, so it does not matter if another process has got this PID.
                 let Ok(namespace) = File::open(path(process)) else {
                     continue;
                 };
                 let id = host.namespace_id(namespace.as_fd())?;
-                if !id.is_some_and(|id| rest.pods.contains(&id)) {
+                if !id.is_some_and(|id| self.pods.contains(&id)) {
                     continue;
                 }
                 move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
                 visits += 1;
-                if !visit(&mut state) {
+                if !visit() {
                     break;
                 }
             }
-            io::Result::Ok((rest, state, visits))
-        })?;
-        let panicked = |_| io::Error::other("the thread in the pods' namespaces panicked");
-        let (rest, state, visits) = visitor.join().map_err(panicked)??;
-        *self = rest;
-        Ok((state, visits))
+            Ok(visits)
+        };
+        thread::scope(|scope| {
+            let visitor = Builder::new()
+                .name("pod-sockets".to_owned())
+                .spawn_scoped(scope, visit_all)?;
+            visitor
+                .join()
+                .map_err(|_| io::Error::other("the thread in the pods' namespaces panicked"))?
+        })
     }
 }
 
@@ -105,8 +105,8 @@ fn connections(process: u32) -> Option<u64> {
 
 /// Checks that the agent can enter at least one of these namespaces.
 pub(super) fn check_access(pods: BTreeSet<NamespaceId>) -> io::Result<()> {
-    match PodNamespaces::find(pods)?.visit((), |()| false)? {
-        ((), 0) => Err(io::Error::other("/proc shows none of them")),
+    match PodNamespaces::find(pods)?.visit(|| false)? {
+        0 => Err(io::Error::other("/proc shows none of them")),
         _ => Ok(()),
     }
 }

@@ -1,63 +1,48 @@
-//! IO: ends the connections of this host's pods to dead pods, where conntrack does not know them.
-//!
-//! **A socket whose peer is a dead pod** is reset or [closed](super::leftovers), unless a socket has heard that pod since. That
-//! includes Services that the plugin translates at `connect`.
-//!
-//! **If the plugin translates each packet**, the socket's peer is the Service, and only the plugin knows the pod. So each client
-//! that has heard nothing since the death gets a [challenge](super::challenge). It answers with one ACK, which a living pod
-//! ignores, and which the eBPF program answers with a reset for a dead one.
+//! IO: ends connections inside of this host's pods, for either [`Goal`].
 //!
 //! To list the sockets of one namespace, the kernel walks through those of all namespaces. A *sweep* over all pods can therefore
-//! take seconds, and no filter of the request shortens it. It runs in short rounds, and each round leaves out the pods that
+//! take seconds, and no filter of the request shortens it. It runs in short turns, and each turn leaves out the dead pods that
 //! were heard meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Mutex;
 use std::time::Duration;
 use std::{fs, io, mem};
 
 use detector_core::message::refusal_list::RefusalScope;
-use detector_core::pod_ranges::PodRanges;
 use detector_core::refusals::Refused;
 use detector_core::time::Instant;
 
-use super::challenge::{CHALLENGE_AGAIN, Challenge, Challenger};
+use super::bypass::Bypass;
+use super::challenge::{CHALLENGE_AGAIN, Challenger};
+use super::choice::{AFTER_RETURN, Goal, PodChoice, Step};
 use super::leftovers::Leftovers;
 use super::namespaces::PodNamespaces;
-use super::rejections::Rejections;
+use super::worker::{RETRY, TURN};
+use super::{lock, lookups};
 use crate::clock;
 use crate::netlink::Netlink;
-use crate::netlink::sockets::{Detail, Socket};
+use crate::netlink::sockets::Detail;
 
 /// A sweep waits this long for the other parts of a list.
 const GATHER: Duration = Duration::from_millis(20);
 
-/// A round enters no further pod after this time.
-const ROUND: Duration = Duration::from_millis(20);
+/// Maximum number of challenges in one sweep, for one pod and for all. Each makes a socket send one packet.
+const POD_CHALLENGES: usize = 1_000;
+const HOST_CHALLENGES: usize = 20_000;
 
-/// Maximum number of challenges in one sweep, for one pod and for all. Each makes a client send one packet.
-pub(super) const POD_CHALLENGES: usize = 1_000;
-pub(super) const HOST_CHALLENGES: usize = 20_000;
-
-/// Stewards end a single port only after a second of silence. A client that has heard its server since then needs no challenge.
-const PORT_SILENCE: Duration = Duration::from_millis(800);
-
-/// Wait after a failure.
-const RETRY: Duration = Duration::from_secs(10);
-
-/// The sweeps of this host.
+/// The sweeps for one goal.
 #[derive(Debug, Default)]
-pub(super) struct PodSockets {
-    ranges: PodRanges,
-    /// Since when each address is known to be silent.
-    silent_since: BTreeMap<IpAddr, Instant>,
-    /// The addresses for the next sweep, and its start.
+pub(super) struct Sweeps {
+    goal: Goal,
+    /// The dead pods for the next sweep, and its start.
     waiting: BTreeSet<IpAddr>,
-    due: Instant,
-    /// Start of the last sweep that has challenged a client.
+    next_at: Option<Instant>,
+    running: Option<Sweep>,
+    /// Start of the last sweep that has sent a challenge.
     last_challenges: Option<Instant>,
-    running: Option<(PodNamespaces, Sweep)>,
     leftovers: Leftovers,
 }
 
@@ -65,221 +50,167 @@ pub(super) struct PodSockets {
 #[derive(Debug, Default)]
 struct Sweep {
     began: Instant,
-    /// Clients of other addresses get no challenge.
-    ranges: PodRanges,
-    dead: BTreeSet<IpAddr>,
-    /// It says at which of their ports connections end.
-    refused: Refused,
-    /// The sockets to these ports that this round has found, for each pod.
-    found: Vec<(Netlink, Vec<Socket>)>,
-    /// All these pods were dead at this time.
-    dead_at: Instant,
-    /// Whether an eBPF program would answer a challenged client.
-    can_reset: bool,
+    choice: PodChoice,
+    /// The pods that are left. None: it has had no turn yet.
+    namespaces: Option<PodNamespaces>,
     pods: usize,
     to_dead: usize,
     challenged: usize,
-    /// Number of clients over the limits.
+    /// Number of sockets over the limits.
     left_out: usize,
     /// The first error. The other pods are still visited.
     error: Option<io::Error>,
 }
 
-impl PodSockets {
-    pub(super) fn new(ranges: PodRanges) -> Self {
+impl Sweeps {
+    pub(super) fn new(goal: Goal) -> Self {
         Self {
-            ranges,
+            goal,
             ..Self::default()
         }
     }
 
-    /// Notes which addresses are refused now. `new` are those that were not before, or had another scope.
-    pub(super) fn note(&mut self, refused: &Refused, new: &Refused, now: Instant) {
-        let since = |address| (address, self.silent_since.get(&address).copied().unwrap_or(now));
-        self.silent_since = refused
-            .with_scope(RefusalScope::Redraw)
-            .into_iter()
-            .map(since)
-            .collect();
-        for port in new.ports.keys() {
-            let since = self.silent_since.entry(port.ip()).or_insert(now);
-            *since = now.before(PORT_SILENCE).min(*since);
-        }
-        let ended = refused.with_scope(RefusalScope::All);
-        self.waiting.retain(|address| ended.contains(address));
-        if let Some((_, sweep)) = &mut self.running {
-            sweep.dead.retain(|address| ended.contains(address));
-        }
-        for address in new.with_scope(RefusalScope::All) {
-            self.schedule([address], now + GATHER);
+    /// Notes addresses that are newly refused, or have a new scope.
+    pub(super) fn note_death(&mut self, new: &Refused, now: Instant) {
+        self.schedule(new.with_scope(RefusalScope::All), now + GATHER);
+    }
+
+    pub(super) fn note_return(&mut self, now: Instant) {
+        self.next_at.get_or_insert(now + AFTER_RETURN);
+    }
+
+    /// Adds dead pods to the next sweep, which starts at this time or earlier.
+    fn schedule(&mut self, dead: BTreeSet<IpAddr>, at: Instant) {
+        if !dead.is_empty() {
+            self.next_at = Some(self.next_at.map_or(at, |next| next.min(at)));
+            self.waiting.extend(dead);
         }
     }
 
-    /// Adds addresses to the next sweep, which starts at this time or earlier.
-    fn schedule(&mut self, addresses: impl IntoIterator<Item = IpAddr>, at: Instant) {
-        self.due = if self.waiting.is_empty() {
-            at
-        } else {
-            self.due.min(at)
-        };
-        self.waiting.extend(addresses);
-    }
-
-    /// When to call [`Self::handle_timeout`].
-    #[must_use]
+    /// When to call [`Self::advance`].
     pub(super) fn poll_timeout(&self) -> Instant {
-        self.next_round_at().min(self.leftovers.poll_timeout())
+        let turn = self.running.as_ref().map(|sweep| sweep.began).or(self.next_at);
+        turn.unwrap_or(Instant::NEVER).min(self.leftovers.poll_timeout())
     }
 
-    fn next_round_at(&self) -> Instant {
-        match &self.running {
-            Some((_, sweep)) => sweep.began,
-            None if self.waiting.is_empty() => Instant::NEVER,
-            None => self.due,
-        }
-    }
-
-    /// Runs one round, if one is due.
-    pub(super) fn handle_timeout(&mut self, rejections: &mut Rejections, now: Instant) {
+    /// Takes one turn, if one is due.
+    pub(super) fn advance(&mut self, netfilter: &mut Netlink, bypass: &Mutex<Bypass>) {
         self.leftovers.close_due();
-        if now < self.next_round_at() {
-            return;
+        let now = clock::now();
+        if self.running.is_none() && self.next_at.take_if(|at| now >= *at).is_some() {
+            let sweep = self.running.insert(Sweep::default());
+            (sweep.began, sweep.choice.goal, sweep.choice.dead) =
+                (now, self.goal, mem::take(&mut self.waiting));
         }
-        let dead = match &self.running {
-            Some((_, sweep)) => sweep.dead.clone(),
-            None => mem::take(&mut self.waiting),
+        // Unless a plugin bypasses it, conntrack knows all connections to dead pods.
+        let is_needed = |_: &Sweep| self.goal == Goal::Return || lock(bypass).is_bypassed();
+        let Some(mut sweep) = self.running.take().filter(is_needed) else {
+            return;
         };
-        if let Err(error) = self.round(rejections, &dead, now) {
-            tracing::warn!(
-                %error,
-                "cannot end all connections of this host's pods to dead pods, so some end only with their next packet; trying \
-                 again (it needs hostPID, CAP_SYS_PTRACE and CAP_SYS_ADMIN)"
-            );
-            self.running = None;
-            self.schedule(dead, now + RETRY);
+        match sweep.take_turn(netfilter, bypass, &mut self.leftovers) {
+            Ok(false) => self.running = Some(sweep),
+            Ok(true) => self.finish(sweep),
+            Err(error) => {
+                tracing::warn!(
+                    goal = ?self.goal,
+                    %error,
+                    "cannot enter this host's pods, so some connections end only with their next packet; trying again while \
+                     their peer is dead (it needs hostPID, CAP_SYS_PTRACE and CAP_SYS_ADMIN)"
+                );
+                self.schedule(sweep.choice.dead, now + RETRY);
+            }
         }
     }
 
-    fn round(
-        &mut self,
-        rejections: &mut Rejections,
-        dead: &BTreeSet<IpAddr>,
-        now: Instant,
-    ) -> io::Result<()> {
-        let running = self.running.take();
-        let Some(pods) = rejections.bypassing_pods() else {
-            return Ok(());
-        };
-        let (mut namespaces, mut sweep) = match running {
-            Some(running) => running,
-            None => {
-                let times = dead.iter().filter_map(|address| self.silent_since.get(address));
-                let sweep = Sweep {
-                    began: now,
-                    ranges: self.ranges.clone(),
-                    dead_at: times.max().copied().unwrap_or(now),
-                    ..Sweep::default()
-                };
-                (PodNamespaces::find(pods.clone())?.busiest_first(), sweep)
-            }
-        };
-        sweep.dead = rejections.remaining(dead.iter().copied())?.unwrap_or_default();
-        sweep.refused.clone_from(rejections.refused());
-        sweep.can_reset = rejections.has_programs();
-        if !sweep.dead.is_empty() {
-            let end = clock::now() + ROUND;
-            let visits;
-            (sweep, visits) = namespaces.visit(sweep, move |sweep| {
-                let ended = sweep.end_in_this_pod();
-                sweep.error = sweep.error.take().or(ended.err());
-                clock::now() < end
-            })?;
-            sweep.pods += visits;
-            for (netlink, sockets) in sweep.found.drain(..) {
-                self.leftovers.add(netlink, sockets);
-            }
-            if !namespaces.is_empty() {
-                self.running = Some((namespaces, sweep));
-                return Ok(());
-            }
-        }
+    fn finish(&mut self, sweep: Sweep) {
         let ended = clock::now();
         tracing::info!(
+            goal = ?self.goal,
             pods = sweep.pods,
             to_dead = sweep.to_dead,
             challenged = sweep.challenged,
             left_out = sweep.left_out,
             ms = ended.since(sweep.began).as_millis(),
-            "ended the connections of this host's pods to dead pods"
+            "ended the connections of this host's pods whose peer is gone"
         );
         if sweep.challenged > 0
             && let Some(earlier) = self.last_challenges.replace(sweep.began)
             && sweep.began.since(earlier) < CHALLENGE_AGAIN
         {
             // Clients that have answered the earlier sweep have ignored this one.
-            self.schedule(sweep.dead, ended + CHALLENGE_AGAIN);
+            self.schedule(sweep.choice.dead, ended + CHALLENGE_AGAIN);
         }
         // A pod's own firewall can refuse a challenge, and would do so in each further sweep.
         if let Some(error) = sweep.error {
             tracing::warn!(
                 %error,
-                "cannot end the connections to dead pods in some pods, so they end only with their next packet (it needs \
+                "cannot reach the sockets of some pods, so their connections end only with their next packet (it needs \
                  CAP_NET_RAW and the kernel module tcp_diag)"
             );
         }
-        Ok(())
     }
 }
 
 impl Sweep {
-    /// Ends the connections in the network namespace of the calling thread.
-    fn end_in_this_pod(&mut self) -> io::Result<()> {
-        let silence = clock::now().since(self.dead_at);
-        let client_ports = client_ports();
-        let is_dead =
-            |socket: &Socket| self.dead.contains(&socket.peer.ip()) && self.refused.ends(socket.peer);
-        let may_be_dead = |socket: &Socket| {
-            self.can_reset
-                && socket.silent_for.is_some_and(|silent| silent >= silence)
-                && self.ranges.covers(socket.peer.ip())
-                // A listed peer is no Service. Its socket must be able to answer when its own time comes.
-                && self.refused.scope_at(socket.peer).is_none()
-                && client_ports.contains(&socket.local.port())
-        };
-        let mut netlink = Netlink::open_sock_diag()?;
-        let mut silent = 0;
-        let sockets = netlink.sockets(Detail::Silence, |socket| {
-            let is_silent = !is_dead(socket) && may_be_dead(socket);
-            silent += usize::from(is_silent);
-            is_dead(socket) || (is_silent && silent <= POD_CHALLENGES)
-        })?;
-        self.left_out += silent.saturating_sub(POD_CHALLENGES);
-        let (mut dead, others): (Vec<_>, Vec<_>) = sockets.into_iter().partition(is_dead);
-        // Without the programs, only the sockets show that a pod has sent a packet.
-        for socket in &dead {
-            if socket.silent_for.is_some_and(|silent| silent < silence) {
-                self.dead.remove(&socket.peer.ip());
+    /// Visits pods for one turn. Returns whether the sweep is over.
+    fn take_turn(
+        &mut self,
+        netfilter: &mut Netlink,
+        bypass: &Mutex<Bypass>,
+        leftovers: &mut Leftovers,
+    ) -> io::Result<bool> {
+        let choice = &mut self.choice;
+        if choice.goal == Goal::Death {
+            let unheard = lookups::unheard(netfilter, &choice.dead)?;
+            let bypass = lock(bypass);
+            choice.update(
+                &bypass.listed,
+                &(&unheard - &bypass.heard()),
+                bypass.has_programs(),
+            );
+            if choice.dead.is_empty() {
+                return Ok(true);
             }
         }
-        dead.retain(|socket| self.dead.contains(&socket.peer.ip()));
+        let pods = lock(bypass).network.pods.clone();
+        let found = self.namespaces.take();
+        let mut namespaces =
+            found.map_or_else(|| PodNamespaces::find(pods).map(PodNamespaces::busiest_first), Ok)?;
+        let end = clock::now() + TURN;
+        self.pods += namespaces.visit(|| {
+            let visited = self.visit_this_pod(leftovers);
+            self.error = self.error.take().or(visited.err());
+            clock::now() < end
+        })?;
+        let is_spent = self.choice.goal == Goal::Return && self.challenged >= HOST_CHALLENGES;
+        Ok(is_spent || self.namespaces.insert(namespaces).is_empty())
+    }
 
-        let clients = dead.iter().filter(|_| self.can_reset).chain(&others);
-        let clients = Vec::from_iter(clients.map(|socket| Challenge::to_socket(socket.local, socket.peer)));
-        self.to_dead += dead.len();
-        self.found.push((netlink, dead));
+    /// Takes the steps for the sockets in the network namespace of the calling thread.
+    fn visit_this_pod(&mut self, leftovers: &mut Leftovers) -> io::Result<()> {
+        let (now, ports) = (clock::now(), client_ports());
+        let (mut netlink, mut silent) = (Netlink::open_sock_diag()?, 0);
+        let sockets = netlink.sockets(Detail::Silence, |socket| {
+            let step = self.choice.step(socket, &ports, now);
+            silent += usize::from(step == Step::Challenge);
+            step != Step::Keep && (step != Step::Challenge || silent <= POD_CHALLENGES)
+        })?;
+        let (challenges, to_close) = self.choice.choose(sockets, &ports, now);
+        self.to_dead += to_close.len();
         let room = POD_CHALLENGES.min(HOST_CHALLENGES.saturating_sub(self.challenged));
-        self.left_out += clients.len().saturating_sub(room);
+        self.left_out += silent.saturating_sub(POD_CHALLENGES) + challenges.len().saturating_sub(room);
         let mut challenger = Challenger::default();
-        for challenge in clients.into_iter().take(room) {
-            self.challenged += 1;
-            challenger.send(challenge)?;
-        }
-        Ok(())
+        let mut challenges = challenges
+            .into_iter()
+            .take(room)
+            .inspect(|_| self.challenged += 1);
+        let sent = challenges.try_for_each(|challenge| challenger.send(challenge));
+        leftovers.add(netlink, to_close);
+        sent
     }
 }
 
-/// The ports that the kernel gives to clients in the network namespace of the calling thread. A server's socket needs no
-/// challenge, because it sees the real address of its peer.
+/// The ports that the kernel gives to clients in the network namespace of the calling thread.
 fn client_ports() -> RangeInclusive<u16> {
     let setting = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
     let mut ports = setting.split_whitespace().filter_map(|port| port.parse().ok());

@@ -12,6 +12,7 @@ use detector_lab::skip::skipped;
 use detector_lab::stalls::{MAX_STALL, Waiter, longest_stall};
 use detector_lab::wait::until;
 
+use crate::bypass::hosts::{start, with_hosts};
 use crate::faults::GUEST;
 use crate::refusals::{FAMILIES, Hosts, LIMIT, PORT, open, send_list, start_refusals};
 
@@ -116,4 +117,31 @@ fn unanswered_connections_of_several_batches_are_forgotten() -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// Only the walk finds the host's connection through a Service, and ends it when it is over.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn sweep_through_pods_waits_for_no_walk() -> Result<()> {
+    if std::env::var_os(GUEST).is_some() {
+        return skipped("real CPUs", "emulated ones are too slow for so many connections");
+    }
+    with_hosts(|hosts| {
+        hosts.connect_host()?;
+        track(&hosts.host, FLOWS)?;
+        let service = format!(
+            "table ip proxy {{ chain out {{ type nat hook output priority -100; tcp dport {PORT} dnat to {DEAD}; }}; \
+             chain post {{ type nat hook postrouting priority 100; ct status dnat oif tunnel0 masquerade; }}; }}"
+        );
+        hosts.host.exec(&["nft", &service])?;
+        let listener = hosts.remote.enter(|| TcpListener::bind((DEAD, PORT)))??;
+        let (of_pod, _server) = open(&hosts.pod, DEAD, &listener)?;
+        let (of_host, _server) = open(&hosts.host, "10.9.2.100", &listener)?;
+        hosts.silence(&[DEAD])?;
+        let agent = start(&hosts.host)?;
+        send_list(&agent, &[(DEAD, All)])?;
+        until("the sweep is over", LIMIT, || Ok(of_pod.peer_addr().is_err()))?;
+        ensure!(of_host.peer_addr().is_ok(), "the walk has ended first");
+        until("the walk is over", 3 * LIMIT, || Ok(of_host.peer_addr().is_err()))
+    })
 }

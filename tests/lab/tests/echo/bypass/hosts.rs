@@ -143,6 +143,22 @@ impl Hosts {
         self.redirect("tunnel0", Some("pod0").filter(|_| !is_routed))
     }
 
+    /// Lets the host's own processes reach [`DEAD`] through the tunnel.
+    pub(crate) fn connect_host(&self) -> Result<()> {
+        // The answers to the pod are routed too, and have its hardware address.
+        ip(&self.host, &format!("link set tunnel0 address {POD_MAC}"))?;
+        for (own, to) in ["10.9.3.1", "fd09:3::1"].into_iter().zip(DEAD) {
+            add_address(&self.host, "tunnel0", own)?;
+            ip(&self.host, &format!("route add {to} dev tunnel0 src {own}"))?;
+            ip(
+                &self.host,
+                &format!("neigh add {to} lladdr {GATEWAY_MAC} dev tunnel0"),
+            )?;
+            ip(&self.remote, &format!("route add {own} dev tunnel0"))?;
+        }
+        self.route_answers(true)
+    }
+
     /// Lets exactly these pods fall silent in the tunnel.
     pub(crate) fn silence(&self, pods: &[&str]) -> Result<()> {
         let mut rules = "add table inet off; delete table inet off; add table inet off; \

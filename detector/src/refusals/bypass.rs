@@ -1,36 +1,40 @@
-//! IO: keeps the same addresses in nftables and, where a network plugin bypasses it, in the eBPF programs.
+//! IO: covers the pods whose network plugin bypasses nftables, with eBPF programs at the exits of this host.
+//!
+//! The real-time thread gives the programs their addresses, and the [worker](super::worker) attaches them. Lists wait for that.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
+use detector_core::port_tries::PortTries;
 use detector_core::refusals::Refused;
 use detector_core::time::Instant;
 
+use super::listed::Listed;
 use super::namespaces::check_access;
 use super::network::PodNetwork;
-use super::table::RefusalTable;
 use super::{Coverage, RefusalStatus};
 use crate::datapath::RejectPrograms;
-use crate::netlink::namespace::NamespaceId;
-use crate::netlink::nftables::QueueModule;
 use crate::netlink::plugin::NetworkPlugin;
 
 /// Interval between two tries to load the programs, or to enter a pod. Both are costly, and rarely mend by themselves.
 const RETRY: Duration = Duration::from_mins(2);
 
-/// All that rejects packets on this host.
-pub(super) struct Rejections {
-    table: RefusalTable,
-    /// How packets reach the thread that redraws. None: there is no such thread.
-    queue: Option<QueueModule>,
-    network: PodNetwork,
+/// Interval at which the programs follow interfaces that come and go.
+const LINK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// That interval while they reject an address. nftables then learns as often of the pods that only they have heard.
+const HEARD_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The pod network of this host, and its programs.
+#[derive(Default)]
+pub(super) struct Bypass {
+    pub(super) network: PodNetwork,
     /// None: no plugin needs them. An error says why they cannot be loaded.
     programs: Option<Result<RejectPrograms, String>>,
-    /// The rejected addresses of the last change, and when they expire.
-    refused: Refused,
+    /// The addresses of the last change, and when they expire.
+    pub(super) listed: Listed,
     until: Instant,
     /// Names of the interfaces that have the programs.
     interfaces: Vec<String>,
@@ -42,25 +46,10 @@ pub(super) struct Rejections {
     gap: Option<String>,
 }
 
-impl Rejections {
-    pub(super) fn new(table: RefusalTable, queue: Option<QueueModule>) -> Self {
-        Self {
-            table,
-            queue,
-            network: PodNetwork::default(),
-            programs: None,
-            refused: Refused::default(),
-            until: Instant::default(),
-            interfaces: Vec::new(),
-            access: None,
-            retry_at: Instant::default(),
-            gap: None,
-        }
-    }
-
-    /// Reads the pod network again, and attaches or removes the programs. `nodes` are the addresses of the Nodes.
-    pub(super) fn follow_network(&mut self, nodes: &[IpAddr], now: Instant) -> io::Result<()> {
-        self.network = PodNetwork::read(nodes)?;
+impl Bypass {
+    /// Attaches or removes the programs, as this network needs them.
+    pub(super) fn follow(&mut self, network: PodNetwork, now: Instant) {
+        self.network = network;
         if now >= self.retry_at {
             self.retry_at = now + RETRY;
             self.programs.take_if(|programs| programs.is_err());
@@ -79,7 +68,6 @@ impl Rejections {
             }
             Some(_) => self.attach().and(self.check_access()).err(),
         };
-        Ok(())
     }
 
     /// Attaches the programs to all exits. Returns the first problem, but tries all.
@@ -119,36 +107,17 @@ impl Rejections {
         self.access.clone().unwrap_or(Ok(()))
     }
 
-    /// Rejects exactly these addresses from now on. After an error, nftables is as before.
-    pub(super) fn replace(&mut self, refused: &Refused, now: Instant) -> io::Result<()> {
-        self.refused.clone_from(refused);
+    /// Rejects exactly these addresses from now on.
+    pub(super) fn replace(&mut self, refused: &Refused, tries: &PortTries, now: Instant) {
+        self.listed.update(refused, |port| tries.contains(port), now);
         self.until = now + REFUSED_FOR;
-        // The programs go first, because a transaction of nftables takes milliseconds.
         self.store_in_programs();
-        self.table.set_queue(self.queue.filter(|_| self.can_redraw()));
-        self.table.replace(refused)
-    }
-
-    /// All that the last change has asked for.
-    pub(super) const fn refused(&self) -> &Refused {
-        &self.refused
-    }
-
-    /// Whether this host redraws. A plugin's own programs may keep state beside a packet, which its copy would lack.
-    pub(super) const fn can_redraw(&self) -> bool {
-        self.queue.is_some() && self.network.bypassed_by.is_none()
-    }
-
-    /// Whether kube-proxy seems to use IPVS, whose packets get no redraws. Their rules still apply, because its interface can
-    /// be left from an earlier mode.
-    pub(super) const fn has_ipvs(&self) -> bool {
-        self.network.has_ipvs
     }
 
     /// Removes programs that cannot take the addresses, because they could reject a living pod.
     fn store_in_programs(&mut self) {
         if let Some(Ok(programs)) = &mut self.programs
-            && let Err(error) = programs.replace(&self.refused, self.until)
+            && let Err(error) = programs.replace(&self.listed.refused, self.until)
         {
             tracing::warn!(error = error.reason(), "{NO_MEMORY}; loading them again");
             self.programs = None;
@@ -157,23 +126,8 @@ impl Rejections {
         }
     }
 
-    /// Those of these addresses from which neither nftables nor a program has seen a packet. None: there is no table.
-    pub(super) fn remaining(
-        &mut self,
-        addresses: impl IntoIterator<Item = IpAddr>,
-    ) -> io::Result<Option<BTreeSet<IpAddr>>> {
-        let heard = self.heard_by_programs();
-        self.table
-            .remaining(addresses.into_iter().filter(|address| !heard.contains(address)))
-    }
-
-    /// Removes the rules of nftables, until the next change.
-    pub(super) fn empty_chains(&mut self) -> io::Result<()> {
-        self.table.empty_chains()
-    }
-
     /// The addresses from which a program has seen a packet. nftables may still reject them.
-    pub(super) fn heard_by_programs(&self) -> BTreeSet<IpAddr> {
+    pub(super) fn heard(&self) -> BTreeSet<IpAddr> {
         match &self.programs {
             Some(Ok(programs)) => programs.heard(),
             _ => BTreeSet::new(),
@@ -185,9 +139,20 @@ impl Rejections {
         !self.interfaces.is_empty()
     }
 
-    /// The namespaces of the pods, if their packets can bypass nftables.
-    pub(super) fn bypassing_pods(&self) -> Option<&BTreeSet<NamespaceId>> {
-        self.network.bypassed_by.map(|_| &self.network.pods)
+    /// Whether the packets of pods can bypass nftables.
+    pub(super) const fn is_bypassed(&self) -> bool {
+        self.network.bypassed_by.is_some()
+    }
+
+    /// The longest wait until a thread looks at what sends it no message.
+    pub(super) fn poll_interval(&self) -> Duration {
+        if self.has_programs() && !self.listed.refused.is_empty() {
+            HEARD_INTERVAL
+        } else if self.is_bypassed() {
+            LINK_INTERVAL
+        } else {
+            Duration::MAX
+        }
     }
 
     /// The status, while nftables has all this.
