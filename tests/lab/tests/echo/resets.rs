@@ -2,6 +2,7 @@
 
 use std::io::{ErrorKind, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use detector::refusals::RefusalThread;
@@ -11,12 +12,14 @@ use detector_lab::netns::{Namespace, add_address};
 use detector_lab::wait::until;
 
 use crate::bypass::hosts::{CLIENT, DEAD, LIVING, start, with_hosts};
-use crate::interfaces::ip;
 use crate::refusals::{
     Hosts, LIMIT, PATIENCE, PORT, await_error, connect, exchange, open, send_entries, send_list,
 };
 
 const SERVICE: [&str; 2] = ["10.9.2.100", "fd09:2::100"];
+
+/// The silence of a host before its verdict.
+const WINDOW: Duration = Duration::from_millis(130);
 
 /// The ends of the client and of the server.
 type Connections = Vec<(TcpStream, TcpStream)>;
@@ -191,16 +194,7 @@ fn ports_end_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
             let _other_port = hosts.remote.enter(|| TcpListener::bind(("::", PORT + 1)))??;
             let mut other = connect(&hosts.pod, (dead()?[0], PORT + 1).into())??;
             // The agent's tries take the tunnel too, and pass the programs there.
-            for (own, to) in ["10.9.3.1", "fd09:3::1"].into_iter().zip(DEAD) {
-                add_address(&hosts.host, "tunnel0", own)?;
-                ip(&hosts.host, &format!("route add {to} dev tunnel0 src {own}"))?;
-                ip(
-                    &hosts.host,
-                    &format!("neigh add {to} lladdr 02:00:00:00:09:01 dev tunnel0"),
-                )?;
-                ip(&hosts.remote, &format!("route add {own} dev tunnel0"))?;
-            }
-            hosts.route_answers(true)?;
+            hosts.connect_host()?;
             hosts.silence(&DEAD)?;
             // Stewards wait for this second too.
             std::thread::sleep(2 * PATIENCE);
@@ -223,6 +217,130 @@ fn ports_end_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
         })?;
     }
     Ok(())
+}
+
+/// A pod at the addresses [`DEAD`] that serves a webhook at [`PORT`], and has other work too.
+struct Webhook<'a> {
+    pod: &'a Namespace,
+    /// Each client, with the addresses that it calls. The first one is a pod at the addresses [`CLIENT`].
+    clients: [(&'a Namespace, Vec<&'a str>); 2],
+    set_silent: &'a dyn Fn(bool) -> Result<()>,
+}
+
+impl Webhook<'_> {
+    /// Opens connections to a port in each way.
+    fn open_each_way(&self, port: u16) -> Result<(TcpListener, Connections)> {
+        let listener = self.pod.enter(|| TcpListener::bind(("::", port)))??;
+        let mut connections = Vec::new();
+        for (from, addresses) in &self.clients {
+            for to in addresses {
+                connections.push((
+                    connect(from, SocketAddr::new(to.parse()?, port))??,
+                    listener.accept()?.0,
+                ));
+            }
+        }
+        Ok((listener, connections))
+    }
+
+    /// Pauses the pod, and lists only that port, as stewards do at the verdict.
+    fn check_pause(&self, agent: &RefusalThread) -> Result<()> {
+        let [(neighbour, _), _] = self.clients;
+        let (_other_listener, mut staying) = self.open_each_way(PORT + 1)?;
+        staying.extend(open_all(self.pod, &CLIENT, &listen(neighbour)?)?);
+        let (_listener, calls) = self.open_each_way(PORT)?;
+        (self.set_silent)(true)?;
+        std::thread::sleep(WINDOW);
+
+        let began = Instant::now();
+        list_ports(agent, ListKind::Reset, All)?;
+        ensure_reset(clients(&calls))?;
+        eprintln!(
+            "all connections to the port have ended after {:?}",
+            began.elapsed()
+        );
+        ensure!(agent.status().refused == 0, "{:?}", agent.status());
+        for (from, _) in &self.clients {
+            ensure_connect(from, PORT, Some(ErrorKind::ConnectionRefused))?;
+            ensure_connect(from, PORT + 1, Some(ErrorKind::TimedOut))?;
+            ensure_udp_is_not_rejected(from)?;
+        }
+        send_list(agent, &[])?;
+        await_ended_ports(agent, 0)?;
+        ensure_connect(neighbour, PORT, Some(ErrorKind::TimedOut))?;
+
+        list_ports(agent, ListKind::Reset, All)?;
+        await_ended_ports(agent, 2)?;
+        (self.set_silent)(false)?;
+        ensure_working(&mut staying)?;
+        ensure!(clients(&staying).all(|client| client.peer_addr().is_ok()));
+        for (from, _) in &self.clients {
+            until("the pod's packets have freed its port", LIMIT, || {
+                Ok(ensure_connect(from, PORT, None).is_ok())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn ensure_udp_is_not_rejected(from: &Namespace) -> Result<()> {
+    for address in dead()? {
+        let socket = from.enter(|| UdpSocket::bind("[::]:0"))??;
+        socket.connect((address, PORT))?;
+        socket.set_read_timeout(Some(WINDOW))?;
+        let answer = socket.send(b"?").and_then(|_| socket.recv(&mut [0]));
+        let error = answer.err().map(|error| error.kind());
+        ensure!(
+            error == Some(ErrorKind::WouldBlock),
+            "UDP to {address}: {error:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "required: .ci/run"]
+fn only_one_port_ends_of_a_pod_that_is_not_rejected() -> Result<()> {
+    for (is_bridged, is_redrawn) in [(false, true), (true, false)] {
+        let hosts = Hosts::with_service(is_bridged)?;
+        let agent = start(&hosts.router)?;
+        let set_silent = |is_silent: bool| {
+            if !is_silent {
+                return hosts.server.exec(&["nft", "delete table inet off"]).map(drop);
+            }
+            hosts.drop_answers("")?;
+            if is_redrawn {
+                send_list(&agent, &DEAD.map(|address| (address, Redraw)))?;
+            }
+            Ok(())
+        };
+        let webhook = Webhook {
+            pod: &hosts.server,
+            clients: [&hosts.client, &hosts.router].map(|from| (from, [DEAD, SERVICE].concat())),
+            set_silent: &set_silent,
+        };
+        webhook
+            .check_pause(&agent)
+            .with_context(|| format!("bridged: {is_bridged}"))?;
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "required: .ci/run"]
+fn only_one_port_ends_beside_a_plugin_that_bypasses_nftables() -> Result<()> {
+    with_hosts(|hosts| {
+        hosts.connect_host()?;
+        let webhook = Webhook {
+            pod: &hosts.remote,
+            clients: [
+                (&hosts.pod, [DEAD, hosts.serve(DEAD)?].concat()),
+                (&hosts.host, DEAD.into()),
+            ],
+            set_silent: &|is_silent| hosts.silence(if is_silent { &DEAD } else { &[] }),
+        };
+        webhook.check_pause(&start(&hosts.host)?)
+    })
 }
 
 #[test]
