@@ -247,6 +247,22 @@ fn goodbye_stops_endpoints_and_reboot_delays_deletes() {
     );
 }
 
+/// The kubelet has reported the shutdown, and the agent says `Restart` until systemd has answered.
+#[test]
+fn later_goodbye_corrects_an_earlier_one() {
+    use GoodbyeReason::{PowerOff, Reboot};
+    let restart = GoodbyeReason::Restart { ttl: ms(60_000) };
+    for (first, second, deletes) in [(restart, Reboot, 0), (Reboot, PowerOff, 2), (Reboot, restart, 0)] {
+        let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+        harness.run(ms(100));
+        harness.verdict("n0", Verdict::Leaving, Some(first));
+        harness.run(ms(2_000));
+        harness.verdict("n0", Verdict::Dead, Some(second));
+        harness.run(ms(60_000));
+        assert_eq!(harness.count("delete"), deletes, "{first:?}, then {second:?}");
+    }
+}
+
 #[test]
 fn deaf_node_loses_its_endpoints_and_no_pod() {
     let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);

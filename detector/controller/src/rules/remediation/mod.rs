@@ -184,7 +184,9 @@ impl NodeRemediation {
         };
         node.incident.id = incident.unwrap_or(node.incident.id);
         node.longest_silence = *longest_silence;
-        node.goodbye = node.goodbye.or(farewell.map(|farewell| (farewell, *at)));
+        if let Some(farewell) = farewell {
+            node.note_goodbye(*farewell, *at);
+        }
     }
 
     /// Handles that a sign of life through the API server has ended a verdict that needed remediation.

@@ -212,6 +212,17 @@ impl FailedNode {
             && context.reached(self.failed_at + SYN_REPEAT.saturating_sub(window).max(window))
     }
 
+    /// Notes a goodbye. An agent says `Restart` until it knows better, so a shutdown replaces any other goodbye.
+    pub(crate) fn note_goodbye(&mut self, reason: GoodbyeReason, at: Instant) {
+        let is_shutdown = matches!(reason, GoodbyeReason::PowerOff | GoodbyeReason::Reboot);
+        if self
+            .goodbye
+            .is_none_or(|(known, _)| is_shutdown && known != reason)
+        {
+            self.goodbye = Some((reason, at));
+        }
+    }
+
     /// Whether the host announced a reboot.
     pub(crate) fn is_rebooting(&self) -> bool {
         schedule::reboot_grace_end(self.goodbye).is_some()
