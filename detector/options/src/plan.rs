@@ -109,13 +109,13 @@ pub fn cluster_command() -> Command {
                     "Saved lists instead of the API server, with commas between them: JSON, YAML, the output of \
                      `kubectl cluster-info dump`, directories, or - for standard input. Up to 2 GiB in all, and 128 MiB \
                      in a YAML file. \
-                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,leases,csidrivers,volumeattachments -A -o json` \
-                     prints all that is needed, except for resourceclaims, and endpointslices for several nodes.",
+                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,services,endpointslices,leases,csidrivers,volumeattachments -A -o json` \
+                     prints all that is needed, except for resourceclaims.",
                 ),
         )
         .arg(
             crate::output("table")
-                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, cannot_start, way_out, node_nothing_moves, node_move_share and node_leases)"),
+                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, cannot_start, way_out, node_nothing_moves, node_move_share, node_waiting_services and node_leases)"),
         )
         .arg(config_file())
         .args(flags(|option| OPTIONS.contains(&option.name)))

@@ -252,3 +252,76 @@ fn times_follow_move_after() {
     assert!(!text(&all, "n1").contains("not before"));
     assert_has(&plan(&all, "n1 --move-after=60")["why"], "60 s");
 }
+
+/// Adds an object, and returns it. `path` is `NAMESPACE/NAME`.
+fn add<'a>(all: &'a mut Value, kind: &str, path: &str, mut object: Value) -> &'a mut Value {
+    let (api_version, kind) = kind.rsplit_once('/').unwrap();
+    let (namespace, name) = path.split_once('/').unwrap();
+    (object["apiVersion"], object["kind"]) = (json!(api_version), json!(kind));
+    for (field, value) in [("namespace", namespace), ("name", name), ("uid", name)] {
+        object["metadata"][field] = json!(value);
+    }
+    let place = &mut all[format!("{kind} {path}")];
+    *place = object;
+    place
+}
+
+/// Adds a Service and its EndpointSlice, and returns the latter. An endpoint is the name of a pod and that of its node.
+fn add_service<'a>(
+    all: &'a mut Value,
+    path: &str,
+    spec: &Value,
+    endpoints: &[(&str, &str)],
+) -> &'a mut Value {
+    add(all, "v1/Service", path, json!({"spec": spec}));
+    let endpoint =
+        |(pod, node): &(&str, &str)| json!({"nodeName": node, "targetRef": {"kind": "Pod", "uid": pod}});
+    let slice = json!({"metadata": {"labels": {"kubernetes.io/service-name": path.split('/').next_back()}},
+        "endpoints": Vec::from_iter(endpoints.iter().map(endpoint))});
+    add(all, "discovery.k8s.io/v1/EndpointSlice", path, slice)
+}
+
+#[test]
+fn services_that_wait_for_move_after_are_named_with_their_tie() {
+    let udp = |port: u16| json!({"ports": [{"protocol": "UDP", "port": port}]});
+    for (spec, hostname, expected) in [
+        (udp(27_015), None, Some(("flows", "UDP"))),
+        (
+            json!({"sessionAffinity": "ClientIP"}),
+            None,
+            Some(("affinity", "ClientIP")),
+        ),
+        (
+            json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}),
+            None,
+            Some(("local_address", "outside address")),
+        ),
+        (json!({}), Some("pod"), Some(("hostname", "DNS"))),
+        (json!({"publishNotReadyAddresses": true}), Some("pod"), None),
+        (udp(53), None, None),
+    ] {
+        let mut all = cluster(6);
+        let slice = add_service(&mut all, "shop/game", &spec, &[("pod", "n1"), ("twin", "n3")]);
+        slice["endpoints"][0]["hostname"] = json!(hostname);
+        let field = json!(expected.map(|(tie, _)| [json!({"service": "shop/game", "tie": tie})]));
+        assert_eq!(plan(&all, "n1")["node_waiting_services"], field);
+        assert_eq!(plan(&all, "n1 n2")["waiting_services"], field);
+        for flags in [
+            "n1",
+            "n1 n2",
+            "n2",
+            "n2 n4",
+            "n1 --move-after=0",
+            "n1 n2 --move-after=0",
+        ] {
+            let text = text(&all, flags);
+            let words = expected.filter(|_| flags == "n1" || flags == "n1 n2");
+            assert_eq!(
+                text.contains("#endpoints-that-wait"),
+                words.is_some(),
+                "{flags}: {text}"
+            );
+            assert_has(&text, words.map_or("", |(_, words)| words));
+        }
+    }
+}

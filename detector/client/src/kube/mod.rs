@@ -4,6 +4,7 @@
 #[cfg(test)]
 pub(crate) mod answers;
 pub mod give_back;
+mod listed;
 pub mod plan;
 pub(crate) mod platform;
 pub mod saved_objects;

@@ -5,6 +5,7 @@ mod inventory;
 mod overview;
 mod report;
 mod room;
+mod services;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,6 +17,7 @@ use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::sync::OnceCell;
 
+use crate::kube::listed::Listed;
 use crate::kube::platform;
 use crate::kube::saved_objects::{SavedFiles, SavedObjects};
 use detector_controller::Force;
@@ -23,24 +25,22 @@ use detector_controller::cache::Cache;
 use detector_controller::plan::{DecidingKind, NodePlan, Prospects};
 use detector_k8s::call::{Call, build_request};
 use detector_k8s::http::get;
-use detector_k8s::objects::lease::{LIST_PATH, Lease};
+use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::objects::{Labels, Node};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{LeaseView, NodeView, Page, PodView, ResourceClaimView, SliceView};
+use detector_k8s::view::{LeaseView, NodeView, Page, ResourceClaimView, SliceView};
 use detector_options::plan::{PlanConfig, Subject};
 use detector_support::operator::OperatorApi;
 use group::GroupPlan;
 use inventory::{Inventory, Offer};
 pub use report::PlanReport;
+use services::{Services, WaitingService};
 
 /// Number of requests at once.
 const PARALLEL: usize = 8;
-
-/// Nodes come in pages, because 5,000 of them would not arrive within the time limit of one request.
-const NODES_PATH: &str = "/api/v1/nodes?limit=500";
 
 /// The versions of `resource.k8s.io` that a cluster may serve, the newest first.
 const RESOURCE_VERSIONS: [&str; 3] = ["v1", "v1beta2", "v1beta1"];
@@ -52,6 +52,7 @@ struct Reads {
     nodes: OnceCell<Option<Vec<Offer>>>,
     inventory: Option<Inventory>,
     leases: OnceCell<Option<Vec<Lease>>>,
+    services: OnceCell<Option<Services>>,
 }
 
 impl Reads {
@@ -83,7 +84,7 @@ impl Reads {
         let read = async || {
             anyhow::Ok(
                 source
-                    .nodes()
+                    .list::<NodeView>(Listed::NODES)
                     .await?
                     .map(|views| views.iter().map(offer).collect()),
             )
@@ -103,7 +104,7 @@ impl Reads {
             return Ok(self.inventory.insert(inventory));
         }
         let nodes = self.offers(source, scope).await?.unwrap_or_default();
-        let mut inventory = Inventory::new(nodes, source.pods().await?, S::HAS_ALL_NODES);
+        let mut inventory = Inventory::new(nodes, source.list(Listed::PODS).await?, S::HAS_ALL_NODES);
         let names = inventory.needed_namespaces();
         let read_all = |cache: &Cache| {
             let reads = names.iter().map(|name| Read::namespace(name));
@@ -120,6 +121,16 @@ impl Reads {
             inventory.namespaces.insert(name, labels);
         }
         Ok(self.inventory.insert(inventory))
+    }
+
+    /// None: the EndpointSlices could not be read.
+    async fn services(&self, source: &impl Source) -> anyhow::Result<Option<&Services>> {
+        let read = async || {
+            let views = source.list(Listed::SERVICES).await?.unwrap_or_default();
+            let slices = source.list::<SliceView>(Listed::SLICES).await?;
+            anyhow::Ok(slices.map(|slices| services::join(views, &slices)))
+        };
+        Ok(self.services.get_or_try_init(read).await?.as_ref())
     }
 
     /// The resources that a proof depends on, and that could not be read.
@@ -142,20 +153,11 @@ trait Source {
 
     async fn read(&self, call: &Call, scope: &Scope) -> anyhow::Result<Outcome>;
 
-    /// None: they could not be read.
-    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>>;
-
-    /// The same for the pods of all nodes.
-    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>>;
-
-    /// The same for EndpointSlices.
-    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>>;
+    /// All objects of a kind. None: they could not be read.
+    async fn list<T: DeserializeOwned>(&self, listed: Listed) -> anyhow::Result<Option<Vec<T>>>;
 
     /// The Nodes that can use the devices of a ResourceClaim. None: it could not be read.
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>>;
-
-    /// None: they could not be read.
-    async fn leases(&self) -> anyhow::Result<Option<Vec<Lease>>>;
 
     /// Tells how to get the objects that could not be read. `others` are resources that only a proof needs.
     fn hint(&self, node: &str, kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String>;
@@ -231,12 +233,32 @@ async fn make<S: Source>(
     let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
     (report.standstill, report.is_certain) = (standstill, S::HAS_ALL_NODES);
     report.restraint = restraint;
-    let leases = reads.leases.get_or_try_init(|| source.leases()).await?;
+    if let Extent::Prospects(move_after) = extent
+        && standstill.is_none()
+        && plan.left_alone().is_none()
+    {
+        let lost = BTreeSet::from([node.to_owned()]);
+        report.waiting_services = waiting_services(reads.services(source).await?, &lost, move_after);
+    }
+    let read_leases = async || {
+        let views = source.list::<LeaseView>(Listed::LEASES).await?;
+        anyhow::Ok(views.map(|views| views.iter().map(LeaseView::lease).collect()))
+    };
+    let leases = reads.leases.get_or_try_init(read_leases).await?;
     Ok(report.with_leases(
         leases.as_deref(),
         node,
         plan.node().and_then(|node| node.hostname.as_deref()),
     ))
+}
+
+fn waiting_services(
+    all: Option<&Services>,
+    lost: &BTreeSet<String>,
+    move_after: Duration,
+) -> Vec<WaitingService> {
+    let all = all.filter(|_| !move_after.is_zero());
+    all.map(|all| services::waiting(all, lost)).unwrap_or_default()
 }
 
 /// The texts that are not empty, each on a line. None: there is none.
@@ -277,8 +299,11 @@ async fn make_group<S: Source>(source: &S, config: &PlanConfig) -> anyhow::Resul
         let plan = make(name, Extent::Actions(&lost), source, scope, None, &mut reads).await?;
         plans.push((name.clone(), plan));
     }
-    let slices = source.slices().await?;
-    let plan = GroupPlan::new(&plans, reads.inventory(source, scope).await?, slices.as_deref());
+    reads.inventory(source, scope).await?;
+    let services = reads.services(source).await?;
+    let waiting = waiting_services(services, &lost, config.move_after);
+    let inventory = reads.inventory.as_ref().context("the pods were not read")?;
+    let plan = GroupPlan::new(&plans, inventory, services, waiting);
     let output = if config.json {
         plan.json()?
     } else {
@@ -412,24 +437,12 @@ impl Source for SavedObjects<'_> {
         self.answer(call, scope).map_err(anyhow::Error::msg)
     }
 
-    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>> {
-        self.node_views().map(Some).map_err(anyhow::Error::msg)
-    }
-
-    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>> {
-        self.pod_views().map_err(anyhow::Error::msg)
-    }
-
-    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>> {
-        self.slice_views().map_err(anyhow::Error::msg)
+    async fn list<T: DeserializeOwned>(&self, listed: Listed) -> anyhow::Result<Option<Vec<T>>> {
+        self.views(listed).map_err(anyhow::Error::msg)
     }
 
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {
         self.resource_claim(namespace, name).map_err(anyhow::Error::msg)
-    }
-
-    async fn leases(&self) -> anyhow::Result<Option<Vec<Lease>>> {
-        self.leases().map_err(anyhow::Error::msg)
     }
 
     fn hint(&self, node: &str, mut kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String> {
@@ -462,16 +475,11 @@ impl<A: OperatorApi> Source for Cluster<'_, A> {
         ask(self.0, call, scope).await
     }
 
-    async fn nodes(&self) -> anyhow::Result<Option<Vec<NodeView>>> {
-        list(self.0, NODES_PATH).await
-    }
-
-    async fn pods(&self) -> anyhow::Result<Option<Vec<PodView>>> {
-        list(self.0, "/api/v1/pods?limit=500").await
-    }
-
-    async fn slices(&self) -> anyhow::Result<Option<Vec<SliceView>>> {
-        list(self.0, "/apis/discovery.k8s.io/v1/endpointslices?limit=500").await
+    async fn list<T: DeserializeOwned>(&self, listed: Listed) -> anyhow::Result<Option<Vec<T>>> {
+        match list(self.0, &listed.path()).await {
+            Err(_) if !listed.decides() => Ok(None),
+            result => result,
+        }
     }
 
     async fn resource_claim(&self, namespace: &str, name: &str) -> anyhow::Result<Option<NodeSelector>> {
@@ -491,11 +499,6 @@ impl<A: OperatorApi> Source for Cluster<'_, A> {
         }
         // A claim that does not exist is allocated nowhere.
         Ok(Some(NodeSelector::default()))
-    }
-
-    async fn leases(&self) -> anyhow::Result<Option<Vec<Lease>>> {
-        let leases = list::<LeaseView>(self.0, LIST_PATH).await?;
-        Ok(leases.map(|leases| leases.iter().map(LeaseView::lease).collect()))
     }
 
     fn hint(&self, _node: &str, mut kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String> {

@@ -10,15 +10,15 @@ use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
+use super::listed::Listed;
 use detector_k8s::call::{Call, build_request};
-use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::placement::HOSTNAME;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{LeaseView, NodeView, PodView, ResourceClaimView, SliceView};
+use detector_k8s::view::ResourceClaimView;
 use detector_support::bounded;
 pub use files::SavedFiles;
 pub(crate) use files::to_json;
@@ -51,12 +51,8 @@ pub struct SavedObjects<'a> {
     pods: BTreeMap<String, (String, SavedObject<'a>)>,
     /// The other objects that decide about pods, by path.
     others: BTreeMap<String, SavedObject<'a>>,
-    /// The Nodes among them, by name.
-    nodes: BTreeMap<String, SavedObject<'a>>,
-    /// EndpointSlices by namespace and name.
-    slices: BTreeMap<String, SavedObject<'a>>,
-    /// Leases by namespace and name.
-    leases: BTreeMap<String, SavedObject<'a>>,
+    /// The objects that are read as whole lists: Nodes by name, and the others by namespace and name.
+    listed: BTreeMap<Listed, BTreeMap<String, SavedObject<'a>>>,
     /// ResourceClaims by namespace and name.
     resource_claims: BTreeMap<String, SavedObject<'a>>,
     /// VolumeAttachments by name.
@@ -155,15 +151,12 @@ impl<'a> SavedObjects<'a> {
         if own.kind.is_empty() || own.api_version.is_empty() {
             return Err("an object has no `kind` or no `apiVersion`".to_owned());
         }
-        let is_pod = (own.api_version.as_str(), own.kind.as_str()) == ("v1", "Pod");
-        let is_lease = (own.api_version.as_str(), own.kind.as_str()) == ("coordination.k8s.io/v1", "Lease");
+        let listed = Listed::find(&own.api_version, &own.kind);
         let is_attachment =
             (own.api_version.as_str(), own.kind.as_str()) == ("storage.k8s.io/v1", "VolumeAttachment");
         let is_resource_claim =
             own.api_version.starts_with("resource.k8s.io/") && own.kind == "ResourceClaim";
-        let is_slice =
-            (own.api_version.as_str(), own.kind.as_str()) == ("discovery.k8s.io/v1", "EndpointSlice");
-        if !(is_pod || is_slice || is_lease || is_attachment || is_resource_claim)
+        if !(listed.is_some() || is_attachment || is_resource_claim)
             && read_call(&own, String::new(), String::new()).is_none()
         {
             return Ok(());
@@ -176,14 +169,18 @@ impl<'a> SavedObjects<'a> {
             return Err(format!("an object of kind {} has no `metadata.name`", own.kind));
         };
         let namespace = id.namespace.unwrap_or_default();
-        if is_pod {
+        if let Some(listed) = listed {
+            let key = if listed == Listed::NODES {
+                name.clone()
+            } else {
+                format!("{namespace}/{name}")
+            };
+            self.listed.entry(listed).or_default().insert(key, object);
+        }
+        if listed == Some(Listed::PODS) {
             let placement: Placement = parse_part(header.spec).map_err(part)?;
             let node = placement.node_name.unwrap_or_default();
             self.pods.insert(format!("{namespace}/{name}"), (node, object));
-        } else if is_lease {
-            self.leases.insert(format!("{namespace}/{name}"), object);
-        } else if is_slice {
-            self.slices.insert(format!("{namespace}/{name}"), object);
         } else if is_resource_claim {
             self.resource_claims.insert(format!("{namespace}/{name}"), object);
         } else if is_attachment {
@@ -191,9 +188,6 @@ impl<'a> SavedObjects<'a> {
         } else if let Some(call) = read_call(&own, namespace, name) {
             self.others.insert(build_request(&call, "").path, object);
             self.has_namespaces |= matches!(call, Call::Read(Read::Namespace { .. }));
-            if let Call::Read(Read::Node { name }) = call {
-                self.nodes.insert(name, object);
-            }
         }
         Ok(())
     }
@@ -217,7 +211,10 @@ impl<'a> SavedObjects<'a> {
     /// Whether the Node with this name is in no file.
     #[must_use]
     pub fn lacks_node(&self, name: &str) -> bool {
-        !self.nodes.contains_key(name)
+        !self
+            .listed
+            .get(&Listed::NODES)
+            .is_some_and(|nodes| nodes.contains_key(name))
     }
 
     /// What a user should know about the files.
@@ -242,49 +239,18 @@ impl<'a> SavedObjects<'a> {
     /// Whether an object or a pod shows that there is a node with this name.
     #[must_use]
     pub fn has_node(&self, name: &str) -> bool {
-        self.nodes.contains_key(name) || self.pods.values().any(|(node, _)| node == name)
+        !self.lacks_node(name) || self.pods.values().any(|(node, _)| node == name)
     }
 
-    /// All Nodes, with the fields that stewards do not keep.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
-    pub fn node_views(&self) -> Result<Vec<NodeView>, String> {
-        self.nodes
+    /// All objects of a kind. None: the files have none. The error is as for [`Self::answer`].
+    pub(super) fn views<T: DeserializeOwned>(&self, listed: Listed) -> Result<Option<Vec<T>>, String> {
+        let Some(objects) = self.listed.get(&listed) else {
+            return Ok(None);
+        };
+        let views = objects
             .iter()
-            .map(|(name, node)| node.view("Node", name))
-            .collect()
-    }
-
-    /// The same for all pods. None: the files have none.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
-    pub fn pod_views(&self) -> Result<Option<Vec<PodView>>, String> {
-        let pods = self.pods.iter().map(|(name, (_, pod))| pod.view("Pod", name));
-        self.has_pods().then(|| pods.collect()).transpose()
-    }
-
-    /// The same for all EndpointSlices. None: the files have none.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
-    pub fn slice_views(&self) -> Result<Option<Vec<SliceView>>, String> {
-        let slices = self
-            .slices
-            .iter()
-            .map(|(name, slice)| slice.view("EndpointSlice", name));
-        (!self.slices.is_empty()).then(|| slices.collect()).transpose()
-    }
-
-    /// All Leases. None: the files have none, so they were not saved.
-    ///
-    /// # Errors
-    /// As for [`Self::answer`].
-    pub fn leases(&self) -> Result<Option<Vec<Lease>>, String> {
-        let leases = self.leases.iter();
-        let leases = leases.map(|(name, object)| Ok(object.view::<LeaseView>("Lease", name)?.lease()));
-        (!self.leases.is_empty()).then(|| leases.collect()).transpose()
+            .map(|(name, object)| object.view(listed.kind, name));
+        views.collect::<Result<_, _>>().map(Some)
     }
 
     /// The Nodes that can use the devices of a ResourceClaim. None: it is in no file.

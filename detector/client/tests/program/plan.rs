@@ -28,6 +28,8 @@ fn cluster(variables: &[(&str, &str)]) -> Server {
         "/api/v1/pods" => list(&[&pod]),
         "/api/v1/namespaces/shop" => (200, json!({"metadata": {"name": "shop"}})),
         path if path.ends_with("/leases") => list(&[]),
+        // A plan goes on without these.
+        "/api/v1/services" => (403, json!({})),
         _ => not_found(),
     })
 }

@@ -7,12 +7,13 @@ use serde::Serialize;
 
 use super::inventory::{Instances, Inventory, Standstill, describe};
 use super::report::section;
+use super::services::{self, Services, WaitingService};
 use super::{PlanReport, room};
 use crate::kube::platform;
 use detector_controller::plan::{PlannedAction, Restraint};
 use detector_k8s::objects::placement::domain_keys;
-use detector_k8s::objects::{EndpointSlice, Node, Pod};
-use detector_k8s::view::{SliceView, ZONE};
+use detector_k8s::objects::{Node, Pod};
+use detector_k8s::view::ZONE;
 use detector_options::plan::Subject;
 use detector_support::text::{self, list, printable};
 
@@ -44,6 +45,8 @@ pub(super) struct GroupPlan {
     etcd: Option<Instances>,
     /// None: the EndpointSlices could not be read.
     services_without_endpoints: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    waiting_services: Vec<WaitingService>,
     /// Moved pods for which no other node has room. None: the pods could not be read.
     pods_without_room: Option<Vec<String>>,
     /// The reason for each of them.
@@ -98,11 +101,12 @@ pub(super) fn select(nodes: &[Node], subject: &Subject) -> anyhow::Result<BTreeS
 }
 
 impl GroupPlan {
-    /// `plans` has the plan for each lost node. `slices` is None if they could not be read.
+    /// `plans` has the plan for each lost node. `services` is None if their endpoints could not be read.
     pub(super) fn new(
         plans: &[(String, PlanReport)],
         inventory: &Inventory,
-        slices: Option<&[SliceView]>,
+        services: Option<&Services>,
+        mut waiting_services: Vec<WaitingService>,
     ) -> Self {
         let lost: BTreeSet<String> = plans.iter().map(|(node, _)| node.clone()).collect();
         let is_left = |name: &str| inventory.is_left(name, &lost);
@@ -120,6 +124,8 @@ impl GroupPlan {
             None if survivors.restraint() == Some(Restraint::Storm) => Reaction::AfterLeases,
             None => Reaction::AtOnce,
         };
+
+        waiting_services.retain(|_| reaction != Reaction::None);
 
         let rows = plans.iter().flat_map(|(_, plan)| &plan.pods);
         let rows = rows.filter(|row| {
@@ -150,8 +156,9 @@ impl GroupPlan {
             staying_pods: staying.len(),
             stewards: survivors.stewards,
             etcd: survivors.etcd,
-            services_without_endpoints: slices
-                .map(|slices| services_without_endpoints(slices.iter().map(SliceView::slice), is_left)),
+            services_without_endpoints: services
+                .map(|services| services_without_endpoints(services, is_left)),
+            waiting_services,
             pods_without_room: inventory
                 .has_pods
                 .then(|| findings.obstacles.keys().cloned().collect()),
@@ -279,28 +286,20 @@ impl GroupPlan {
             .iter()
             .map(|(why, pods)| format!("{}: {why}", list(pods)));
         let reasons = section("\nReplacements that cannot start:", reasons);
-        format!("If {loss}: {}\n{reaction}\n\n{rows}{reasons}", list(&self.nodes))
+        let waiting = services::describe(&self.waiting_services);
+        format!(
+            "If {loss}: {}\n{reaction}\n\n{rows}{reasons}{waiting}",
+            list(&self.nodes)
+        )
     }
 }
 
 /// The Services that have ready endpoints, but none on a node that is left.
-fn services_without_endpoints(
-    slices: impl Iterator<Item = EndpointSlice>,
-    is_left: impl Fn(&str) -> bool,
-) -> Vec<String> {
-    let mut keeps_one: BTreeMap<String, bool> = BTreeMap::new();
-    for slice in slices.filter(|slice| !slice.service.is_empty()) {
-        for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| endpoint.ready) {
-            *keeps_one
-                .entry(format!("{}/{}", slice.namespace, slice.service))
-                .or_default() |= is_left(&endpoint.node);
-        }
-    }
-    keeps_one
-        .into_iter()
-        .filter(|(_, keeps_one)| !keeps_one)
-        .map(|(service, _)| service)
-        .collect()
+fn services_without_endpoints(services: &Services, is_left: impl Fn(&str) -> bool) -> Vec<String> {
+    let emptied = services.iter().filter(|(_, service)| {
+        service.endpoints().next().is_some() && !service.endpoints().any(|endpoint| is_left(&endpoint.node))
+    });
+    emptied.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether no node is left in a domain of the pod's hard spread. The scheduler still counts that domain.

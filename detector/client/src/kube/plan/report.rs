@@ -6,6 +6,7 @@ use anyhow::Context;
 use serde::Serialize;
 
 use super::inventory::{Standstill, describe};
+use super::services::{self, WaitingService};
 use crate::kube::platform;
 use detector_controller::plan::{
     NodePlan, PlannedAction, PlannedForce, PlannedPod, Replacement, Restraint, WayOut,
@@ -35,6 +36,7 @@ pub struct PlanReport {
     pub(super) standstill: Option<Standstill>,
     /// The steps that stewards would hold back, and the sentences about the lost nodes that cause it.
     pub(super) restraint: Option<(Restraint, String)>,
+    pub(super) waiting_services: Vec<WaitingService>,
     /// Whether the whole cluster was read.
     pub(super) is_certain: bool,
 }
@@ -54,6 +56,8 @@ struct Line<'a> {
     node_restraint: Option<Restraint>,
     /// The share of the node's pods with the action `move` or `delete`, from 0 to 1.
     node_move_share: f64,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    node_waiting_services: &'a [WaitingService],
     node_leases: Option<&'a [String]>,
 }
 
@@ -91,6 +95,7 @@ impl PlanReport {
             replacements: plan.replacements(),
             standstill: None,
             restraint: None,
+            waiting_services: Vec::new(),
             is_certain: false,
         })
     }
@@ -253,6 +258,7 @@ impl PlanReport {
                 node_nothing_moves: self.standstill,
                 node_restraint: self.restraint.as_ref().map(|(restraint, _)| *restraint),
                 node_move_share,
+                node_waiting_services: &self.waiting_services,
                 node_leases,
             };
             serde_json::to_string(&line).map(|line| text::json(&line))
@@ -282,6 +288,7 @@ impl PlanReport {
             .iter()
             .map(|(pod, way)| format!("{pod}: {}", way.text));
         text += &section("\nWays out:", ways);
+        text += &services::describe(&self.waiting_services);
         text + &match &self.leases {
             None => "\nLeases are not checked. This needs the output of `kubectl get leases -A -o json`, or the right to run it.\n".to_owned(),
             Some(leases) => section(

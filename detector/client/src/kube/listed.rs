@@ -1,0 +1,55 @@
+//! The kinds of which `plan` reads all objects. This file does no IO.
+
+use detector_k8s::objects::lease::LIST_PATH;
+
+/// One such kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Listed {
+    /// Its name for kubectl and in paths.
+    pub(super) resource: &'static str,
+    pub(super) kind: &'static str,
+    api_version: &'static str,
+}
+
+impl Listed {
+    pub(super) const NODES: Self = Self::new("v1", "Node", "nodes");
+    pub(super) const PODS: Self = Self::new("v1", "Pod", "pods");
+    pub(super) const SERVICES: Self = Self::new("v1", "Service", "services");
+    pub(super) const SLICES: Self = Self::new("discovery.k8s.io/v1", "EndpointSlice", "endpointslices");
+    pub(super) const LEASES: Self = Self::new("coordination.k8s.io/v1", "Lease", "leases");
+
+    const ALL: [Self; 5] = [
+        Self::NODES,
+        Self::PODS,
+        Self::SERVICES,
+        Self::SLICES,
+        Self::LEASES,
+    ];
+
+    const fn new(api_version: &'static str, kind: &'static str, resource: &'static str) -> Self {
+        Self {
+            resource,
+            kind,
+            api_version,
+        }
+    }
+
+    pub(super) fn find(api_version: &str, kind: &str) -> Option<Self> {
+        let mut all = Self::ALL.into_iter();
+        all.find(|listed| (listed.api_version, listed.kind) == (api_version, kind))
+    }
+
+    /// The path of the first page. The Nodes of a large cluster would not arrive within the time limit of one request.
+    pub(super) fn path(self) -> String {
+        match self.api_version {
+            _ if self == Self::LEASES => LIST_PATH.to_owned(),
+            "v1" => format!("/api/v1/{}?limit=500", self.resource),
+            group => format!("/apis/{group}/{}?limit=500", self.resource),
+        }
+    }
+
+    /// Whether the actions depend on it. A plan goes on without any other kind that it fails to list.
+    pub(super) fn decides(self) -> bool {
+        self == Self::NODES || self == Self::PODS
+    }
+}
