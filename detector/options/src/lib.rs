@@ -11,11 +11,15 @@ pub mod usage;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Arg, ArgMatches};
 
 use raw::{ConfigError, OptionSpec, RawOptions, Role, ValueSource, variable};
 pub use table::TABLE;
+
+/// The largest value of the option `move-after`.
+pub const MAX_MOVE_AFTER: Duration = Duration::from_secs(60);
 
 /// The option `--config`.
 #[must_use]

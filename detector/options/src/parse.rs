@@ -80,7 +80,7 @@ pub(crate) fn force_delay(text: &str) -> Result<Duration, String> {
 
 /// Parses the silence after which pods move, in seconds with a fraction.
 pub(crate) fn move_delay(text: &str) -> Result<Duration, String> {
-    seconds_between(text, 0.0, 60.0)
+    seconds_between(text, 0.0, crate::MAX_MOVE_AFTER.as_secs_f64())
 }
 
 fn seconds_between(text: &str, min: f64, max: f64) -> Result<Duration, String> {

@@ -170,3 +170,29 @@ fn score_counts_pauses_and_names_the_command_that_covers_them() {
         json!([true, 1_000, 5_000])
     );
 }
+
+#[test]
+fn score_covers_each_pause_up_to_the_limit_of_move_after() {
+    let history = json!({"kind": "ConfigMap", "metadata": {"name": names::SILENCES}, "data": {"silences.json": SILENCES.replace('\n', "")}});
+    for (field, value, seconds) in [
+        ("heardAgainMs", json!(10_000), 20),
+        ("heardAgainMs", json!(30_000), 40),
+        ("heardAgainMs", json!(55_000), 60),
+        // The history alone needs 5 s.
+        ("heardAgainMs", json!(61_000), 5),
+        ("mistaken", json!(false), 5),
+        ("drill", json!(true), 5),
+        ("startedMs", json!(999), 5),
+    ] {
+        let mut incident = json!({"kind": "NodeIncident", "metadata": {"name": "n2.1"}, "node": "n2", "startedMs": 7_000,
+            "verdict": "Dead", "mistaken": true, "heardAgainMs": 30_000});
+        incident[field] = value;
+        let list = json!({"items": [history, incident]});
+        assert_has(
+            &run("cluster score --from", &list).1,
+            &format!("move-after={seconds}\n"),
+        );
+        let score: Value = serde_json::from_str(&run("cluster score --output=json --from", &list).1).unwrap();
+        assert_eq!(score["safeMoveAfterMs"], seconds * 1_000, "{incident}");
+    }
+}

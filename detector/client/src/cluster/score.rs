@@ -65,6 +65,9 @@ pub(super) struct Score {
     pub(super) move_after_ms: Option<u64>,
     /// The value that covers the history of silences.
     pub(super) safe_move_after_ms: Option<u64>,
+    /// See [`move_after::longest_outage_ms`].
+    #[serde(skip)]
+    pub(super) longest_outage_ms: u64,
     /// The gate of each Node that has opted in, with its lapses since the host's boot.
     #[serde(skip_serializing_if = "Gates::is_empty")]
     pub(super) gates: Gates,
@@ -194,11 +197,14 @@ impl Score {
         });
         // `status` explains a state of the mesh that cannot be read.
         let mesh = mesh.ok().flatten();
+        let longest_outage_ms =
+            (advice.as_ref()).map_or(0, |advice| move_after::longest_outage_ms(advice, &list.incidents));
         let score = Self {
+            longest_outage_ms,
             move_after_ms: mesh.as_ref().and_then(|mesh| mesh.move_after_ms),
             safe_move_after_ms: advice
                 .as_ref()
-                .map(|advice| move_after::safe_seconds(advice) * 1_000),
+                .map(|advice| move_after::safe_seconds(advice, longest_outage_ms) * 1_000),
             advice,
             gates: mesh.as_ref().map(gates::of).unwrap_or_default(),
             ..Self::new(&list)

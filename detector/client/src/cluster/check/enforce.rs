@@ -6,7 +6,6 @@ use crate::cluster::score::move_after;
 use crate::cluster::score::windows::{WEEK_MS, option_value};
 use crate::cluster::story::duration;
 use detector_core::mode::Mode;
-use detector_core::steward::silences::WindowAdvice;
 use detector_core::verdict::Verdict;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
@@ -45,7 +44,7 @@ pub(super) fn finding(facts: &Facts, others: &[Finding]) -> Option<Finding> {
     if !unwell.is_empty() {
         missing.push(format!("not Alive: {}", list(&unwell)));
     }
-    missing.extend(against_history(facts.window_advice.as_ref(), mesh.move_after_ms));
+    missing.extend(against_history(facts, mesh.move_after_ms));
     Some(if missing.is_empty() {
         let found = "all checks pass, and no pause came close to moving pods for a week";
         let advice = "only you can judge the rest: `kubectl detector plan --all-nodes`, a drill, spare capacity and alerts";
@@ -56,13 +55,17 @@ pub(super) fn finding(facts: &Facts, others: &[Finding]) -> Option<Finding> {
 }
 
 /// Why the silences so far do not show that the longer of `move-after` and the window is safe.
-fn against_history(advice: Option<&WindowAdvice>, move_after_ms: Option<u64>) -> Option<String> {
-    let Some(advice) = advice else {
+fn against_history(facts: &Facts, move_after_ms: Option<u64>) -> Option<String> {
+    let Some(advice) = &facts.window_advice else {
         return Some("there is no history of silences".to_owned());
     };
     let problem = match (move_after_ms, advice.safe_window_ms) {
-        (Some(ms), _) => (!move_after::covers(advice, ms))
-            .then(|| format!("move-after must be {}", move_after::safe_seconds(advice))),
+        (Some(ms), _) => (!move_after::covers(advice, facts.longest_outage_ms, ms)).then(|| {
+            format!(
+                "move-after must be {}",
+                move_after::safe_seconds(advice, facts.longest_outage_ms)
+            )
+        }),
         (None, Some(ms)) => {
             (ms > advice.window_ms).then(|| format!("the window must be {}", option_value(ms)))
         }

@@ -52,6 +52,8 @@ pub(super) struct Facts {
     pub(super) gate_webhooks: Vec<ConfiguredWebhook>,
     /// The advice on the window, from the history of silences. None: there is no history that can be read.
     pub(super) window_advice: Option<WindowAdvice>,
+    /// The longest of its outages that `move-after` can cover. 0: there is none, or the user may not list incidents.
+    pub(super) longest_outage_ms: u64,
     /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
     pub(super) rehearsal: Option<Result<Rehearsal, String>>,
 }

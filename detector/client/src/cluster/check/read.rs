@@ -14,7 +14,9 @@ use super::gate;
 use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
+use crate::cluster::incident_list::IncidentList;
 use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
+use crate::cluster::score::move_after;
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
@@ -135,6 +137,7 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         pod_addresses(api),
     )?;
     let released = installation.option(table::RELEASE_LEASES).unwrap_or_default();
+    let window_advice = window_advice(api).await?;
     Ok(Facts {
         version: version.unwrap_or_default().git_version,
         forbidden,
@@ -153,7 +156,8 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         descheduler_maps: descheduler_maps.unwrap_or_default(),
         force,
         gate_webhooks,
-        window_advice: window_advice(api).await?,
+        longest_outage_ms: longest_outage_ms(api, window_advice.as_ref()).await?,
+        window_advice,
         rehearsal,
     })
 }
@@ -203,6 +207,15 @@ async fn window_advice(api: &ClusterApi) -> anyhow::Result<Option<WindowAdvice>>
     let map: Option<ConfigMapView> = if_allowed(api.get(&config_map(names::SILENCES)).await)?.flatten();
     let text = map.as_ref().and_then(|map| map.data.get(silences::KEY));
     Ok(text.and_then(|text| WindowAdvice::new(&SilenceHistory::decode(text).ok()?)))
+}
+
+/// Reads nothing unless the history has an outage.
+async fn longest_outage_ms(api: &ClusterApi, advice: Option<&WindowAdvice>) -> anyhow::Result<u64> {
+    let Some(advice) = advice.filter(|advice| advice.outages > 0) else {
+        return Ok(0);
+    };
+    let list = if_allowed(IncidentList::from_cluster(api).await)?.unwrap_or_default();
+    Ok(move_after::longest_outage_ms(advice, &list.incidents))
 }
 
 /// None: the user may not read this. The other checks go on.

@@ -132,7 +132,7 @@ pub(in crate::cluster) fn sentences(advice: Option<&WindowAdvice>) -> Vec<String
     ));
     lines.extend((advice.outages > 0).then(|| {
         format!(
-            "Left out: {} of {} or more, as every window would have caused a verdict.",
+            "The windows leave out {} of {} or more, as every window would have caused a verdict.",
             count(usize::try_from(advice.outages).unwrap_or(usize::MAX), "outage"),
             duration(OUTAGE_MS)
         )

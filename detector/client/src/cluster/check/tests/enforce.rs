@@ -113,3 +113,14 @@ fn history_is_judged_by_the_longer_of_move_after_and_the_window() {
         assert!(finding.unwrap().found.starts_with(expected), "{length_ms}");
     }
 }
+
+#[test]
+fn outage_of_a_host_that_came_back_must_be_covered_too() {
+    for (move_after_ms, expected) in [(20_000, "move-after must be 40,"), (40_000, "all checks pass")] {
+        let finding = line(|facts| {
+            facts.mesh.as_mut().unwrap().move_after_ms = Some(move_after_ms);
+            facts.longest_outage_ms = 30_000;
+        });
+        assert!(finding.unwrap().found.starts_with(expected), "{move_after_ms}");
+    }
+}
