@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::api::ClusterApi;
 use super::incident_list::IncidentList;
 use super::installation::Installation;
+use super::score::move_after::COMMAND as SET_MOVE_AFTER;
 use super::status::{is_stale, remark};
 use super::story::{count, duration, results};
 use super::{confirm, pause, print, print_error, yes};
@@ -38,6 +39,10 @@ const RETURN_LIMIT: Duration = Duration::from_secs(60);
 
 /// A steward uses its own clock if it differs from the API server's by less than this, in ms.
 const CLOCK_TOLERANCE_MS: u64 = 5_000;
+
+/// A drill that is to move pods should outlast `move-after` by this many seconds, and must do so by that many.
+const USUAL_MARGIN_S: u64 = 4;
+const LEAST_MARGIN_S: u64 = 2;
 
 pub(super) fn command() -> Command {
     Command::new("drill")
@@ -79,7 +84,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
     };
     let moves_pods = mesh.mode == Mode::Enforce && installation.paused.is_none();
     let cause = options.get_one::<String>("cause");
-    let too_short = too_short(seconds, &mesh).filter(|_| cause.is_none());
+    let too_short = too_short(&node, seconds, &mesh).filter(|_| cause.is_none());
     print(too_short.as_deref().unwrap_or_default())?;
     let question = if cause.is_some() {
         format!(
@@ -174,18 +179,32 @@ fn check(
     }
 }
 
-/// The note for a silence that does not outlast `move-after`.
-fn too_short(seconds: u64, mesh: &MeshStatus) -> Option<String> {
+/// The note for a silence that does not outlast `move-after`, with the commands for one that does.
+fn too_short(node: &str, seconds: u64, mesh: &MeshStatus) -> Option<String> {
     let wait_ms = mesh.move_after_ms.filter(|ms| *ms >= seconds * 1_000)?;
     let is = if wait_ms == seconds * 1_000 {
         "may be"
     } else {
         "is"
     };
+    let (wait_s, limit_s) = (wait_ms.div_ceil(1_000), MAX_DRILL.as_secs());
+    let drill = format!(
+        "kubectl detector drill {node} --seconds {}",
+        limit_s.min(wait_s + USUAL_MARGIN_S)
+    );
+    let advice = if wait_s + LEAST_MARGIN_S <= limit_s {
+        format!("To see them move:\n  {drill}")
+    } else {
+        format!(
+            "A drill lasts at most {limit_s} s. To see them move, lower move-after for that time:\n  \
+             {SET_MOVE_AFTER}={} --wait\n  {drill}\n  {SET_MOVE_AFTER}={}",
+            limit_s - USUAL_MARGIN_S,
+            Duration::from_millis(wait_ms).as_secs_f64()
+        )
+    };
     Some(format!(
-        "A drill of {seconds} s {is} too short to move pods, because move-after is {}. --seconds allows up to {}.\n",
-        duration(wait_ms),
-        MAX_DRILL.as_secs()
+        "A drill of {seconds} s {is} too short to move pods, because move-after is {}. {advice}\n",
+        duration(wait_ms)
     ))
 }
 

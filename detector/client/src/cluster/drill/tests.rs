@@ -123,6 +123,7 @@ fn manual_shows_a_drill_in_mode_observe() {
 fn drill_below_move_after_is_announced_and_ends_as_a_pause() {
     let note = |move_after_ms| {
         too_short(
+            "n1",
             5,
             &MeshStatus {
                 move_after_ms,
@@ -140,4 +141,34 @@ fn drill_below_move_after_is_announced_and_ends_as_a_pause() {
     assert!(!has_result(&report), "its pods may still move");
     (report.heard_again_ms, report.short_pause) = (Some(5_000), Some(true));
     assert!(has_result(&report) && describe("n1", &report).ends_with("a pause that moved nothing\n"));
+}
+
+#[test]
+fn each_move_after_has_commands_that_move_pods() {
+    for wait_ms in (5_000..=60_000).step_by(500) {
+        let mesh = MeshStatus {
+            move_after_ms: Some(wait_ms),
+            ..mesh(3)
+        };
+        let note = too_short("n1", 5, &mesh).unwrap();
+        let values = note.split("move-after=").skip(1);
+        let values = Vec::from_iter(
+            values.map(|rest| rest.split_whitespace().next().unwrap().parse::<f64>().unwrap()),
+        );
+        let wait_s = wait_ms as f64 / 1e3;
+        assert!(values.last().is_none_or(|restored| *restored == wait_s), "{note}");
+        assert_eq!(values.is_empty(), wait_ms <= 28_000, "{note}");
+
+        let drill = note
+            .lines()
+            .find_map(|line| line.strip_prefix("  kubectl detector "));
+        let options = super::command()
+            .try_get_matches_from(drill.unwrap().split(' '))
+            .unwrap();
+        let seconds = *options.get_one::<u64>("seconds").unwrap();
+        assert!(
+            seconds as f64 >= values.first().unwrap_or(&wait_s) + 2.0,
+            "{note}"
+        );
+    }
 }
