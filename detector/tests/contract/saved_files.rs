@@ -213,3 +213,72 @@ fn agent_reports_five_losses_of_a_link_that_are_close_together() {
         assert_eq!((problems.take_new_problems().len(), problems.bits()), (events, 0));
     }
 }
+
+/// A pod as `kubectl get -o yaml` prints it.
+const POD: &str = "apiVersion: v1\nkind: Pod\nmetadata:\n  name: db\n  namespace: shop\n  uid: a\nspec:\n  nodeName: n1\n  \
+    volumes:\n  - name: data\n    persistentVolumeClaim:\n      claimName: data\nstatus:\n  phase: Running\n";
+
+const INCIDENT: &str = "kind: NodeIncident\nmetadata:\n  name: n1.1\nnode: n1\nstartedMs: 1\nverdict: Dead\n";
+
+fn items(object: &str) -> String {
+    format!("items:\n- {}\n", object.trim_end().replace('\n', "\n  "))
+}
+
+/// The exit code, and whether the program has said that the file was cut off.
+fn doubts(words: &str, text: &str) -> (i32, bool) {
+    let (code, output, errors) = run(words, text);
+    (code, (output + &errors).contains("cut off, because"))
+}
+
+#[test]
+fn list_of_kubectl_is_refused_wherever_it_was_cut_off() {
+    for (words, object) in [("plan n1 --from", POD), ("cluster score --from", INCIDENT)] {
+        let start = format!("apiVersion: v1\n{}", items(object));
+        let whole = format!("{start}kind: List\nmetadata:\n  resourceVersion: \"\"");
+        assert_eq!(doubts(words, &whole), (0, false));
+        for end in (21..=start.len()).step_by(7).chain([start.len()]) {
+            assert_eq!(doubts(words, &start[..end]), (1, true), "{}", &start[..end]);
+        }
+        assert_eq!(doubts(words, &(start + &whole)), (1, true));
+    }
+}
+
+#[test]
+fn other_file_that_may_be_cut_off_gets_a_warning() {
+    let dump =
+        r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "db"}, "spec": {"nodeName": "n1"}}"#;
+    for text in [
+        POD.split("  volumes").next().unwrap(),
+        POD.trim_end_matches("ning\n"),
+        &format!("{dump}\n==== START logs for container a of pod shop/db ====\nready\n"),
+    ] {
+        for words in ["plan n1 --from", "plan n1 --output=json --from"] {
+            assert_eq!(doubts(words, text), (0, true), "{text}");
+        }
+    }
+    for words in ["cluster explain n1 --from", "cluster score --from"] {
+        assert_eq!(
+            doubts(words, INCIDENT.trim_end_matches("verdict: Dead\n").trim_end()),
+            (0, true)
+        );
+    }
+}
+
+#[test]
+fn whole_file_of_any_writer_gets_no_warning() {
+    let by_hand = POD
+        .replace("  uid: a\n", "")
+        .replace("status:\n  phase: Running\n", "");
+    let kyaml = "{\n  apiVersion: \"v1\",\n  kind: \"Pod\",\n  metadata: {\n    name: \"db\",\n  },\n  spec: {\n    nodeName: \"n1\",\n  },\n}";
+    for text in [
+        POD,
+        &items(&by_hand),
+        &format!("apiVersion: v1\nkind: List\n{}", items(&by_hand)),
+        &format!("---\n# Source: shop/templates/db.yaml\n{by_hand}"),
+        kyaml,
+        &format!("---\n{kyaml}\n"),
+    ] {
+        assert_eq!(doubts("plan n1 --from", text), (0, false), "{text}");
+    }
+    assert_eq!(run("plan n1 --from", kyaml.trim_end_matches('}')).0, 1);
+}

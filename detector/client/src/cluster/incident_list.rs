@@ -36,6 +36,8 @@ pub(super) struct IncidentList {
     pub(super) mesh: Option<MeshStatus>,
     /// Our ConfigMaps in the file. A pipe cannot be read a second time.
     pub(super) config_maps: Vec<Value>,
+    /// Says that the file may have been cut off.
+    pub(super) warning: Option<String>,
 }
 
 /// Defines the option `--from`.
@@ -49,17 +51,18 @@ pub(super) fn from() -> Arg {
         ))
 }
 
-/// The objects in a saved file. A list of another kind counts as one object.
-fn saved_objects(text: &str) -> anyhow::Result<Vec<Value>> {
+/// The objects in a saved file, and the warning about it. A list of another kind counts as one object.
+fn saved_objects(text: &str) -> anyhow::Result<(Vec<Value>, Option<String>)> {
     // An object is copied while it becomes an incident.
     let check_memory =
         |text: &str| bounded::check_memory(bounded::memory_for_json(text).saturating_mul(2), MAX_FILE);
     check_memory(text)?;
-    let json = to_json(text).map_err(anyhow::Error::msg)?;
-    check_memory(&json)?;
+    let documents = to_json(text).map_err(anyhow::Error::msg)?;
+    let json = &documents.json;
+    check_memory(json)?;
     ensure!(!json.trim().is_empty(), "the file is empty");
     let mut objects = Vec::new();
-    for document in serde_json::Deserializer::from_str(&json).into_iter::<Value>() {
+    for document in serde_json::Deserializer::from_str(json).into_iter::<Value>() {
         let mut document = document.context("no valid JSON")?;
         let items = document.get_mut("items").map(Value::take);
         match (items, text_at(&document, "/kind")) {
@@ -70,7 +73,7 @@ fn saved_objects(text: &str) -> anyhow::Result<Vec<Value>> {
             _ => objects.push(document),
         }
     }
-    Ok(objects)
+    Ok((objects, documents.warning()))
 }
 
 fn text_at<'a>(object: &'a Value, pointer: &str) -> &'a str {
@@ -116,10 +119,13 @@ impl IncidentList {
     }
 
     fn from_text(text: &str) -> anyhow::Result<Self> {
-        let objects = saved_objects(text)
+        let (objects, warning) = saved_objects(text)
             .map_err(|error| anyhow!("{error:#}; `{SAVE}` writes a file that can be read"))?;
         let first_kind = objects.first().map(|object| kind_of(object).to_owned());
-        let list = Self::new(objects);
+        let list = Self {
+            warning,
+            ..Self::new(objects)
+        };
         if let Some(kind) = first_kind
             && list.incidents.is_empty()
             && list.unreadable.is_empty()
@@ -161,12 +167,14 @@ impl IncidentList {
         list
     }
 
-    /// Says which objects are left out, and which parts of the `shown` incidents. Empty if there are none.
+    /// Says what may be missing: the end of the file, objects, and parts of the `shown` incidents. Empty: nothing is.
     pub(super) fn remark<'a>(&self, shown: impl IntoIterator<Item = &'a NamedIncident>) -> String {
         let lines = self.unreadable.iter().map(|(name, problem)| {
             format!("{name:?} is left out, as this version of the program cannot read it: {problem}\n")
         });
-        lines
+        let warning = self.warning.iter().map(|warning| format!("{warning}\n"));
+        warning
+            .chain(lines)
             .chain(shown.into_iter().filter_map(incident_parts::remark))
             .collect()
     }

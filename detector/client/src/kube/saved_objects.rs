@@ -1,6 +1,7 @@
 //! Objects from files, as `kubectl get -o json` prints them. They answer the same calls as an API server.
 
 mod files;
+mod outline;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -60,6 +61,8 @@ pub struct SavedObjects<'a> {
     has_namespaces: bool,
     /// The errors of files in directories.
     left_out: Vec<String>,
+    /// Name the files that may have been cut off.
+    warnings: Vec<String>,
 }
 
 /// The fields that tell what an object is. The other fields of unknown kinds may have any form.
@@ -227,7 +230,12 @@ impl<'a> SavedObjects<'a> {
         let namespaces = self.lacks_namespaces().then(|| {
             "The files have no Namespaces, so their labels and an opt-out of a namespace could not be checked.".to_owned()
         });
-        left_out.into_iter().chain(namespaces).collect()
+        self.warnings
+            .iter()
+            .cloned()
+            .chain(left_out)
+            .chain(namespaces)
+            .collect()
     }
 
     /// Whether there is a pod on any node.

@@ -158,6 +158,7 @@ fn hostile_names_are_only_text() {
         )],
         unreadable: vec![(name.clone(), name.clone())],
         config_maps: Vec::new(),
+        warning: None,
         mesh: Some(mesh(&[name, "b".to_owned(), "c".to_owned()])),
     };
     let page = page(&list);

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{CURE, SavedObjects};
+use super::{CURE, SavedObjects, outline};
 use detector_support::{bounded, saved_file, yaml};
 
 /// Limit of all files together, in bytes. The pods of 5,000 nodes fit.
@@ -29,10 +29,28 @@ const OTHER_LINES: [&str; 5] = [
     "```",
 ];
 
+/// The content of a saved file.
+pub(crate) struct Documents {
+    /// The documents as JSON, one after the other.
+    pub(crate) json: String,
+    /// A sign that the file was cut off.
+    doubt: Option<&'static str>,
+}
+
+impl Documents {
+    /// None: nothing suggests that the file was cut off.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let doubt = self.doubt?;
+        Some(format!(
+            "WARNING: the file may have been cut off, because {doubt}. If so, the answer is wrong: {CURE}."
+        ))
+    }
+}
+
 struct SavedFile {
     path: PathBuf,
     /// Its documents, or why it has none.
-    json: Result<String, String>,
+    documents: Result<Documents, String>,
     /// Whether the user has named it. A directory may also have files of other programs.
     is_named: bool,
 }
@@ -100,7 +118,7 @@ impl SavedFiles {
         let name = path.display();
         let text = saved_file::read(path, self.bytes_left)
             .and_then(|text| bounded::check_memory(needed_memory(&text), MAX_TEXT).map(|()| text));
-        let json = match text {
+        let documents = match text {
             Ok(text) => {
                 self.bytes_left = self.bytes_left.saturating_sub(text.len() as u64);
                 to_json(&text).map_err(|problem| format!("{name}: {problem}; {CURE}"))
@@ -119,7 +137,7 @@ impl SavedFiles {
         };
         self.files.push(SavedFile {
             path: path.to_owned(),
-            json,
+            documents,
             is_named,
         });
         Ok(())
@@ -132,9 +150,15 @@ impl SavedFiles {
     pub fn objects(&self) -> Result<SavedObjects<'_>, String> {
         let mut objects = SavedObjects::default();
         for file in &self.files {
-            let json = file.json.as_ref().map_err(String::clone);
-            match json.and_then(|json| objects.add_file(&file.path, json)) {
-                Ok(()) => {}
+            let documents = file.documents.as_ref().map_err(String::clone);
+            match documents.and_then(|documents| {
+                objects
+                    .add_file(&file.path, &documents.json)
+                    .map(|()| documents.warning())
+            }) {
+                Ok(warning) => objects
+                    .warnings
+                    .extend(warning.map(|text| format!("{}: {text}", file.path.display()))),
                 Err(error) if file.is_named => return Err(error),
                 Err(error) => objects.left_out.push(error),
             }
@@ -158,13 +182,18 @@ fn needed_memory(text: &str) -> usize {
     parts.into_iter().fold(0, usize::saturating_add)
 }
 
-/// The documents of a saved file as JSON, one after the other.
-pub(crate) fn to_json(text: &str) -> Result<String, String> {
-    let text = without_other_lines(text);
-    if text.trim_start().starts_with(['{', '[']) || text.trim().is_empty() {
-        return Ok(text);
+/// Turns the text of a saved file into JSON.
+pub(crate) fn to_json(text: &str) -> Result<Documents, String> {
+    let (text, is_in_log) = without_other_lines(text);
+    let doubt = is_in_log.then_some("it ends within the log of a container");
+    // KYAML begins like JSON, but its keys have no quotes.
+    let first_key = text.trim_start_matches(|c: char| c.is_whitespace() || c == '{' || c == '[');
+    let is_kyaml = first_key.starts_with(|c: char| c.is_ascii_alphabetic() || c == '#');
+    if (text.trim_start().starts_with(['{', '[']) && !is_kyaml) || text.trim().is_empty() {
+        return Ok(Documents { json: text, doubt });
     }
-    let documents = yaml::to_json(&with_separators(&text))?;
+    let (text, doubt_of_yaml) = outline::separate(&text, !text.ends_with("\n\n"))?;
+    let documents = yaml::to_json(&text)?;
     if let Some(text) = documents
         .iter()
         .find_map(|json| serde_json::from_str::<String>(json).ok())
@@ -174,11 +203,15 @@ pub(crate) fn to_json(text: &str) -> Result<String, String> {
             "not JSON, and not YAML with objects: it has the text {start:?}"
         ));
     }
-    Ok(documents.join("\n"))
+    Ok(Documents {
+        json: documents.join("\n"),
+        doubt: doubt.or(doubt_of_yaml),
+    })
 }
 
-/// Empties the logs of a dump and the [`OTHER_LINES`], so that an error still names the right line.
-fn without_other_lines(text: &str) -> String {
+/// Empties the logs of a dump and the [`OTHER_LINES`], so that an error still names the right line, and adds a line end.
+/// Also returns whether the text ends within a log.
+fn without_other_lines(text: &str) -> (String, bool) {
     let (mut kept, mut is_in_log) = (String::with_capacity(text.len() + 1), false);
     let end = if text.contains('\n') { '\n' } else { '\r' };
     for line in text.split(end).map(saved_file::plain) {
@@ -190,23 +223,5 @@ fn without_other_lines(text: &str) -> String {
         // The last line of a log may lack its end.
         is_in_log &= !line.contains("==== END logs for ");
     }
-    kept
-}
-
-/// Separates documents that were appended to one file. The next one starts where the first key comes again.
-fn with_separators(yaml: &str) -> String {
-    let (mut text, mut first_key) = (String::with_capacity(yaml.len()), None);
-    for line in yaml.split_inclusive('\n') {
-        let key = line.split_once(':').map(|(key, _)| key);
-        let key = key.filter(|key| key.bytes().all(|byte| byte.is_ascii_alphabetic()));
-        if line.starts_with("---") {
-            first_key = None;
-        } else if first_key.is_none() {
-            first_key = key;
-        } else if key == first_key {
-            text.push_str("---\n");
-        }
-        text.push_str(line);
-    }
-    text
+    (kept, is_in_log)
 }
