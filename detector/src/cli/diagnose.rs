@@ -39,7 +39,7 @@ pub(super) fn command() -> Command {
                 .long("log")
                 .default_value(STANDARD_INPUT)
                 .value_parser(clap::value_parser!(PathBuf))
-                .help("Output of dmesg, journalctl or talosctl dmesg, a file of syslog, or a cloud's console log as text or JSON. It may be compressed. - is standard input."),
+                .help("Output of dmesg, journalctl or talosctl dmesg, a file of syslog, a cloud's console log as text or JSON, or an export of a collector: JSON, logfmt, logcli or Fluent Bit's stdout. It may be compressed. - is standard input."),
         )
         .arg(
             Arg::new("mounts")

@@ -5,8 +5,10 @@
 //! ```
 
 mod console;
+mod envelope;
 mod header;
 mod messages;
+mod strangers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead};
@@ -19,6 +21,7 @@ use super::rules::{HostProblem, Problem, Rule, Severity};
 use super::user_rules::UserRules;
 pub use messages::check_size;
 use messages::{LineCounts, MAX_LINE, Message};
+use strangers::{CONVERT, Strangers};
 
 /// The messages about one fault are at most so many lines apart. An oops has about 50.
 const SEQUEL_LINES: usize = 100;
@@ -60,6 +63,7 @@ pub struct Diagnosis {
     /// The first line that has further messages inside.
     packed_line: Option<usize>,
     lines: LineCounts,
+    strangers: Strangers,
     kernel_lines: usize,
     problems: usize,
     remarks: BTreeSet<String>,
@@ -106,23 +110,31 @@ impl Diagnosis {
     /// No line was one of a kernel, or one was not understood. So the absence of problems says nothing about the host.
     pub fn summary(&self) -> Result<String, String> {
         let Self {
-            lines: LineCounts { all, cut },
+            lines: LineCounts { all, cut, is_open },
             kernel_lines,
             problems,
             ..
         } = self;
         let mut text = format!("lines read: {all}, of the kernel: {kernel_lines}, problems: {problems}");
+        text.extend(self.strangers.summary().map(|line| format!("\n{line}")));
+        if *is_open {
+            text += "\nthe last line has no end, so the log may have been cut off";
+        }
         if *cut > 0 {
             text += &format!("\nlines that were cut after {MAX_LINE} bytes: {cut}");
         }
         text.extend(self.remarks.iter().map(|remark| format!("\n{remark}")));
-        if let Some(line) = self.packed_line {
-            let why = format!(
+        let packed = self.packed_line.map(|line| {
+            format!(
                 "line {line} was not understood, because it holds several messages; allowed: one message on each line. \
                  Save a console log as plain text or as JSON"
-            );
+            )
+        });
+        if let Some(why) =
+            packed.or_else(|| self.strangers.doubt(*kernel_lines).filter(|_| *kernel_lines > 0))
+        {
             return if *problems == 0 {
-                Err(why)
+                Err(format!("{why} ({text})"))
             } else {
                 Ok(format!("{text}\n{why}"))
             };
@@ -137,7 +149,7 @@ impl Diagnosis {
         };
         Err(format!(
             "{why} ({text}); allowed: the output of `dmesg`, `journalctl -k` or `talosctl dmesg`, a file of syslog, \
-             or a console log as text or JSON. Decode Base64 with `base64 -d`"
+             a console log as text or JSON, or the export of a usual collector. Decode Base64 with `base64 -d`, and {CONVERT}"
         ))
     }
 
@@ -170,6 +182,9 @@ impl Diagnosis {
         self.add_remark(remark);
         // A rule of the user may know a message that we do not.
         self.kernel_lines += message.kernel_lines.max(usize::from(!found.is_empty()));
+        if message.kernel_lines == 0 && found.is_empty() {
+            self.strangers.add(message.line, &message.text);
+        }
         found.retain(|event| Some(event.problem) != repeated && self.completes_series(event));
         match meaning.file_system {
             // Each volume that is torn away logs this, so it takes the mounts to make more of it than an Event.

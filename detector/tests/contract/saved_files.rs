@@ -282,3 +282,65 @@ fn whole_file_of_any_writer_gets_no_warning() {
     }
     assert_eq!(run("plan n1 --from", kyaml.trim_end_matches('}')).0, 1);
 }
+
+const OOPS: &str = "BUG: kernel NULL pointer dereference, address: 0000000000000008";
+const FAMILIAR: &str = "veth0: entered promiscuous mode";
+
+#[test]
+fn problem_is_found_in_the_export_of_a_collector_unless_a_process_wrote_it() {
+    for form in [
+        r#"2026-07-28T03:14:03Z {facility="WRITER", host="n1"}   TEXT"#,
+        r#"2026-07-28T05:14:03+02:00 {} {"facility":"WRITER","msg":"TEXT"}"#,
+        r#"[0] kmsg: [1785208443, {"facility"=>"WRITER", "sequence"=>7, "msg"=>"TEXT"}]"#,
+        r#"[12] host.n1: [[1785208443.120934, {}], {"_TRANSPORT"=>"WRITER", "MESSAGE"=>"TEXT"}]"#,
+        r#"time=2026-07-28T03:14:03Z facility=WRITER msg="TEXT""#,
+        r#"{"_time":"2026-07-28T03:14:03Z","_stream":"{host=\"n1\"}","_msg":"TEXT","facility":"WRITER"}"#,
+        r#"{"result":[{"stream":{"host":"n1"},"values":[["1785208443000000000","{\"fac\":\"WRITER\",\"msg\":\"TEXT\"}"]]}]}"#,
+        r#"{"logRecords":[{"body":{"stringValue":"Jul 28 03:14:03 n1 WRITER: TEXT"}}]}"#,
+        r#"{"version":"1.1","short_message":"TEXT","facility":"WRITER"}"#,
+        r#"{"result":{"_raw":"Jul 28 03:14:03 n1 WRITER: TEXT"}}"#,
+        r#"[{"Facility":"WRITER","SyslogMessage":"TEXT"}]"#,
+    ] {
+        for (writer, problems) in [("kernel", 1), ("daemon", 0)] {
+            let line = |writer, text| form.replace("WRITER", writer).replace("TEXT", text) + "\n";
+            let (code, found, summary) = run(
+                "diagnose --log",
+                &(line(writer, OOPS) + &line("kernel", FAMILIAR)),
+            );
+            let expected = format!(
+                "lines read: 2, of the kernel: {}, problems: {problems}\n",
+                problems + 1
+            );
+            assert_eq!((code, summary), (0, expected), "{form}");
+            assert_eq!(
+                found.contains(&format!("\"line\":1,\"message\":\"{OOPS}\"")),
+                problems == 1,
+                "{form}"
+            );
+        }
+    }
+}
+
+#[test]
+fn one_familiar_line_does_not_make_an_unknown_format_clean() {
+    for (unknown, count, code) in [
+        (format!("n1|emerg|{OOPS}\n"), 1, 1),
+        (format!("{{\"text\":\"{OOPS}\"}}\n"), 1, 1),
+        ("n1|info|all is well\n".to_owned(), 20, 1),
+        // `dmesg --notime` prints such lines.
+        ("clk: Disabling unused clocks\n".to_owned(), 3, 0),
+    ] {
+        let (found, _, summary) = run(
+            "diagnose --log",
+            &format!("{FAMILIAR}\n{}", unknown.repeat(count)),
+        );
+        assert_eq!((found, summary.contains("jq -r")), (code, code == 1), "{summary}");
+        assert_has(&summary, &format!("not understood: {count}, the first is line 2"));
+    }
+}
+
+#[test]
+fn log_that_ends_within_a_line_gets_a_warning() {
+    let warns = |log: &str| run("diagnose --log", log).2.contains("may have been cut off");
+    assert!(warns(&format!("{BOOT}[   90.100000] Kernel pa")) && !warns(BOOT));
+}

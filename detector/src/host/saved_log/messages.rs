@@ -1,4 +1,4 @@
-//! Reads the messages of a saved log one by one, in constant memory. A message is a line of text or of JSON, several lines
+//! Reads the messages of a saved log one by one, in constant memory. A message is a line of text or of a collector, several lines
 //! of which the later ones are indented, or an entry of the journal with a line for each field.
 
 use std::borrow::Cow;
@@ -6,8 +6,8 @@ use std::io::{self, BufRead, Read as _};
 
 use serde_json::{Map, Value};
 
-use super::console;
 use super::header::{self, Writer};
+use super::{console, envelope};
 use detector_support::saved_file::plain;
 
 /// Longest line and longest message, in bytes. The rest is left out. A message of the kernel has up to 1 KiB.
@@ -25,13 +25,28 @@ const MAX_BINARY: u64 = 1 << 20;
 /// dmesg and journalctl indent the later lines of a message by the width of their header.
 const INDENT: &str = "        ";
 
-/// Fields with the message, in the journal, dmesg, Talos, Fluent Bit, Vector, Loki and Cloud Logging.
-const MESSAGE_FIELDS: [&str; 6] = ["MESSAGE", "msg", "message", "log", "line", "textPayload"];
+/// Fields with the message: in the journal, dmesg, Talos, Fluent Bit, Vector, Loki, Cloud Logging, VictoriaLogs, OpenTelemetry,
+/// GELF, Splunk and Azure Monitor.
+const MESSAGE_FIELDS: [&str; 12] = [
+    "MESSAGE",
+    "msg",
+    "message",
+    "log",
+    "line",
+    "textPayload",
+    "_msg",
+    "body",
+    "Body",
+    "short_message",
+    "_raw",
+    "SyslogMessage",
+];
 
 /// Fields that name the writer. The first one that an entry has counts, as a process can choose its identifier.
-const WRITER_FIELDS: [&str; 6] = [
+const WRITER_FIELDS: [&str; 7] = [
     "_TRANSPORT",
     "facility",
+    "Facility",
     "fac",
     "SYSLOG_IDENTIFIER",
     "ident",
@@ -53,6 +68,8 @@ pub(super) struct LineCounts {
     pub(super) all: usize,
     /// Lines that were longer than [`MAX_LINE`].
     pub(super) cut: usize,
+    /// Whether the last line is text without an end.
+    pub(super) is_open: bool,
 }
 
 /// Checks the size of a log, in bytes.
@@ -81,7 +98,7 @@ pub(super) fn read(
     let mut log = start.as_slice().chain(log);
     let (mut counts, mut bytes, mut assembly) = (LineCounts::default(), Vec::new(), Assembly::default());
     let (mut size, mut binary) = (0, 0);
-    while let length @ 1.. = read_line(&mut log, end, &mut bytes)? {
+    while let (length @ 1.., has_end) = read_line(&mut log, end, &mut bytes)? {
         if length > ENDLESS {
             return Err(io::Error::other(format!(
                 "line {} has no end within {ENDLESS} bytes; allowed: one message on each line. \
@@ -92,6 +109,9 @@ pub(super) fn read(
         size += length as u64;
         check_size(size)?;
         let console = console::unpack(&bytes);
+        counts.is_open = !has_end
+            && console.is_none()
+            && !matches!(bytes.trim_ascii_end().last(), None | Some(b'}' | b']'));
         bytes.truncate(MAX_LINE + 1);
         if str::from_utf8(&bytes).is_err() && bytes.iter().any(|byte| *byte < b'\t') {
             binary += bytes.len() as u64;
@@ -114,17 +134,17 @@ pub(super) fn read(
     Ok(counts)
 }
 
-/// Reads a line. Returns the number of bytes read, which is zero at the end of
-/// the log, and at most one more than [`ENDLESS`].
-fn read_line(log: &mut impl BufRead, end: u8, line: &mut Vec<u8>) -> io::Result<usize> {
+/// Reads a line. Returns the number of bytes read, which is zero at the end of the log and at most one more than
+/// [`ENDLESS`], and whether the line has its end.
+fn read_line(log: &mut impl BufRead, end: u8, line: &mut Vec<u8>) -> io::Result<(usize, bool)> {
     line.clear();
     let length = log.take(ENDLESS as u64 + 1).read_until(end, line)?;
-    line.pop_if(|last| *last == end);
+    let has_end = line.pop_if(|last| *last == end).is_some();
     // After a power cut, a log has zeroes in place of what had not reached the disk.
     if length <= ENDLESS && line.contains(&0) {
         line.retain(|byte| *byte != 0);
     }
-    Ok(length)
+    Ok((length, has_end))
 }
 
 fn decode(bytes: &[u8]) -> String {
@@ -158,11 +178,11 @@ impl Assembly {
             self.entry.0.insert(name, value);
             return;
         }
-        if text.starts_with(['{', '['])
-            && let Ok(json) = serde_json::from_str(text.trim_end_matches(','))
-        {
+        if let Some(entry) = entry(text) {
             self.finish();
-            return self.add_json(line, &json);
+            if self.add_json(line, &entry, true) {
+                return;
+            }
         }
         let (writer, message) = header::split(text);
         let has_header = message.len() < text.len();
@@ -187,27 +207,56 @@ impl Assembly {
         let open = self.open.take().filter(|(writer, _)| *writer != Writer::Process);
         self.complete.extend(open.map(|(_, message)| message));
         let (fields, line) = std::mem::take(&mut self.entry);
-        self.add_json(line, &Value::Object(fields));
+        self.add_json(line, &Value::Object(fields), true);
     }
 
-    /// Adds an entry, or all entries that the value contains.
-    fn add_json(&mut self, line: usize, json: &Value) {
-        let Some(text) = MESSAGE_FIELDS.iter().find_map(|name| text_of(json.get(name)?)) else {
+    /// Adds an entry, or all entries that the value contains, and returns whether it has one. The message of an outer entry may
+    /// be an entry itself, as when Loki stores the JSON of Talos.
+    fn add_json(&mut self, line: usize, json: &Value, is_outer: bool) -> bool {
+        let Some(text) = message_of(json) else {
             let items = json.as_array().into_iter().flatten();
             let fields = json.as_object().into_iter().flat_map(Map::values);
-            return items.chain(fields).for_each(|inner| self.add_json(line, inner));
+            let found = items
+                .chain(fields)
+                .filter(|inner| self.add_json(line, inner, is_outer));
+            return found.count() > 0;
         };
         let by_name = WRITER_FIELDS.iter().find_map(|name| json.get(name)?.as_str());
         let is_of_kernel = by_name
             .map(|name| ["kern", "kernel", "0"].contains(&name))
             .or_else(|| Some(json.get("pri")?.as_u64()? < 8));
         let text = text.trim().replace('\n', " ");
+        if is_outer
+            && is_of_kernel != Some(false)
+            && entry(&text).is_some_and(|inner| self.add_json(line, &inner, false))
+        {
+            return true;
+        }
         let (writer, message) = match (is_of_kernel, header::split(&text)) {
-            (Some(false), _) | (None, (Writer::Process, _)) => return,
+            (Some(false), _) | (None, (Writer::Process, _)) => return true,
             (Some(true), (_, message)) => (Writer::Kernel, message),
             (None, by_header) => by_header,
         };
         self.complete.push(new_message(line, writer, message));
+        true
+    }
+}
+
+/// The fields in a line of JSON or in an envelope.
+fn entry(line: &str) -> Option<Value> {
+    let json = line
+        .starts_with(['{', '['])
+        .then(|| serde_json::from_str(line.trim_end_matches(',')).ok());
+    json.flatten().or_else(|| envelope::open(line))
+}
+
+fn message_of(entry: &Value) -> Option<String> {
+    match entry.as_array().map(Vec::as_slice) {
+        // Loki's API returns pairs of a time and a message.
+        Some([Value::String(time), Value::String(text), ..]) if time.parse::<u64>().is_ok() => {
+            Some(text.clone())
+        }
+        _ => MESSAGE_FIELDS.iter().find_map(|name| text_of(entry.get(name)?)),
     }
 }
 
@@ -235,9 +284,9 @@ fn field(line: &str) -> Option<(String, Value)> {
         .then(|| (name.to_owned(), value.into()))
 }
 
-/// The journal writes a text with unusual characters as a list of bytes.
+/// The journal writes a text with unusual characters as a list of bytes, and OpenTelemetry wraps each text.
 fn text_of(value: &Value) -> Option<String> {
-    if let Some(text) = value.as_str() {
+    if let Some(text) = value.get("stringValue").unwrap_or(value).as_str() {
         return Some(text.to_owned());
     }
     let bytes = value
