@@ -344,3 +344,18 @@ fn log_that_ends_within_a_line_gets_a_warning() {
     let warns = |log: &str| run("diagnose --log", log).2.contains("may have been cut off");
     assert!(warns(&format!("{BOOT}[   90.100000] Kernel pa")) && !warns(BOOT));
 }
+
+#[test]
+fn hung_card_and_saved_crash_are_events_and_no_conditions() {
+    let stall = "192.0.2.21: kern: warning: [2026-09-02T14:00:11.204171302Z]: macb 1f00100000.ethernet end0: \
+        TX stall detected on queue 0 (tail=7 head=9); re-kicking TSTART\n SUBSYSTEM=platform\n";
+    let skipped = "[ 1.702113] BERT: [Hardware Error]: Skipped 1 error records\n[ 1.702119] BERT: Total records found: 1\n";
+    for (log, problem) in [
+        (stall, r#""InterfaceHung","object":"end0""#),
+        (skipped, r#""HardwareError","object":"host""#),
+    ] {
+        let (_, found, summary) = run("diagnose --log", log);
+        assert_has(&found, &format!(r#"{problem},"severity":"event""#));
+        assert!(summary.ends_with("problems: 1\n"), "{summary}");
+    }
+}
