@@ -146,6 +146,8 @@ pub enum Answer {
     Claim {
         /// Whether several nodes can use the claim at once, by each of its access modes.
         shared: bool,
+        /// Whether it has `ReadWriteMany` beside a mode for one node.
+        is_mixed: bool,
         /// Name of its PersistentVolume. None: it has none yet.
         volume: Option<String>,
     },
@@ -319,6 +321,7 @@ impl Read {
                 let claim = parse::<ClaimView>(body)?;
                 Answer::Claim {
                     shared: claim.shared(),
+                    is_mixed: claim.is_mixed(),
                     volume: claim.volume(),
                 }
             }

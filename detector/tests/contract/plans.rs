@@ -325,3 +325,48 @@ fn services_that_wait_for_move_after_are_named_with_their_tie() {
         }
     }
 }
+
+#[test]
+fn claim_with_mixed_modes_has_its_own_reason_and_way_out() {
+    for (replicas, needs_annotation) in [(2, false), (1, true)] {
+        let mut all = cluster(3);
+        (all["pod"]["spec"]["volumes"], all["set"]["spec"]["replicas"]) = (json!([claim()]), json!(replicas));
+        all["claim"]["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadWriteMany"]);
+        let row = plan(&all, "n1");
+        assert_eq!(row["action"], "stay");
+        assert_has(&row["why"], "ReadWriteMany beside an access mode for one node");
+        assert_has(&row["way_out"], "ReadWriteMany as the only access mode");
+        assert_eq!(
+            row["way_out"].to_string().contains("move-with-volumes"),
+            needs_annotation
+        );
+        all["claim"]["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadOnlyMany"]);
+        assert!(!text(&all, "n1").contains("ReadWriteMany"));
+    }
+}
+
+#[test]
+fn pod_of_an_operator_has_the_time_of_its_mark() {
+    let mut all = cluster(3);
+    let owner = &mut all["pod"]["metadata"]["ownerReferences"][0];
+    (owner["apiVersion"], owner["kind"]) = (json!("postgresql.cnpg.io/v1"), json!("Cluster"));
+    for (flags, seconds) in [("n1", 10), ("n1 --move-after=40", 40)] {
+        let words = format!("after {seconds} s, and its operator decides about a promotion");
+        assert_has(&plan(&all, flags)["why"], &words);
+    }
+}
+
+#[test]
+fn share_manager_of_longhorn_is_told_no_annotation() {
+    let mut all = cluster(3);
+    let owner = &mut all["pod"]["metadata"]["ownerReferences"][0];
+    (owner["apiVersion"], owner["kind"]) = (json!("longhorn.io/v1beta2"), json!("ShareManager"));
+    all["pod"]["spec"]["volumes"] = json!([{"name": "v", "hostPath": {"path": "/dev"}}]);
+    for flags in ["n1", "n1 --force=on"] {
+        let way = plan(&all, flags)["way_out"].to_string();
+        assert!(
+            way.contains("Longhorn replaces it") && !way.contains("annotation"),
+            "{way}"
+        );
+    }
+}

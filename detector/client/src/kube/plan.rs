@@ -203,9 +203,7 @@ async fn make<S: Source>(
     }
     let (replacements, mut standstill, mut room_hint) = (plan.replacements(), None, None);
     let mut restraint = None;
-    if let Extent::Prospects(move_after) = extent
-        && !replacements.is_empty()
-    {
+    if let Extent::Prospects(move_after) = extent {
         let (inventory, lost) = (
             reads.inventory(source, scope).await?,
             BTreeSet::from([node.to_owned()]),

@@ -175,6 +175,7 @@ mod tests {
                 },
                 Read::Claim { .. } => Answer::Claim {
                     shared: answers.is_claim_shared?,
+                    is_mixed: false,
                     volume: None,
                 },
                 Read::ReplicaSet { name, .. } if name == "web" || name == "x" => {

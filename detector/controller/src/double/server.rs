@@ -262,7 +262,11 @@ impl ApiServer {
                 let key = key(namespace, name);
                 let shared = get(&self.claims, &key)?;
                 let volume = self.volumes.contains_key(&key).then_some(key);
-                Ok(Answer::Claim { shared, volume })
+                Ok(Answer::Claim {
+                    shared,
+                    is_mixed: false,
+                    volume,
+                })
             }
             Call::Read(Read::Volume { name }) => get(&self.volumes, name).map(Answer::Volume),
             Call::Read(Read::ReplicaSet { namespace, name })

@@ -33,6 +33,12 @@ impl ClaimView {
                 .all(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
     }
 
+    /// Whether it has `ReadWriteMany`, but is not [shared](Self::shared) because of another access mode.
+    #[must_use]
+    pub fn is_mixed(&self) -> bool {
+        !self.shared() && self.spec.access_modes.iter().any(|mode| mode == "ReadWriteMany")
+    }
+
     /// Name of its PersistentVolume. None: it is not bound yet.
     #[must_use]
     pub fn volume(self) -> Option<String> {

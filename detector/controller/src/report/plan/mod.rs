@@ -21,12 +21,13 @@ use crate::decide::{moves, policy};
 use crate::know::cache::Cache;
 use crate::know::nodes::Nodes;
 use crate::know::verdicts::Verdicts;
+use crate::model::schedule::OPERATOR_WAIT;
 use crate::model::settings::Force;
 use detector_core::gate::Label;
 use detector_core::identity::MemberId;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::selector::NodeSelector;
-use detector_k8s::objects::{Node, Pod, placement};
+use detector_k8s::objects::{Node, Owner, Pod, placement};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -512,18 +513,9 @@ impl NodePlan {
                         .why_not_released(pod)
                         .filter(|why| why != reason.text() && !reason.needs_no_replacement());
                     let refusal = refusal.map(|why| format!("; not released: {why}"));
-                    let key = self.moves.as_ref()?.fixed_address(pod);
-                    let key = key
-                        .filter(|_| reason == StayReason::FixedAddress)
-                        .map(|key| format!(" ({key})"));
                     (
                         action,
-                        format!(
-                            "{}{}{}",
-                            reason.text(),
-                            key.unwrap_or_default(),
-                            refusal.unwrap_or_default()
-                        ),
+                        self.why_stays(pod, reason)? + &refusal.unwrap_or_default(),
                     )
                 }
             }
@@ -547,6 +539,41 @@ impl NodePlan {
             force: None,
             cannot_start,
             unchecked_spread,
+        })
+    }
+
+    /// The stored text of a reason, or a more exact one.
+    fn why_stays(&self, pod: &Pod, reason: StayReason) -> Option<String> {
+        let (text, key) = (reason.text(), self.moves.as_ref()?.fixed_address(pod));
+        let has_operator = pod.owner.as_ref().is_some_and(Owner::is_custom) && !self.prospects.nothing_moves;
+        Some(match (reason, key, self.mixed_claim(pod)) {
+            (StayReason::FixedAddress, Some(key), _) => format!("{text} ({key})"),
+            (StayReason::ExclusiveClaim, _, Some(claim)) => {
+                format!(
+                    "its claim {claim} has ReadWriteMany beside an access mode for one node, and stewards go by the stricter one"
+                )
+            }
+            (StayReason::OtherController, ..) if has_operator => {
+                let verdict = if self.is_storm() {
+                    STORM_WAIT
+                } else {
+                    Duration::ZERO
+                };
+                let seconds = (verdict + OPERATOR_WAIT.max(self.prospects.move_after)).as_secs_f32();
+                format!(
+                    "other controller: marked not ready after {seconds} s, and its operator decides about a promotion or a replacement"
+                )
+            }
+            _ => text.to_owned(),
+        })
+    }
+
+    /// A claim of this pod that would be shared without its access modes for one node.
+    fn mixed_claim<'a>(&self, pod: &'a Pod) -> Option<&'a String> {
+        let survey = self.moves.as_ref()?;
+        pod.claims.iter().find(|claim| {
+            let outcome = survey.outcome(&Read::claim(&pod.id.namespace, claim));
+            matches!(outcome, Some(Outcome::Done(Answer::Claim { is_mixed: true, .. })))
         })
     }
 

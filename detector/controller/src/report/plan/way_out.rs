@@ -84,6 +84,10 @@ enum Change {
     )]
     ClaimShares,
     #[error(
+        "create its claim again with ReadWriteMany as the only access mode, which accepts that the old pod may still write to it"
+    )]
+    UnmixClaims,
+    #[error(
         "set its annotation {}: \"true\", which accepts {}a second writer (harmless for logs, but it can destroy a database)",
         names::MOVE_WITH_VOLUMES,
         if *.has_host_data { "an empty hostPath and " } else { "" }
@@ -120,7 +124,11 @@ impl Change {
             Self::ClaimShares => (pod.shared_volume, pod.writes_inline_volume) = (false, true),
             Self::MoveWithVolumes | Self::AcceptSecondWriter { .. } => pod.moves_with_volumes = Some(true),
             Self::RequestRelease => pod.release = Some(true),
-            Self::OptNamespaceIn | Self::EnforceNamespace | Self::ListDriver(_) | Self::ReleasePods => {}
+            Self::OptNamespaceIn
+            | Self::EnforceNamespace
+            | Self::ListDriver(_)
+            | Self::ReleasePods
+            | Self::UnmixClaims => {}
         }
     }
 
@@ -131,6 +139,9 @@ impl Change {
             (Self::EnforceNamespace, Answer::Namespace { is_observed, .. }) => *is_observed = false,
             (Self::ReleasePods, Answer::Namespace { releases, .. }) => *releases = Releases::AnnotatedPods,
             (Self::Unbind, Answer::ReplicaSet(set)) => *set.template = Placement::default(),
+            (Self::UnmixClaims, Answer::Claim { shared, is_mixed, .. }) => {
+                *shared |= std::mem::take(is_mixed)
+            }
             _ => {}
         }
     }
@@ -172,6 +183,12 @@ enum Next {
 const RELAX_SPREAD: &str = "its spread stops counting dead and tainted nodes if you give it nodeTaintsPolicy: Honor and no minDomains, \
     which accepts more of its pods on one host";
 
+/// Longhorn writes this pod itself, so a user can change nothing in it.
+const SHARE_MANAGER: &str =
+    "Longhorn replaces it once the Node is not Ready, or sooner with its setting rwx-volume-fast-failover";
+
+const BLOCKS: &str = "it blocks the node's proof as long as it runs there";
+
 const NO_PROOF: &str = "no proof moves it";
 
 /// Enough for all changes, one after the other.
@@ -207,6 +224,18 @@ impl NodePlan {
     }
 
     fn way_out(&mut self, pod: &Pod, blocks: bool, cache: &Cache) -> Result<Option<WayOut>, Vec<Read>> {
+        if (pod.owner.as_ref()).is_some_and(|owner| {
+            owner.kind == "ShareManager" && owner.api_version.starts_with("longhorn.io/")
+        }) {
+            return Ok(Some(WayOut {
+                text: if blocks {
+                    format!("{SHARE_MANAGER}; {BLOCKS}")
+                } else {
+                    SHARE_MANAGER.to_owned()
+                },
+                needs_only_force: false,
+            }));
+        }
         let has_force = self.force.is_some();
         let (changes, end) = match self.action(pod) {
             Some(PodAction::Stay(reason)) if !is_needless(reason) && !self.is_released(pod) => {
@@ -261,7 +290,7 @@ impl NodePlan {
                 }
                 (_, End::OtherProof(driver)) => Some(other_proof(&driver)),
                 (_, End::Unknown(_)) => None,
-                _ => Some("it blocks the node's proof as long as it runs there".to_owned()),
+                _ => Some(BLOCKS.to_owned()),
             });
         }
         parts.extend(self.way_out_of_wait(pod));
@@ -427,6 +456,9 @@ impl NodePlan {
         match self.action(pod).filter(|_| has_only_shares) {
             Some(PodAction::Stay(StayReason::SharedVolume)) if pod.writes_shared_volume => {
                 Next::Try(Change::ClaimShares)
+            }
+            Some(PodAction::Stay(StayReason::ExclusiveClaim)) if self.mixed_claim(pod).is_some() => {
+                Next::Try(Change::UnmixClaims)
             }
             Some(PodAction::Stay(StayReason::OnlyWriter)) => Next::Try(Change::AcceptSecondWriter {
                 has_host_data: pod.host_content == HostContent::Data,
