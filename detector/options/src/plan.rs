@@ -8,6 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use super::raw::{ConfigError, Role};
 use super::{config_file, flags, is_json, raw, steward, table};
 use detector_controller::Force;
+use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::scope::Scope;
 
 /// Options of the steward that `detector plan` has, too.
@@ -17,11 +18,16 @@ const OPTIONS: &[&str] = &[
     table::PROTECT_NODES.name,
     table::PROTECT_REMOVED_NODES.name,
     table::RELEASE_PODS.name,
+    table::RELEASE_LEASES.name,
     table::MOVE_AFTER.name,
     table::FORCE.name,
     table::FORCE_DRIVERS.name,
     table::FORCE_OFF_TAINTS.name,
 ];
+
+/// The resources that a plan reads and that each cluster has, for `kubectl get`.
+pub const RESOURCES: &str = "nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,services,endpointslices,leases,csidrivers,\
+    volumeattachments,mutatingwebhookconfigurations,validatingwebhookconfigurations";
 
 /// The validated options of `detector plan`.
 #[derive(Debug)]
@@ -38,6 +44,8 @@ pub struct PlanConfig {
     pub force: Option<Force>,
     /// The silence after which they give pods up.
     pub move_after: Duration,
+    /// The Leases that they release.
+    pub release_leases: Vec<LeaseName>,
     /// Whether to print JSON lines instead of a table.
     pub json: bool,
 }
@@ -105,17 +113,17 @@ pub fn cluster_command() -> Command {
                 .value_delimiter(',')
                 .value_parser(clap::value_parser!(PathBuf))
                 .action(ArgAction::Append)
-                .help(
+                .help(format!(
                     "Saved lists instead of the API server, with commas between them: JSON, YAML, the output of \
                      `kubectl cluster-info dump`, directories, or - for standard input. Up to 2 GiB in all, and 128 MiB \
                      in a YAML file. \
-                     `kubectl get nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,services,endpointslices,leases,csidrivers,volumeattachments -A -o json` \
-                     prints all that is needed, except for resourceclaims.",
-                ),
+                     `kubectl get {RESOURCES} -A -o json` \
+                     prints all that is needed, except for resourceclaims, and MetalLB's servicel2statuses.",
+                )),
         )
         .arg(
             crate::output("table")
-                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, cannot_start, way_out, node_nothing_moves, node_move_share, node_waiting_services and node_leases)"),
+                .help("Format of the plan: table, or json (a line for each pod, with pod, action, why, wait, force, cannot_start, way_out, node_nothing_moves, node_move_share, node_losses, node_waiting_services, node_unchecked and node_leases)"),
         )
         .arg(config_file())
         .args(flags(|option| OPTIONS.contains(&option.name)))
@@ -144,6 +152,7 @@ pub fn config(
         scope: steward::scope(&raw)?,
         force: steward::force(&raw)?,
         move_after: raw.get(table::MOVE_AFTER)?,
+        release_leases: raw.get(table::RELEASE_LEASES)?,
         json: is_json(matches),
     })
 }

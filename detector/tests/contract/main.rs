@@ -15,6 +15,7 @@ mod kubeconfig;
 mod kubernetes;
 mod layers;
 mod limits;
+mod losses;
 mod metrics;
 mod older_plugin;
 mod openapi;

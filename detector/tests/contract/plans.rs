@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::saved_files::{assert_has, run};
 
 /// The Nodes `n1`, `n2` and so on, a shared claim, and a Deployment with one pod on `n1`. The keys are their names.
-fn cluster(nodes: usize) -> Value {
+pub(crate) fn cluster(nodes: usize) -> Value {
     let owned = |kind: &str, name: &str| {
         json!({"namespace": "shop", "labels": {"app": "web"},
         "ownerReferences": [{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true}]})
@@ -37,14 +37,14 @@ fn cluster(nodes: usize) -> Value {
     all
 }
 
-fn text(cluster: &Value, flags: &str) -> String {
+pub(crate) fn text(cluster: &Value, flags: &str) -> String {
     let objects: Value = cluster.as_object().unwrap().values().cloned().collect();
     let (code, output, errors) = run(&format!("plan {flags} --from"), &objects);
     assert_eq!(code, 0, "{errors}");
     output
 }
 
-fn plan(cluster: &Value, flags: &str) -> Value {
+pub(crate) fn plan(cluster: &Value, flags: &str) -> Value {
     serde_json::from_str(&text(cluster, &format!("{flags} --output=json"))).unwrap()
 }
 
@@ -139,7 +139,7 @@ fn hard_spread_by_host_name_gets_no_promise() {
     }
 }
 
-fn claim() -> Value {
+pub(crate) fn claim() -> Value {
     json!({"name": "v", "persistentVolumeClaim": {"claimName": "claim"}})
 }
 
@@ -254,7 +254,7 @@ fn times_follow_move_after() {
 }
 
 /// Adds an object, and returns it. `path` is `NAMESPACE/NAME`.
-fn add<'a>(all: &'a mut Value, kind: &str, path: &str, mut object: Value) -> &'a mut Value {
+pub(crate) fn add<'a>(all: &'a mut Value, kind: &str, path: &str, mut object: Value) -> &'a mut Value {
     let (api_version, kind) = kind.rsplit_once('/').unwrap();
     let (namespace, name) = path.split_once('/').unwrap();
     (object["apiVersion"], object["kind"]) = (json!(api_version), json!(kind));
@@ -267,7 +267,7 @@ fn add<'a>(all: &'a mut Value, kind: &str, path: &str, mut object: Value) -> &'a
 }
 
 /// Adds a Service and its EndpointSlice, and returns the latter. An endpoint is the name of a pod and that of its node.
-fn add_service<'a>(
+pub(crate) fn add_service<'a>(
     all: &'a mut Value,
     path: &str,
     spec: &Value,

@@ -14,13 +14,14 @@ use detector_options::raw::variable;
 use detector_options::{environment, table};
 
 /// The options that say which nodes and pods the stewards may touch, and when.
-const SCOPE: [&str; 6] = [
+const SCOPE: [&str; 7] = [
     table::MOVE_AFTER.name,
     table::ENFORCE_NODES.name,
     table::ENFORCE_NAMESPACES.name,
     table::PROTECT_NODES.name,
     table::PROTECT_REMOVED_NODES.name,
     table::RELEASE_PODS.name,
+    table::RELEASE_LEASES.name,
 ];
 
 pub(super) fn command() -> Command {

@@ -2,6 +2,8 @@
 
 use detector_k8s::objects::lease::LIST_PATH;
 
+const ADMISSION: &str = "admissionregistration.k8s.io/v1";
+
 /// One such kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Listed {
@@ -11,21 +13,25 @@ pub(super) struct Listed {
     api_version: &'static str,
 }
 
+#[rustfmt::skip]
 impl Listed {
     pub(super) const NODES: Self = Self::new("v1", "Node", "nodes");
     pub(super) const PODS: Self = Self::new("v1", "Pod", "pods");
     pub(super) const SERVICES: Self = Self::new("v1", "Service", "services");
     pub(super) const SLICES: Self = Self::new("discovery.k8s.io/v1", "EndpointSlice", "endpointslices");
     pub(super) const LEASES: Self = Self::new("coordination.k8s.io/v1", "Lease", "leases");
+    pub(super) const VOLUMES: Self = Self::new("v1", "PersistentVolume", "persistentvolumes");
+    pub(super) const MUTATING: Self = Self::new(ADMISSION, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations");
+    pub(super) const VALIDATING: Self = Self::new(ADMISSION, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations");
+    pub(super) const ANNOUNCEMENTS: Self = Self::new("metallb.io/v1beta1", "ServiceL2Status", "servicel2statuses");
 
-    const ALL: [Self; 5] = [
-        Self::NODES,
-        Self::PODS,
-        Self::SERVICES,
-        Self::SLICES,
-        Self::LEASES,
+    const ALL: [Self; 9] = [
+        Self::NODES, Self::PODS, Self::SERVICES, Self::SLICES, Self::LEASES, Self::VOLUMES,
+        Self::MUTATING, Self::VALIDATING, Self::ANNOUNCEMENTS,
     ];
+}
 
+impl Listed {
     const fn new(api_version: &'static str, kind: &'static str, resource: &'static str) -> Self {
         Self {
             resource,

@@ -1,15 +1,19 @@
 //! IO: `detector plan`. It reads what decides about the pods of a node, from an API server or from files.
 
+mod addresses;
+mod control_plane;
+mod damage;
 mod group;
 mod inventory;
+mod leases;
 mod overview;
+mod recovery;
 mod report;
 mod room;
 mod services;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use futures::FutureExt as _;
@@ -20,24 +24,24 @@ use tokio::sync::OnceCell;
 use crate::kube::listed::Listed;
 use crate::kube::platform;
 use crate::kube::saved_objects::{SavedFiles, SavedObjects};
+use damage::{Damage, Scene};
 use detector_controller::Force;
 use detector_controller::cache::Cache;
 use detector_controller::plan::{DecidingKind, NodePlan, Prospects};
 use detector_k8s::call::{Call, build_request};
 use detector_k8s::http::get;
-use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::objects::{Labels, Node};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{LeaseView, NodeView, Page, ResourceClaimView, SliceView};
+use detector_k8s::view::{NodeView, Page, ResourceClaimView};
 use detector_options::plan::{PlanConfig, Subject};
 use detector_support::operator::OperatorApi;
 use group::GroupPlan;
-use inventory::{Inventory, Offer};
+use inventory::{Inventory, Lists};
+use recovery::Moving;
 pub use report::PlanReport;
-use services::{Services, WaitingService};
 
 /// Number of requests at once.
 const PARALLEL: usize = 8;
@@ -49,10 +53,8 @@ const RESOURCE_VERSIONS: [&str; 3] = ["v1", "v1beta2", "v1beta1"];
 #[derive(Default)]
 struct Reads {
     cache: Cache,
-    nodes: OnceCell<Option<Vec<Offer>>>,
-    inventory: Option<Inventory>,
-    leases: OnceCell<Option<Vec<Lease>>>,
-    services: OnceCell<Option<Services>>,
+    nodes: OnceCell<Vec<(NodeView, Node)>>,
+    inventory: Option<Arc<Inventory>>,
 }
 
 impl Reads {
@@ -78,33 +80,28 @@ impl Reads {
         }
     }
 
-    /// None: the Nodes could not be read.
-    async fn offers(&self, source: &impl Source, scope: &Scope) -> anyhow::Result<Option<&[Offer]>> {
-        let offer = |view: &NodeView| (view.node(scope), view.allocatable());
+    /// Empty: the Nodes could not be read.
+    async fn node_views(&self, source: &impl Source, scope: &Scope) -> anyhow::Result<&[(NodeView, Node)]> {
         let read = async || {
-            anyhow::Ok(
-                source
-                    .list::<NodeView>(Listed::NODES)
-                    .await?
-                    .map(|views| views.iter().map(offer).collect()),
-            )
+            let views = source.list::<NodeView>(Listed::NODES).await?.unwrap_or_default();
+            let nodes = Vec::from_iter(views.iter().map(|view| view.node(scope)));
+            anyhow::Ok(views.into_iter().zip(nodes).collect::<Vec<_>>())
         };
-        Ok(self.nodes.get_or_try_init(read).await?.as_deref())
+        Ok(self.nodes.get_or_try_init(read).await?.as_slice())
     }
 
-    /// Empty: they could not be read.
     async fn nodes(&self, source: &impl Source, scope: &Scope) -> anyhow::Result<Vec<Node>> {
-        let offers = self.offers(source, scope).await?.unwrap_or_default();
-        Ok(offers.iter().map(|(node, _)| node.clone()).collect())
+        let views = self.node_views(source, scope).await?;
+        Ok(views.iter().map(|(_, node)| node.clone()).collect())
     }
 
-    /// Reads all Nodes and pods, unless that was done.
-    async fn inventory<S: Source>(&mut self, source: &S, scope: &Scope) -> anyhow::Result<&Inventory> {
-        if let Some(inventory) = self.inventory.take() {
-            return Ok(self.inventory.insert(inventory));
+    /// Reads the whole cluster, unless that was done.
+    async fn inventory<S: Source>(&mut self, source: &S, scope: &Scope) -> anyhow::Result<Arc<Inventory>> {
+        if let Some(inventory) = &self.inventory {
+            return Ok(Arc::clone(inventory));
         }
-        let nodes = self.offers(source, scope).await?.unwrap_or_default();
-        let mut inventory = Inventory::new(nodes, source.list(Listed::PODS).await?, S::HAS_ALL_NODES);
+        let nodes = self.node_views(source, scope).await?;
+        let mut inventory = Inventory::new(nodes, read_lists(source).await?, S::HAS_ALL_NODES);
         let names = inventory.needed_namespaces();
         let read_all = |cache: &Cache| {
             let reads = names.iter().map(|name| Read::namespace(name));
@@ -113,24 +110,19 @@ impl Reads {
         };
         self.complete(source, scope, read_all).await?;
         for name in names {
-            let mut labels = match self.cache.last(&Read::namespace(&name)) {
-                Some(Outcome::Done(Answer::Namespace { labels, .. })) => labels.clone(),
-                _ => Labels::new(),
-            };
-            labels.insert("kubernetes.io/metadata.name".to_owned(), name.clone());
-            inventory.namespaces.insert(name, labels);
+            inventory.namespaces.insert(name.clone(), self.labels_of(&name));
         }
-        Ok(self.inventory.insert(inventory))
+        Ok(Arc::clone(self.inventory.insert(Arc::new(inventory))))
     }
 
-    /// None: the EndpointSlices could not be read.
-    async fn services(&self, source: &impl Source) -> anyhow::Result<Option<&Services>> {
-        let read = async || {
-            let views = source.list(Listed::SERVICES).await?.unwrap_or_default();
-            let slices = source.list::<SliceView>(Listed::SLICES).await?;
-            anyhow::Ok(slices.map(|slices| services::join(views, &slices)))
+    /// The labels of a namespace. If it was not read, only its name is known.
+    fn labels_of(&self, namespace: &str) -> Labels {
+        let mut labels = match self.cache.last(&Read::namespace(namespace)) {
+            Some(Outcome::Done(Answer::Namespace { labels, .. })) => labels.clone(),
+            _ => Labels::new(),
         };
-        Ok(self.services.get_or_try_init(read).await?.as_ref())
+        labels.insert("kubernetes.io/metadata.name".to_owned(), namespace.to_owned());
+        labels
     }
 
     /// The resources that a proof depends on, and that could not be read.
@@ -163,23 +155,51 @@ trait Source {
     fn hint(&self, node: &str, kinds: BTreeSet<DecidingKind>, others: BTreeSet<&str>) -> Option<String>;
 }
 
-/// How far the plan for one node looks.
-#[derive(Clone, Copy)]
-enum Extent<'a> {
-    /// The actions, if these nodes are lost too.
-    Actions(&'a BTreeSet<String>),
-    /// Also whether stewards could act, and the replacements start, with this `move-after`. This lists all pods.
-    Prospects(Duration),
+async fn read_lists(source: &impl Source) -> anyhow::Result<Lists> {
+    async fn read<T: DeserializeOwned>(
+        source: &impl Source,
+        listed: Listed,
+        unread: &mut BTreeSet<Listed>,
+    ) -> anyhow::Result<Vec<T>> {
+        let objects = source.list(listed).await?;
+        unread.extend(objects.is_none().then_some(listed));
+        Ok(objects.unwrap_or_default())
+    }
+    let mut unread = BTreeSet::new();
+    Ok(Lists {
+        pods: read(source, Listed::PODS, &mut unread).await?,
+        services: read(source, Listed::SERVICES, &mut unread).await?,
+        slices: read(source, Listed::SLICES, &mut unread).await?,
+        leases: read(source, Listed::LEASES, &mut unread).await?,
+        volumes: read(source, Listed::VOLUMES, &mut unread).await?,
+        webhooks: [
+            read(source, Listed::MUTATING, &mut unread).await?,
+            read(source, Listed::VALIDATING, &mut unread).await?,
+        ],
+        announcements: read(source, Listed::ANNOUNCEMENTS, &mut unread).await?,
+        unread,
+    })
 }
 
-async fn make<S: Source>(
+/// What the loss of one node, or of several at once, would do.
+struct Forecast {
+    /// The plan for each of them.
+    plans: Vec<(String, PlanReport)>,
+    inventory: Arc<Inventory>,
+    damage: Arc<Damage>,
+    /// The pods whose replacements fit on no Node.
+    without_room: Vec<String>,
+}
+
+/// What stewards would do with the pods of one of the `lost` nodes, and how to get the objects that are missing for this.
+async fn decide<S: Source>(
     node: &str,
-    extent: Extent<'_>,
+    lost: &BTreeSet<String>,
     source: &S,
     scope: &Scope,
     force: Option<&Force>,
     reads: &mut Reads,
-) -> anyhow::Result<PlanReport> {
+) -> anyhow::Result<(NodePlan, Option<String>)> {
     let mut plan = reads
         .complete(source, scope, |cache| NodePlan::new(node, force, cache))
         .await?;
@@ -193,70 +213,106 @@ async fn make<S: Source>(
     let mut lacks_nodes = false;
     if plan.needs_nodes() {
         let mut nodes = reads.nodes(source, scope).await?;
-        if let Extent::Actions(lost) = extent {
-            for node in &mut nodes {
-                node.is_lost |= lost.contains(&node.name);
-            }
+        for node in &mut nodes {
+            node.is_lost |= lost.contains(&node.name);
         }
         lacks_nodes = nodes.is_empty();
         plan.set_nodes(nodes);
-    }
-    let (replacements, mut standstill, mut room_hint) = (plan.replacements(), None, None);
-    let mut restraint = None;
-    if let Extent::Prospects(move_after) = extent {
-        let (inventory, lost) = (
-            reads.inventory(source, scope).await?,
-            BTreeSet::from([node.to_owned()]),
-        );
-        let findings = room::check(inventory, &lost, &replacements);
-        let survivors = inventory.survivors(&lost);
-        (standstill, room_hint) = (survivors.standstill(), findings.hint);
-        restraint = survivors.restraint().zip(survivors.earlier_losses());
-        plan.set_prospects(Prospects {
-            nothing_moves: standstill.is_some(),
-            restraint: survivors.restraint(),
-            move_after,
-            obstacles: findings.obstacles,
-        });
     }
     let mut kinds = plan.unreadable_kinds();
     if !lacks_nodes && S::HAS_ALL_NODES {
         kinds.remove(&DecidingKind::Node);
     }
     let hint = source.hint(node, kinds, force.map(|_| reads.refused()).unwrap_or_default());
-    let ways_out = reads
-        .complete(source, scope, |cache| plan.ways_out(cache))
-        .await?;
-    let hint = lines(hint.as_deref().into_iter().chain(room_hint));
-    let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
-    (report.standstill, report.is_certain) = (standstill, S::HAS_ALL_NODES);
-    report.restraint = restraint;
-    if let Extent::Prospects(move_after) = extent
-        && standstill.is_none()
-        && plan.left_alone().is_none()
-    {
-        let lost = BTreeSet::from([node.to_owned()]);
-        report.waiting_services = waiting_services(reads.services(source).await?, &lost, move_after);
-    }
-    let read_leases = async || {
-        let views = source.list::<LeaseView>(Listed::LEASES).await?;
-        anyhow::Ok(views.map(|views| views.iter().map(LeaseView::lease).collect()))
-    };
-    let leases = reads.leases.get_or_try_init(read_leases).await?;
-    Ok(report.with_leases(
-        leases.as_deref(),
-        node,
-        plan.node().and_then(|node| node.hostname.as_deref()),
-    ))
+    Ok((plan, hint))
 }
 
-fn waiting_services(
-    all: Option<&Services>,
+async fn forecast<S: Source>(
     lost: &BTreeSet<String>,
-    move_after: Duration,
-) -> Vec<WaitingService> {
-    let all = all.filter(|_| !move_after.is_zero());
-    all.map(|all| services::waiting(all, lost)).unwrap_or_default()
+    source: &S,
+    config: &PlanConfig,
+    reads: &mut Reads,
+) -> anyhow::Result<Forecast> {
+    // The plan for several nodes counts no pod as moved that needs a proof.
+    let force = config
+        .force
+        .as_ref()
+        .filter(|_| matches!(config.subject, Subject::Node(_) | Subject::EachNode));
+    let mut decided = Vec::new();
+    for node in lost {
+        decided.push((
+            node,
+            decide(node, lost, source, &config.scope, force, reads).await?,
+        ));
+    }
+    let inventory = reads.inventory(source, &config.scope).await?;
+    let survivors = inventory.survivors(lost);
+    let mut prospects = Prospects {
+        nothing_moves: survivors.standstill().is_some(),
+        restraint: survivors.restraint(),
+        move_after: config.move_after,
+        ..Prospects::default()
+    };
+    let (mut replacements, mut remediated) = (Vec::new(), BTreeSet::new());
+    for (node, (plan, _)) in &mut decided {
+        plan.set_prospects(Arc::new(prospects.clone()));
+        replacements.extend(plan.replacements());
+        remediated.extend((plan.left_alone().is_none() && !prospects.nothing_moves).then(|| (*node).clone()));
+    }
+    let room = room::check(&inventory, lost, &replacements);
+    let tenants = inventory.tenants_of(&remediated);
+    let placed = replacements
+        .iter()
+        .filter(|new| !room.obstacles.contains_key(&new.of.to_string()));
+    let moving = placed.filter_map(|new| {
+        Some(Moving {
+            pod: &tenants.get(&new.of)?.pod,
+            namespace: reads.labels_of(&new.of.namespace),
+            after: new.after?,
+        })
+    });
+    let scene = Scene {
+        inventory: &inventory,
+        config,
+        survivors: &survivors,
+        lost,
+        remediated,
+        moving: moving.collect(),
+    };
+    let without_room = room.obstacles.keys().cloned().collect();
+    prospects.obstacles = room.obstacles;
+    let damage = Arc::new(scene.damage(&mut prospects));
+
+    let (prospects, mut plans) = (Arc::new(prospects), Vec::new());
+    for (node, (mut plan, hint)) in decided {
+        plan.set_prospects(Arc::clone(&prospects));
+        let ways_out = reads
+            .complete(source, &config.scope, |cache| plan.ways_out(cache))
+            .await?;
+        let hint = lines(hint.as_deref().into_iter().chain(room.hint));
+        let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
+        (report.standstill, report.is_certain) = (survivors.standstill(), S::HAS_ALL_NODES);
+        report.restraint = survivors.restraint().zip(survivors.earlier_losses());
+        report.damage = Arc::clone(&damage);
+        plans.push((node.clone(), report));
+    }
+    Ok(Forecast {
+        plans,
+        inventory,
+        damage,
+        without_room,
+    })
+}
+
+/// The plan for one node.
+async fn make(
+    node: &str,
+    source: &impl Source,
+    config: &PlanConfig,
+    reads: &mut Reads,
+) -> anyhow::Result<PlanReport> {
+    let mut forecast = forecast(&BTreeSet::from([node.to_owned()]), source, config, reads).await?;
+    Ok(forecast.plans.pop().context("the plan is missing")?.1)
 }
 
 /// The texts that are not empty, each on a line. None: there is none.
@@ -275,15 +331,7 @@ async fn make_all(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(
         "no Node could be read; --all-nodes needs the output of `kubectl get nodes -o json`, or the right to run it"
     );
     for name in names {
-        let plan = make(
-            &name,
-            Extent::Prospects(config.move_after),
-            source,
-            scope,
-            config.force.as_ref(),
-            &mut reads,
-        )
-        .await?;
+        let plan = make(&name, source, config, &mut reads).await?;
         plans.push((name, plan));
     }
     Ok(overview::texts(&plans, config.json)?)
@@ -291,46 +339,29 @@ async fn make_all(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(
 
 /// The texts of a plan for several nodes at once.
 async fn make_group<S: Source>(source: &S, config: &PlanConfig) -> anyhow::Result<(String, String)> {
-    let (scope, mut reads, mut plans) = (&config.scope, Reads::default(), Vec::new());
-    let lost = group::select(&reads.nodes(source, scope).await?, &config.subject)?;
-    for name in &lost {
-        let plan = make(name, Extent::Actions(&lost), source, scope, None, &mut reads).await?;
-        plans.push((name.clone(), plan));
-    }
-    reads.inventory(source, scope).await?;
-    let services = reads.services(source).await?;
-    let waiting = waiting_services(services, &lost, config.move_after);
-    let inventory = reads.inventory.as_ref().context("the pods were not read")?;
-    let plan = GroupPlan::new(&plans, inventory, services, waiting);
+    let mut reads = Reads::default();
+    let lost = group::select(&reads.nodes(source, &config.scope).await?, &config.subject)?;
+    let forecast = forecast(&lost, source, config, &mut reads).await?;
+    let plan = GroupPlan::new(&forecast);
     let output = if config.json {
         plan.json()?
     } else {
         plan.text(&config.subject, S::HAS_ALL_NODES)
     };
-    let hints = lines([&overview::hints(&plans), plan.hint.unwrap_or_default()]);
-    Ok((output, hints.unwrap_or_default()))
+    Ok((output, overview::hints(&forecast.plans)))
 }
 
 /// What `plan --from` prints: the text for standard output, and that for standard error.
 ///
 /// # Errors
-/// As for [`from_files`].
+/// A file cannot be read, or no file knows the node.
 pub fn texts_from_files(config: &PlanConfig) -> anyhow::Result<(String, String)> {
-    if let Subject::Node(node) = &config.subject {
-        let plan = from_files(
-            node,
-            &config.files,
-            &config.scope,
-            config.force.as_ref(),
-            config.move_after,
-        )?;
-        return Ok(plan.texts(config.json)?);
-    }
     let files = SavedFiles::read(&config.files).map_err(anyhow::Error::msg)?;
     let saved = files.objects().map_err(anyhow::Error::msg)?;
-    match config.subject {
+    match &config.subject {
+        Subject::Node(node) => Ok(from_saved(node, &saved, config)?.texts(config.json)?),
         Subject::EachNode => at_once(make_all(&saved, config)),
-        _ => at_once(make_group(&saved, config)),
+        Subject::Nodes(_) | Subject::Zone(_) => at_once(make_group(&saved, config)),
     }
 }
 
@@ -344,16 +375,7 @@ pub async fn texts_from_cluster(
 ) -> anyhow::Result<(String, String)> {
     match &config.subject {
         Subject::Node(node) => {
-            let (scope, force, reads) = (&config.scope, config.force.as_ref(), &mut Reads::default());
-            let plan = make(
-                node,
-                Extent::Prospects(config.move_after),
-                &Cluster(api),
-                scope,
-                force,
-                reads,
-            )
-            .await?;
+            let plan = make(node, &Cluster(api), config, &mut Reads::default()).await?;
             Ok(plan.texts(config.json)?)
         }
         Subject::EachNode => make_all(&Cluster(api), config).await,
@@ -367,19 +389,8 @@ fn at_once<T>(plan: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T
     plan.context("a saved object did not answer")?
 }
 
-/// Makes the plan for a node from saved lists. `scope`, `force` and `move_after` have the stewards' own options.
-///
-/// # Errors
-/// A file cannot be read, or no file knows the node.
-pub fn from_files(
-    node: &str,
-    files: &[PathBuf],
-    scope: &Scope,
-    force: Option<&Force>,
-    move_after: Duration,
-) -> anyhow::Result<PlanReport> {
-    let files = SavedFiles::read(files).map_err(anyhow::Error::msg)?;
-    let saved = files.objects().map_err(anyhow::Error::msg)?;
+/// Makes the plan for a node from saved lists.
+fn from_saved(node: &str, saved: &SavedObjects, config: &PlanConfig) -> anyhow::Result<PlanReport> {
     ensure!(
         saved.has_node(node),
         "the files have no Node {node:?} and no pod on it; `kubectl get nodes` lists the names, and \
@@ -390,14 +401,7 @@ pub fn from_files(
             .map(|remark| format!("\n{remark}"))
             .collect::<String>()
     );
-    let mut report = at_once(make(
-        node,
-        Extent::Prospects(move_after),
-        &saved,
-        scope,
-        force,
-        &mut Reads::default(),
-    ))?;
+    let mut report = at_once(make(node, saved, config, &mut Reads::default()))?;
     if saved.lacks_node(node) {
         report.remark = Some(format!(
             "{node} was not checked, as its Node could not be read. If it has an agent and no opt-out, and two other nodes are left, stewards would do this:"
@@ -407,7 +411,7 @@ pub fn from_files(
 }
 
 /// Makes the plan for a node from the present objects of the cluster. `scope` and `force` have the stewards' own options.
-/// It does not look for room for the replacements, because a fence must not wait for a list of all pods.
+/// It has only the actions, because a fence must not wait for a list of all pods.
 ///
 /// # Errors
 /// The API server does not answer, or there is no such Node.
@@ -417,15 +421,12 @@ pub async fn from_cluster(
     scope: &Scope,
     force: Option<&Force>,
 ) -> anyhow::Result<PlanReport> {
-    make(
-        node,
-        Extent::Actions(&BTreeSet::new()),
-        &Cluster(api),
-        scope,
-        force,
-        &mut Reads::default(),
-    )
-    .await
+    let (source, mut reads) = (Cluster(api), Reads::default());
+    let (mut plan, hint) = decide(node, &BTreeSet::new(), &source, scope, force, &mut reads).await?;
+    let ways_out = reads
+        .complete(&source, scope, |cache| plan.ways_out(cache))
+        .await?;
+    PlanReport::new(node, &plan, ways_out, force.is_some(), hint)
 }
 
 impl Source for SavedObjects<'_> {

@@ -70,6 +70,8 @@ pub struct NodeInfo {
     pub boot_id: String,
     /// The output of `uname -r`.
     pub kernel_version: String,
+    /// The name and version of its distribution.
+    pub os_image: String,
     /// `linux`, …
     pub operating_system: String,
     /// `amd64`, `arm64`, …
@@ -235,6 +237,12 @@ impl NodeView {
         } else {
             internal
         }
+    }
+
+    /// Its InternalIPs and its ExternalIPs.
+    pub fn all_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.addresses_of("InternalIP")
+            .chain(self.addresses_of("ExternalIP"))
     }
 
     /// The valid IP addresses of this type.

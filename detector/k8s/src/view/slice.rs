@@ -88,6 +88,7 @@ pub struct ServiceView {
     /// Metadata.
     pub metadata: Meta,
     spec: ServiceSpec,
+    status: ServiceStatus,
 }
 object!(ServiceView);
 
@@ -101,9 +102,46 @@ struct ServiceSpec {
     #[serde(rename = "type")]
     kind: Option<String>,
     ports: Option<Vec<PortView>>,
+    #[serde(rename = "clusterIP")]
+    cluster_ip: Option<String>,
+    #[serde(rename = "externalIPs")]
+    external_ips: Option<Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ServiceStatus {
+    load_balancer: BalancerStatus,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct BalancerStatus {
+    ingress: Option<Vec<Ingress>>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Ingress {
+    ip: Option<String>,
 }
 
 impl ServiceView {
+    /// Its address within the cluster.
+    #[must_use]
+    pub fn cluster_address(&self) -> Option<&str> {
+        self.spec.cluster_ip.as_deref()
+    }
+
+    /// Its addresses for clients outside the cluster.
+    pub fn outside_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let ingress = self.status.load_balancer.ingress.iter().flatten();
+        let texts = ingress
+            .flat_map(|ingress| &ingress.ip)
+            .chain(self.spec.external_ips.iter().flatten());
+        texts.filter_map(|text| text.parse().ok())
+    }
+
     /// How it uses its endpoints.
     #[must_use]
     pub fn routing(&self) -> Routing {

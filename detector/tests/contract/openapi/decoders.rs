@@ -41,6 +41,7 @@ fn decoders_read_only_fields_of_kubernetes() {
     check::<view::PolicyView, ValidatingAdmissionPolicy>(&[]);
     check::<view::ResourceClaimView, ResourceClaim>(&[]);
     check::<view::ServiceView, Service>(&[]);
+    check::<view::ShareView, PersistentVolume>(&[]);
     check::<view::SliceView, EndpointSlice>(&[]);
     check::<view::WebhooksView, MutatingWebhookConfiguration>(&[]);
     check::<view::WebhooksView, ValidatingWebhookConfiguration>(&[]);

@@ -1,14 +1,17 @@
 //! What the loss of several nodes at once would do. This file does no IO.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use serde::Serialize;
 
+use super::Forecast;
+use super::damage::{Damage, Loss};
 use super::inventory::{Instances, Inventory, Standstill, describe};
 use super::report::section;
-use super::services::{self, Services, WaitingService};
-use super::{PlanReport, room};
+use super::services::{self, WaitingService};
+use crate::kube::listed::Listed;
 use crate::kube::platform;
 use detector_controller::plan::{PlannedAction, Restraint};
 use detector_k8s::objects::placement::domain_keys;
@@ -42,14 +45,18 @@ pub(super) struct GroupPlan {
     staying_pods: usize,
     /// None: none was found.
     stewards: Option<Instances>,
+    api_servers: Option<Instances>,
     etcd: Option<Instances>,
+    losses: Vec<Loss>,
+    /// None: the Leases could not be read.
+    leases: Option<Vec<String>>,
     /// None: the EndpointSlices could not be read.
     services_without_endpoints: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     waiting_services: Vec<WaitingService>,
     /// Moved pods for which no other node has room. None: the pods could not be read.
     pods_without_room: Option<Vec<String>>,
-    /// The reason for each of them.
+    /// The reason for each of them, and for each other replacement that cannot start.
     cannot_start: BTreeMap<String, String>,
     /// Moved pods that a hard spread ties to the lost nodes.
     pinned_pods: Vec<String>,
@@ -61,10 +68,12 @@ pub(super) struct GroupPlan {
     unsupported_nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     restraint: Option<Restraint>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked: Vec<&'static str>,
     #[serde(skip)]
     earlier_losses: Option<String>,
     #[serde(skip)]
-    pub(super) hint: Option<&'static str>,
+    damage: Arc<Damage>,
 }
 
 /// The names of the nodes that the user means.
@@ -101,13 +110,13 @@ pub(super) fn select(nodes: &[Node], subject: &Subject) -> anyhow::Result<BTreeS
 }
 
 impl GroupPlan {
-    /// `plans` has the plan for each lost node. `services` is None if their endpoints could not be read.
-    pub(super) fn new(
-        plans: &[(String, PlanReport)],
-        inventory: &Inventory,
-        services: Option<&Services>,
-        mut waiting_services: Vec<WaitingService>,
-    ) -> Self {
+    pub(super) fn new(forecast: &Forecast) -> Self {
+        let Forecast {
+            plans,
+            inventory,
+            damage,
+            without_room,
+        } = forecast;
         let lost: BTreeSet<String> = plans.iter().map(|(node, _)| node.clone()).collect();
         let is_left = |name: &str| inventory.is_left(name, &lost);
         let survivors = inventory.survivors(&lost);
@@ -125,8 +134,6 @@ impl GroupPlan {
             None => Reaction::AtOnce,
         };
 
-        waiting_services.retain(|_| reaction != Reaction::None);
-
         let rows = plans.iter().flat_map(|(_, plan)| &plan.pods);
         let rows = rows.filter(|row| {
             !row.stay_reason
@@ -140,10 +147,11 @@ impl GroupPlan {
             )
         });
         let names: BTreeSet<&str> = moved.iter().map(|row| row.pod.as_str()).collect();
-        let replacements = plans.iter().flat_map(|(_, plan)| &plan.replacements);
-        let replacements =
-            replacements.filter(|replacement| names.contains(replacement.of.to_string().as_str()));
-        let findings = room::check(inventory, &lost, replacements);
+        let has_pods = !inventory.unread.contains(&Listed::PODS);
+        let without_room = without_room.iter().filter(|pod| names.contains(pod.as_str()));
+        let cannot_start = moved
+            .iter()
+            .filter_map(|row| Some((row.pod.clone(), row.cannot_start.clone()?)));
         let pinned = (inventory.tenants_of(&lost).into_values())
             .filter(|tenant| is_pinned(&tenant.pod, inventory, is_left))
             .map(|tenant| tenant.pod.id.to_string());
@@ -155,14 +163,14 @@ impl GroupPlan {
             moved_pods: moved.len(),
             staying_pods: staying.len(),
             stewards: survivors.stewards,
+            api_servers: survivors.api_servers,
             etcd: survivors.etcd,
-            services_without_endpoints: services
-                .map(|services| services_without_endpoints(services, is_left)),
-            waiting_services,
-            pods_without_room: inventory
-                .has_pods
-                .then(|| findings.obstacles.keys().cloned().collect()),
-            cannot_start: findings.obstacles,
+            losses: damage.losses.clone(),
+            leases: damage.leases.clone(),
+            services_without_endpoints: damage.emptied_services.clone(),
+            waiting_services: damage.waiting_services.clone(),
+            pods_without_room: has_pods.then(|| without_room.cloned().collect()),
+            cannot_start: cannot_start.collect(),
             pinned_pods: pinned.filter(|name| names.contains(name.as_str())).collect(),
             unchecked_spread: moved
                 .iter()
@@ -172,7 +180,8 @@ impl GroupPlan {
             unsupported_nodes,
             restraint: survivors.restraint(),
             earlier_losses: survivors.earlier_losses(),
-            hint: findings.hint,
+            unchecked: damage.unchecked.clone(),
+            damage: Arc::clone(damage),
         }
     }
 
@@ -214,12 +223,11 @@ impl GroupPlan {
                 format!("PROBLEM: {left} of {all} are left, so nothing can be written, and no pod moves")
             }
         };
-        let check = |found: Option<&Vec<String>>, resource: &str, fine: &str, problem: &str| match found {
-            None => format!(
-                "not checked, because the output of `kubectl get {resource} -A -o json` could not be read"
-            ),
-            Some(found) if found.is_empty() => fine.to_owned(),
-            Some(found) => format!("PROBLEM: {problem}: {}", list(found)),
+        let room = match &self.pods_without_room {
+            None => String::from("not checked, because the pods could not be read"),
+            Some(_) if self.moved_pods == 0 => String::from("no replacement needs any"),
+            Some(pods) if pods.is_empty() => String::from("the replacements fit on the other nodes"),
+            Some(pods) => format!("PROBLEM: no other node has room for: {}", list(pods)),
         };
         let mut rows = vec![
             (
@@ -229,28 +237,7 @@ impl GroupPlan {
                     self.moved_pods, self.staying_pods
                 ),
             ),
-            (
-                "Services",
-                check(
-                    self.services_without_endpoints.as_ref(),
-                    "endpointslices",
-                    "each keeps a ready endpoint",
-                    "these lose all their endpoints",
-                ),
-            ),
-            (
-                "room",
-                check(
-                    self.pods_without_room.as_ref(),
-                    "pods",
-                    if self.moved_pods == 0 {
-                        "no replacement needs any"
-                    } else {
-                        "the replacements fit on the other nodes"
-                    },
-                    "no other node has room for",
-                ),
-            ),
+            ("room", room),
             ("stewards", stewards),
             ("etcd", etcd),
         ];
@@ -286,20 +273,13 @@ impl GroupPlan {
             .iter()
             .map(|(why, pods)| format!("{}: {why}", list(pods)));
         let reasons = section("\nReplacements that cannot start:", reasons);
+        let (losses, limits) = (self.damage.opening(), self.damage.limits(is_certain));
         let waiting = services::describe(&self.waiting_services);
         format!(
-            "If {loss}: {}\n{reaction}\n\n{rows}{reasons}{waiting}",
+            "If {loss}: {}\n{reaction}\n\n{losses}{rows}{reasons}{waiting}{limits}",
             list(&self.nodes)
         )
     }
-}
-
-/// The Services that have ready endpoints, but none on a node that is left.
-fn services_without_endpoints(services: &Services, is_left: impl Fn(&str) -> bool) -> Vec<String> {
-    let emptied = services.iter().filter(|(_, service)| {
-        service.endpoints().next().is_some() && !service.endpoints().any(|endpoint| is_left(&endpoint.node))
-    });
-    emptied.map(|(name, _)| name.clone()).collect()
 }
 
 /// Whether no node is left in a domain of the pod's hard spread. The scheduler still counts that domain.

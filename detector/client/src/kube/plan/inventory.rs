@@ -1,9 +1,15 @@
-//! All Nodes and pods of a cluster, and whether stewards could act after the loss of some nodes. This file does no IO.
+//! The objects of a whole cluster, and whether stewards could act after the loss of some nodes. This file does no IO.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use serde::Serialize;
 
+use super::addresses::Announcement;
+use super::control_plane::{self, Hosts};
+use super::leases::{self, HeldLease};
+use super::services::{self, Services};
+use crate::kube::listed::Listed;
 use crate::kube::platform;
 use detector_controller::decide::policy;
 use detector_controller::plan::Restraint;
@@ -14,11 +20,10 @@ use detector_k8s::change::reachable_condition;
 use detector_k8s::objects::demands::Demands;
 use detector_k8s::objects::{Labels, Node, Pod, PodRef};
 use detector_k8s::scope::is_tainted_for_removal;
-use detector_k8s::view::{Amounts, PodView};
+use detector_k8s::view::{
+    Amounts, LeaseView, NodeView, PodView, ServiceView, ShareView, SliceView, WebhooksView,
+};
 use detector_support::text::list;
-
-/// The label of the nodes that run etcd in k3s and RKE2.
-const ETCD_ROLE: &str = "node-role.kubernetes.io/etcd";
 
 /// One observer alone gives no verdict.
 const MIN_OBSERVERS: usize = 2;
@@ -32,6 +37,19 @@ pub(super) struct Tenant {
     pub(super) demands: Demands,
 }
 
+/// All objects of the kinds that a plan lists, apart from the Nodes.
+pub(super) struct Lists {
+    pub(super) pods: Vec<PodView>,
+    pub(super) services: Vec<ServiceView>,
+    pub(super) slices: Vec<SliceView>,
+    pub(super) leases: Vec<LeaseView>,
+    pub(super) volumes: Vec<ShareView>,
+    pub(super) webhooks: [Vec<WebhooksView>; 2],
+    pub(super) announcements: Vec<Announcement>,
+    /// The kinds that could not be read.
+    pub(super) unread: BTreeSet<Listed>,
+}
+
 /// The cluster before the loss.
 #[derive(Default)]
 pub(super) struct Inventory {
@@ -40,15 +58,20 @@ pub(super) struct Inventory {
     pub(super) tenants: BTreeMap<String, Vec<Tenant>>,
     /// The labels of the namespaces, if a term selects by them.
     pub(super) namespaces: BTreeMap<String, Labels>,
-    /// Whether the pods could be read.
-    pub(super) has_pods: bool,
+    /// The node that has each address.
+    pub(super) addresses: BTreeMap<IpAddr, String>,
+    pub(super) services: Services,
+    pub(super) leases: Vec<HeldLease>,
+    pub(super) announcements: Vec<Announcement>,
+    /// The kinds that could not be read, and may matter.
+    pub(super) unread: BTreeSet<Listed>,
     /// The nodes that only saved pods name.
     unsaved: BTreeSet<String>,
     /// Whether a user may have saved the pods of one node only.
     lacks_other_pods: bool,
-    /// The node of each steward, and of each member of etcd.
-    stewards: Vec<String>,
-    etcd: Vec<String>,
+    stewards: Hosts,
+    api_servers: Hosts,
+    etcd: Hosts,
 }
 
 /// Why stewards would move nothing. Users read these words in JSON.
@@ -59,6 +82,7 @@ pub(super) enum Standstill {
     MostNodesSilent,
     NoSteward,
     NoEtcdMajority,
+    NoApiServer,
 }
 
 /// How many instances of a component there are, and how many would be left.
@@ -75,21 +99,29 @@ pub(super) struct Survivors {
     /// Those of them that are silent already.
     silent: Vec<String>,
     pub(super) stewards: Option<Instances>,
+    pub(super) api_servers: Option<Instances>,
+    /// The members of etcd, or of dqlite.
     pub(super) etcd: Option<Instances>,
 }
 
 impl Inventory {
     /// `is_whole`: the lists are those of an API server, and no selection of a user.
-    pub(super) fn new(nodes: &[Offer], pods: Option<Vec<PodView>>, is_whole: bool) -> Self {
+    pub(super) fn new(nodes: &[(NodeView, Node)], lists: Lists, is_whole: bool) -> Self {
+        let addresses = nodes
+            .iter()
+            .flat_map(|(view, node)| view.all_addresses().map(|address| (address, node.name.clone())));
         let mut all = Self {
             nodes: nodes
                 .iter()
-                .map(|offer| (offer.0.name.clone(), offer.clone()))
+                .map(|(view, node)| (node.name.clone(), (node.clone(), view.allocatable())))
                 .collect(),
-            has_pods: pods.is_some(),
+            addresses: addresses.collect(),
+            services: services::join(lists.services, &lists.slices),
+            announcements: lists.announcements,
+            unread: lists.unread,
             ..Self::default()
         };
-        for view in pods.into_iter().flatten() {
+        for view in lists.pods {
             let (pod, demands) = (view.pod(), view.demands());
             if !pod.finished && !pod.node.is_empty() {
                 all.tenants
@@ -103,27 +135,59 @@ impl Inventory {
             all.unsaved = unsaved.cloned().collect();
             all.lacks_other_pods = all.tenants.len() < 2;
         }
-        if !all.lacks_other_pods {
-            all.stewards = all.hosts_of(names::NAMESPACE, "app.kubernetes.io/component", "steward");
-            all.etcd = all.hosts_of("kube-system", "component", "etcd");
+        all.find_control_plane(nodes, &lists.slices);
+        all.leases = leases::locate(&lists.leases, &all);
+        let webhooks = lists
+            .webhooks
+            .into_iter()
+            .flatten()
+            .flat_map(|view| view.webhooks);
+        services::add_users(&mut all.services, webhooks, &lists.volumes);
+        if all.all_tenants().all(|tenant| tenant.pod.claims.is_empty()) {
+            all.unread.remove(&Listed::VOLUMES);
         }
-        if all.etcd.is_empty() {
-            let with_role = nodes
-                .iter()
-                .filter(|(node, _)| node.labels.get(ETCD_ROLE).is_some());
-            all.etcd = with_role.map(|(node, _)| node.name.clone()).collect();
+        let views = all.services.values().filter_map(|service| service.view.as_ref());
+        if !views
+            .flat_map(|view| view.metadata.annotations.keys())
+            .any(|key| key.starts_with("metallb."))
+        {
+            all.unread.remove(&Listed::ANNOUNCEMENTS);
         }
         all
     }
 
-    fn hosts_of(&self, namespace: &str, label: &str, value: &str) -> Vec<String> {
+    fn find_control_plane(&mut self, nodes: &[(NodeView, Node)], slices: &[SliceView]) {
+        if !self.lacks_other_pods {
+            self.stewards = self.hosts_of(names::NAMESPACE, "app.kubernetes.io/component", "steward");
+            self.api_servers = self.hosts_of("kube-system", "component", "kube-apiserver");
+            self.etcd = self.hosts_of("kube-system", "component", "etcd");
+        }
+        let nodes = Vec::from_iter(nodes.iter().map(|(view, _)| view));
+        // A Node that was not saved may run an API server without a pod.
+        if self.unsaved.is_empty() {
+            let slices = slices
+                .iter()
+                .filter(|view| view.metadata.namespace == "default" && view.metadata.name == "kubernetes");
+            let endpoints = slices
+                .flat_map(SliceView::sockets)
+                .map(|(address, _)| address)
+                .collect();
+            self.api_servers =
+                control_plane::api_servers(&nodes, std::mem::take(&mut self.api_servers), &endpoints);
+        }
+        if self.etcd.is_empty() {
+            self.etcd = control_plane::datastore(&nodes, &self.api_servers);
+        }
+    }
+
+    fn hosts_of(&self, namespace: &str, label: &str, value: &str) -> Hosts {
         let found = self.all_tenants().map(|tenant| &tenant.pod).filter(|pod| {
             pod.id.namespace == namespace
                 && pod.labels.get(label).is_some_and(|found| found == value)
                 && pod.ready
                 && !pod.terminating
         });
-        found.map(|pod| pod.node.clone()).collect()
+        found.map(|pod| Some(pod.node.clone())).collect()
     }
 
     pub(super) fn all_tenants(&self) -> impl Iterator<Item = &Tenant> {
@@ -157,11 +221,9 @@ impl Inventory {
     }
 
     pub(super) fn survivors(&self, lost: &BTreeSet<String>) -> Survivors {
-        let count = |hosts: Vec<&String>| {
-            let (all, left) = (
-                hosts.len(),
-                hosts.iter().filter(|host| self.is_left(host, lost)).count(),
-            );
+        let count = |hosts: &Hosts| {
+            let gone = hosts.iter().flatten().filter(|host| !self.is_left(host, lost));
+            let (all, left) = (hosts.len(), hosts.len() - gone.count());
             (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left })
         };
         let nodes = self.nodes.values().map(|(node, _)| node);
@@ -176,8 +238,9 @@ impl Inventory {
         Survivors {
             members: (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left }),
             silent: silent.iter().map(|node| node.name.clone()).collect(),
-            stewards: count(self.stewards.iter().collect()),
-            etcd: count(self.etcd.iter().collect()),
+            stewards: count(&self.stewards),
+            api_servers: count(&self.api_servers),
+            etcd: count(&self.etcd),
         }
     }
 }
@@ -230,8 +293,18 @@ impl Survivors {
         } else if self.stewards.is_some_and(|stewards| stewards.left == 0) {
             Some(Standstill::NoSteward)
         } else {
-            (self.etcd.is_some_and(|etcd| etcd.left * 2 <= etcd.all)).then_some(Standstill::NoEtcdMajority)
+            self.control_plane_failure()
         }
+    }
+
+    /// Why Kubernetes itself could change nothing.
+    pub(super) fn control_plane_failure(&self) -> Option<Standstill> {
+        if self.etcd.is_some_and(|etcd| etcd.left * 2 <= etcd.all) {
+            return Some(Standstill::NoEtcdMajority);
+        }
+        self.api_servers
+            .filter(|servers| servers.left == 0)
+            .map(|_| Standstill::NoApiServer)
     }
 }
 
@@ -244,7 +317,8 @@ impl Standstill {
             }
             Self::MostNodesSilent => "more than half of the nodes would be silent",
             Self::NoSteward => "no steward would be left",
-            Self::NoEtcdMajority => "etcd would have no majority",
+            Self::NoEtcdMajority => "etcd or dqlite would have no majority",
+            Self::NoApiServer => "no API server would be left",
         }
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::PlanReport;
+use super::damage::Kind;
 use detector_controller::plan::PlannedAction;
-use detector_support::text::table;
+use detector_support::text::{list, table};
 
 /// The text for standard output, and that for standard error.
 pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json::Result<(String, String)> {
@@ -17,7 +18,8 @@ pub(super) fn texts(plans: &[(String, PlanReport)], is_json: bool) -> serde_json
     let rows = plans.iter().map(|(node, plan)| row(node, plan));
     let text = table(&Vec::from_iter(std::iter::once(header).chain(rows)));
     let note = "STAY leaves out the pods that belong to their node or have ended. `plan NODE` has the reasons and the ways out.";
-    Ok((format!("{text}\n{note}\n"), errors))
+    let limits = plans.first().map(|(_, plan)| plan.damage.limits(plan.is_certain));
+    Ok((format!("{text}\n{note}\n{}", limits.unwrap_or_default()), errors))
 }
 
 /// The hints of all plans, each once.
@@ -51,6 +53,9 @@ fn row(node: &str, plan: &PlanReport) -> [String; 6] {
     } else if let pods @ 1.. = plan.count_pending() {
         remarks.push(format!("replacements that cannot start: {pods}"));
     }
+    let losses = plan.damage.losses.iter().filter(|loss| loss.kind != Kind::Lease);
+    let objects = Vec::from_iter(losses.map(|loss| &loss.object));
+    remarks.extend((!objects.is_empty()).then(|| format!("outages: {}", list(&objects))));
     if plan.restraint.is_some() {
         remarks.push("steps wait, because other nodes are already lost".to_owned());
     }

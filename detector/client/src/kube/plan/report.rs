@@ -1,18 +1,17 @@
 //! The plan for a node as tables and as JSON. This file does no IO.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use anyhow::Context;
 use serde::Serialize;
 
+use super::damage::{Damage, Loss};
 use super::inventory::{Standstill, describe};
 use super::services::{self, WaitingService};
 use crate::kube::platform;
-use detector_controller::plan::{
-    NodePlan, PlannedAction, PlannedForce, PlannedPod, Replacement, Restraint, WayOut,
-};
+use detector_controller::plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, Restraint, WayOut};
 use detector_k8s::objects::fence::Proof;
-use detector_k8s::objects::lease::Lease;
 use detector_support::text::{self, printable, table};
 
 /// The plan for a node, and what a user should know about it.
@@ -26,17 +25,15 @@ pub struct PlanReport {
     pub ways_out: BTreeMap<String, WayOut>,
     /// Names missing objects, and the command that saves them.
     pub hint: Option<String>,
-    /// The Leases whose leaders run on the node, as `NAMESPACE/NAME`. None: the Leases could not be read.
-    pub leases: Option<Vec<String>>,
     /// Whether the forced move is part of the plan.
     has_force: bool,
     annotation_errors: Vec<String>,
-    pub(super) replacements: Vec<Replacement>,
     /// Why stewards could not act. The rows then show what they would do otherwise.
     pub(super) standstill: Option<Standstill>,
     /// The steps that stewards would hold back, and the sentences about the lost nodes that cause it.
     pub(super) restraint: Option<(Restraint, String)>,
-    pub(super) waiting_services: Vec<WaitingService>,
+    /// The effects on the rest of the cluster, which all nodes of a group share.
+    pub(super) damage: Arc<Damage>,
     /// Whether the whole cluster was read.
     pub(super) is_certain: bool,
 }
@@ -57,7 +54,11 @@ struct Line<'a> {
     /// The share of the node's pods with the action `move` or `delete`, from 0 to 1.
     node_move_share: f64,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    node_losses: &'a [Loss],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
     node_waiting_services: &'a [WaitingService],
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    node_unchecked: &'a [&'static str],
     node_leases: Option<&'a [String]>,
 }
 
@@ -89,29 +90,13 @@ impl PlanReport {
             pods: plan.pods().context("an answer about the pods is missing")?,
             ways_out,
             hint,
-            leases: None,
             has_force,
             annotation_errors: plan.annotation_errors().collect(),
-            replacements: plan.replacements(),
             standstill: None,
             restraint: None,
-            waiting_services: Vec::new(),
+            damage: Arc::default(),
             is_certain: false,
         })
-    }
-
-    /// Adds those of the Leases that the host or one of its pods holds.
-    pub(super) fn with_leases(mut self, all: Option<&[Lease]>, node: &str, hostname: Option<&str>) -> Self {
-        let pods = self
-            .pods
-            .iter()
-            .filter_map(|row| Some(row.pod.split_once('/')?.1));
-        let names: Vec<&str> = pods.chain([node]).chain(hostname).collect();
-        self.leases = all.map(|all| {
-            let held = all.iter().filter(|lease| lease.is_held_by(names.iter().copied()));
-            held.map(|lease| lease.id.to_string()).collect()
-        });
-        self
     }
 
     /// The pods that the proof Off would move.
@@ -249,7 +234,7 @@ impl PlanReport {
 
     /// One line for each pod. `node` is only needed among the lines of other nodes.
     pub(super) fn json_lines(&self, node: Option<&str>) -> impl Iterator<Item = serde_json::Result<String>> {
-        let (node_move_share, node_leases) = (self.move_share(), self.leases.as_deref());
+        let (node_move_share, node_leases) = (self.move_share(), self.damage.leases.as_deref());
         self.pods.iter().map(move |pod| {
             let line = Line {
                 node,
@@ -258,7 +243,9 @@ impl PlanReport {
                 node_nothing_moves: self.standstill,
                 node_restraint: self.restraint.as_ref().map(|(restraint, _)| *restraint),
                 node_move_share,
-                node_waiting_services: &self.waiting_services,
+                node_losses: &self.damage.losses,
+                node_waiting_services: &self.damage.waiting_services,
+                node_unchecked: &self.damage.unchecked,
                 node_leases,
             };
             serde_json::to_string(&line).map(|line| text::json(&line))
@@ -268,7 +255,7 @@ impl PlanReport {
     /// The plan as a table.
     #[must_use]
     pub fn table(&self) -> String {
-        let mut text = String::new();
+        let mut text = self.damage.opening();
         for remark in &self.remarks() {
             text += &format!("{}\n\n", printable(remark));
         }
@@ -288,14 +275,7 @@ impl PlanReport {
             .iter()
             .map(|(pod, way)| format!("{pod}: {}", way.text));
         text += &section("\nWays out:", ways);
-        text += &services::describe(&self.waiting_services);
-        text + &match &self.leases {
-            None => "\nLeases are not checked. This needs the output of `kubectl get leases -A -o json`, or the right to run it.\n".to_owned(),
-            Some(leases) => section(
-                "\nThis node holds these Leases. After its death, each has no leader until it expires or is released:",
-                leases,
-            ),
-        }
+        text + &services::describe(&self.damage.waiting_services) + &self.damage.limits(self.is_certain)
     }
 }
 

@@ -1,18 +1,24 @@
 //! The Services of a cluster, and what the loss of some nodes does to their endpoints. This file does no IO.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use serde::Serialize;
 
 use super::report::section;
+use detector_k8s::objects::webhook::Webhook;
 use detector_k8s::objects::{Endpoint, EndpointSlice, Tie};
-use detector_k8s::view::{ServiceView, SliceView};
+use detector_k8s::view::{ServiceView, ShareView, SliceView};
 
 /// A Service and its EndpointSlices. A user may have saved only one of the two.
 #[derive(Default)]
 pub(super) struct Service {
     pub(super) view: Option<ServiceView>,
     slices: Vec<EndpointSlice>,
+    /// The webhooks that it serves, and whose failure rejects a request.
+    pub(super) webhooks: Vec<Webhook>,
+    /// The claims whose files it serves, as `NAMESPACE/NAME`.
+    pub(super) claims: BTreeSet<String>,
 }
 
 /// All Services, by `NAMESPACE/NAME`.
@@ -42,6 +48,37 @@ pub(super) fn join(views: Vec<ServiceView>, slices: &[SliceView]) -> Services {
     all
 }
 
+/// Gives each Service its webhooks and its claims.
+pub(super) fn add_users(all: &mut Services, webhooks: impl Iterator<Item = Webhook>, volumes: &[ShareView]) {
+    for webhook in webhooks.filter(|webhook| !webhook.is_optional()) {
+        let name = webhook
+            .service()
+            .map(|service| format!("{}/{}", service.namespace, service.name));
+        if let Some(service) = name.and_then(|name| all.get_mut(&name)) {
+            service.webhooks.push(webhook);
+        }
+    }
+    let (mut by_host, mut by_name) = (BTreeMap::new(), BTreeMap::new());
+    for (key, service) in &*all {
+        let (namespace, name) = key.split_once('/').unwrap_or_default();
+        let address = service.view.as_ref().and_then(ServiceView::cluster_address);
+        by_host.extend(address.map(|address| (address.to_owned(), key.clone())));
+        by_host.insert(format!("{name}.{namespace}"), key.clone());
+        by_name.insert(name.to_owned(), key.clone());
+    }
+    for volume in volumes {
+        let key = match volume.longhorn_service() {
+            Some(name) => by_name.get(name),
+            None => volume
+                .server()
+                .and_then(|host| by_host.get(host.split(".svc").next()?)),
+        };
+        if let Some(service) = key.and_then(|key| all.get_mut(key)) {
+            service.claims.extend(volume.claim());
+        }
+    }
+}
+
 fn ready(slice: &EndpointSlice) -> impl Iterator<Item = &Endpoint> {
     slice.endpoints.iter().flatten().filter(|endpoint| endpoint.ready)
 }
@@ -50,6 +87,10 @@ impl Service {
     /// Its ready endpoints that have a node.
     pub(super) fn endpoints(&self) -> impl Iterator<Item = &Endpoint> {
         self.slices.iter().flat_map(ready)
+    }
+
+    pub(super) fn outside_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.view.iter().flat_map(ServiceView::outside_addresses)
     }
 
     /// The tie of its endpoints on these nodes. None: they leave at the verdict, or never.

@@ -11,6 +11,9 @@ mod room;
 mod shop;
 mod ways_out;
 
+use std::path::PathBuf;
+use std::time::Duration;
+
 use super::*;
 use crate::kube::answers::Answers;
 use detector_controller::plan::{PlannedAction, PlannedPod};
@@ -90,6 +93,23 @@ fn objects() -> Vec<Value> {
 
 fn list(items: &[Value]) -> Value {
     json!({"apiVersion": "v1", "items": items, "kind": "List", "metadata": {"resourceVersion": ""}})
+}
+
+fn from_files(
+    node: &str,
+    files: &[PathBuf],
+    scope: &Scope,
+    force: Option<&Force>,
+    move_after: Duration,
+) -> anyhow::Result<PlanReport> {
+    let config = PlanConfig {
+        scope: scope.clone(),
+        force: force.cloned(),
+        move_after,
+        ..shop::options(node)
+    };
+    let files = SavedFiles::read(files).map_err(anyhow::Error::msg)?;
+    from_saved(node, &files.objects().map_err(anyhow::Error::msg)?, &config)
 }
 
 /// Makes the plan for `worker-1` from files with these contents.
@@ -359,10 +379,8 @@ async fn plan_reads_the_cluster_like_a_steward() {
             "GET /api/v1/nodes/worker-1",
             "GET /api/v1/pods?fieldSelector=spec.nodeName%3Dworker-1",
             "GET /apis/apps/v1/namespaces/shop/replicasets/web-5d9c",
-            "GET /apis/coordination.k8s.io/v1/leases?fieldSelector=metadata.namespace%21%3Dkube-node-lease",
         ]
     );
-    assert_eq!(report.leases, None);
 }
 
 #[tokio::test]
@@ -385,7 +403,9 @@ async fn plan_names_the_leases_of_the_host_and_its_pods() {
     assert!(
         report
             .table()
-            .ends_with(":\n  kube-system/kube-scheduler\n  shop/primary\n"),
+            .starts_with("What users would lose, worst first:\n  \
+                The Lease kube-system/kube-scheduler has no leader for about 15 to 25 s, and all replacements wait for it.\n  \
+                The Lease shop/primary has no leader for about 15 to 25 s.\n\n"),
         "{}",
         report.table()
     );
@@ -400,19 +420,50 @@ async fn plan_names_the_leases_of_the_host_and_its_pods() {
     );
 
     let without = plan(&[saved.as_bytes()]).unwrap();
-    assert!(without.table().contains("Leases are not checked") && without.leases.is_none());
+    assert!(without.damage.unchecked.contains(&"leases") && without.damage.leases.is_none());
     let wrong = lease("shop", "primary", json!(7)).to_string();
     let error = plan(&[saved.as_bytes(), wrong.as_bytes()])
         .unwrap_err()
         .to_string();
     assert!(error.contains("1.json: Lease shop/primary: "), "{error}");
 
-    let answers = [objects[0].to_string(), list(&[]).to_string(), saved_leases];
-    let server = Answers::new(answers.map(|body| (200, body)));
-    let report = from_cluster("worker-1", &server, &Scope::default(), None)
-        .await
-        .unwrap();
-    assert_eq!(report.leases.unwrap(), ["kube-system/kube-scheduler"]);
+    // The Node, its pods, all Nodes and all pods. Services and EndpointSlices fail.
+    let none = list(&[]).to_string();
+    let start = [
+        objects[0].to_string(),
+        none.clone(),
+        list(&objects[..1]).to_string(),
+        none.clone(),
+    ];
+    let rest = [
+        (403, none.clone()),
+        (500, none.clone()),
+        (200, saved_leases),
+        (200, none),
+    ];
+    let server = Answers::new(Vec::from_iter(
+        start.map(|body| (200, body)).into_iter().chain(rest),
+    ));
+    let report = make(
+        "worker-1",
+        &Cluster(&server),
+        &shop::options("worker-1"),
+        &mut Reads::default(),
+    )
+    .await
+    .unwrap();
+    assert_eq!(
+        report.damage.leases.as_deref().unwrap(),
+        ["kube-system/kube-scheduler"]
+    );
+    assert_eq!(
+        server.requests()[6],
+        "GET /apis/coordination.k8s.io/v1/leases?fieldSelector=metadata.namespace%21%3Dkube-node-lease"
+    );
+    shop::assert_has(
+        &report.table(),
+        "endpointslices, services, which could not be listed",
+    );
 }
 
 #[tokio::test]

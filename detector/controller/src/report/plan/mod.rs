@@ -8,6 +8,7 @@ mod replacement;
 mod way_out;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -31,7 +32,7 @@ use detector_k8s::objects::{Node, Owner, Pod, placement};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
-pub use replacement::{Cause, Prospects, Replacement, Restraint};
+pub use replacement::{Cause, Delay, Prospects, Replacement, Restraint};
 pub use way_out::WayOut;
 
 /// The action of the stewards on a pod. Users read these words in JSON.
@@ -214,7 +215,7 @@ pub struct NodePlan {
     has_other_nodes: bool,
     /// The Nodes that can use each ResourceClaim, by its namespace and name. None: it could not be read.
     resource_claims: BTreeMap<(String, String), Option<NodeSelector>>,
-    prospects: Prospects,
+    prospects: Arc<Prospects>,
 }
 
 impl NodePlan {
@@ -473,6 +474,7 @@ impl NodePlan {
             && (self.is_released(pod) || matches!(self.action(pod), Some(PodAction::Delete(_))));
         let cannot_start = self.cannot_start(pod).filter(|_| !is_held);
         let unchecked_spread = !is_held && self.has_unchecked_spread(pod);
+        let delay = self.prospects.delays.get(&pod.id.to_string());
         let (action, mut why) = if let Some(reason) = self.left_alone {
             let why = format!("the whole node is left alone: {reason}");
             (PlannedAction::Ignore, why)
@@ -486,10 +488,14 @@ impl NodePlan {
             (PlannedAction::Delete, self.why_released(pod))
         } else {
             match self.action(pod)? {
-                PodAction::HandOver(deployment) if cannot_start.is_some() || unchecked_spread => (
-                    PlannedAction::Move,
-                    format!("handed over to Deployment {}", deployment.name),
-                ),
+                PodAction::HandOver(deployment)
+                    if cannot_start.is_some() || delay.is_some() || unchecked_spread =>
+                {
+                    (
+                        PlannedAction::Move,
+                        format!("handed over to Deployment {}", deployment.name),
+                    )
+                }
                 PodAction::HandOver(deployment) => {
                     let why = format!(
                         "handed over to Deployment {}, {}",
@@ -520,6 +526,10 @@ impl NodePlan {
                 }
             }
         };
+        if let Some(Delay { time, cause }) = delay.filter(|_| cannot_start.is_none()) {
+            let seconds = time.as_secs_f32();
+            why = format!("{why}; its replacement waits for {cause}, and starts after {seconds} s or more");
+        }
         if let Some(obstacle) = cannot_start.as_ref().filter(|_| stay_reason.is_none()) {
             why = format!("{why}, but its replacement cannot start: {obstacle}");
         } else if unchecked_spread {
@@ -598,14 +608,14 @@ impl NodePlan {
 
     /// When a delete comes. It names `move-after` if that can be the longer wait.
     fn when(&self, wait: DeleteWait) -> String {
-        let (usual, shortest_seconds) = match wait {
-            DeleteWait::Confirmation => ("after a confirmation", 1.0),
-            DeleteWait::ForceAfter => ("after force-after", 2.0),
-            DeleteWait::TenSeconds => ("after 10 s", 10.0),
-            DeleteWait::Kubernetes => ("when Kubernetes has noticed the death", 10.0),
+        let usual = match wait {
+            DeleteWait::Confirmation => "after a confirmation",
+            DeleteWait::ForceAfter => "after force-after",
+            DeleteWait::TenSeconds => "after 10 s",
+            DeleteWait::Kubernetes => "when Kubernetes has noticed the death",
         };
         match self.prospects.move_after.as_secs_f32() {
-            seconds if seconds <= shortest_seconds => usual.to_owned(),
+            _ if self.prospects.move_after <= replacement::shortest(wait) => usual.to_owned(),
             seconds if wait == DeleteWait::TenSeconds => format!("after {seconds} s"),
             seconds => format!("{usual}, but not before {seconds} s"),
         }

@@ -1,12 +1,13 @@
 //! The replacements that a plan would cause. Whether they can start depends on the whole cluster, which only the client reads.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 
-use super::NodePlan;
-use crate::decide::action::DeleteWait;
+use super::{NodePlan, STORM_WAIT};
+use crate::decide::action::{DeleteWait, PodAction};
 use crate::decide::moves;
 use crate::decide::survey::Survey;
 use detector_k8s::objects::selector::NodeSelector;
@@ -19,6 +20,8 @@ pub struct Replacement {
     pub of: PodRef,
     /// What causes it.
     pub cause: Cause,
+    /// The earliest time from the death to its cause. None: it waits for a proof.
+    pub after: Option<Duration>,
     /// The Nodes that each of its volumes and ResourceClaims allows.
     pub selectors: Vec<NodeSelector>,
 }
@@ -53,19 +56,42 @@ pub struct Prospects {
     pub restraint: Option<Restraint>,
     /// The silence before which they move no pod.
     pub move_after: Duration,
-    /// Why a replacement finds no Node, by namespace and name of the old pod.
+    /// Why a replacement cannot start, by namespace and name of the old pod.
     pub obstacles: BTreeMap<String, String>,
+    /// What else a replacement waits for, by the same key.
+    pub delays: BTreeMap<String, Delay>,
+}
+
+/// Something that dies with the node, and that a replacement needs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Delay {
+    /// The earliest time from the death to its return.
+    pub time: Duration,
+    /// What it is, for people.
+    pub cause: String,
+}
+
+/// The earliest time from a death to a delete, without `move-after`.
+pub(super) const fn shortest(wait: DeleteWait) -> Duration {
+    Duration::from_secs(match wait {
+        DeleteWait::Confirmation => 1,
+        DeleteWait::ForceAfter => 2,
+        DeleteWait::TenSeconds => 10,
+        DeleteWait::Kubernetes => 40,
+    })
 }
 
 impl NodePlan {
-    /// The replacements, with those that wait for a proof.
+    /// The replacements, with those that wait for a proof. In a storm, only handovers cause any.
     #[must_use]
     pub fn replacements(&self) -> Vec<Replacement> {
         let coverage = self.coverage();
         let is_forced =
             |pod: &Pod| (coverage.0.iter()).any(|one| one.pod.id == pod.id && one.moves_by_force());
         let replacements = self.listed().iter().filter_map(|pod| {
-            if self.is_released(pod) {
+            if self.is_storm() && !matches!(self.action(pod), Some(PodAction::HandOver(_))) {
+                None
+            } else if self.is_released(pod) {
                 Some(self.replacement(pod, Cause::Release, self.moves.as_ref()?))
             } else if self.is_replaced(pod) {
                 Some(self.replacement(pod, Cause::Move, self.moves.as_ref()?))
@@ -83,9 +109,17 @@ impl NodePlan {
                 .get(&(pod.id.namespace.clone(), name.clone()))?
                 .as_ref()
         });
+        let own_wait = match (cause, self.action(pod)) {
+            (Cause::Proof, _) => None,
+            (Cause::Release, _) => Some(shortest(self.wait(DeleteWait::ForceAfter))),
+            (Cause::Move, Some(PodAction::Delete(reason))) => Some(shortest(self.wait(reason.wait()))),
+            (Cause::Move, _) if self.is_storm() => Some(STORM_WAIT + self.prospects.move_after),
+            (Cause::Move, _) => Some(Duration::ZERO),
+        };
         Replacement {
             of: pod.id.clone(),
             cause,
+            after: own_wait.map(|wait| wait.max(self.prospects.move_after)),
             selectors: moves::volume_nodes(pod, survey)
                 .chain(devices)
                 .flatten()
@@ -95,7 +129,7 @@ impl NodePlan {
     }
 
     /// Sets what becomes of the [replacements](Self::replacements).
-    pub fn set_prospects(&mut self, prospects: Prospects) {
+    pub fn set_prospects(&mut self, prospects: Arc<Prospects>) {
         self.prospects = prospects;
     }
 

@@ -274,7 +274,8 @@ async fn cluster_of_two_moves_no_pod() {
         remark.starts_with("Nothing would move") && !remark.contains("files"),
         "{remark}"
     );
-    assert_eq!(server.requests().len(), answers.len());
+    // The last answer serves for each of seven lists.
+    assert_eq!(server.requests().len(), answers.len() + 6);
 }
 
 #[test]
