@@ -164,7 +164,16 @@ fn diagnose(config: DiagnoseConfig) -> anyhow::Result<()> {
     };
     let mounts = config.mounts.map(|path| {
         let table = saved_file::read(&path, MAX_TABLE).map_err(|error| error.to_string());
-        let mounts = table.and_then(|table| Mounts::parse(&table));
+        let mounts = table.and_then(|table| {
+            let mounts = Mounts::parse(&table)?;
+            if !table.ends_with(['\n', '\r']) {
+                let name = path.display();
+                daemon::print_error(&format!(
+                    "{name}: the last line has no end, so the table may have been cut off"
+                ));
+            }
+            Ok(mounts)
+        });
         mounts.map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))
     });
     let mut diagnosis = Diagnosis::new(config.user_rules, config.rules, mounts.transpose()?);

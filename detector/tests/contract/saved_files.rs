@@ -359,3 +359,16 @@ fn hung_card_and_saved_crash_are_events_and_no_conditions() {
         assert!(summary.ends_with("problems: 1\n"), "{summary}");
     }
 }
+
+#[test]
+fn cut_off_table_of_mounts_gets_a_warning() {
+    let table = "/dev/sda1 / ext4 rw 0 0\n/dev/sdb1 /var/lib/kubelet ext4 rw 0 0\n";
+    for (text, is_cut) in [(table, false), (&table[..table.len() - 20], true)] {
+        let (_, _, errors) = run("diagnose --log=/dev/null --mounts", text);
+        assert_eq!(
+            errors.contains("the table may have been cut off"),
+            is_cut,
+            "{errors}"
+        );
+    }
+}
