@@ -303,7 +303,7 @@ mod tests {
     ) -> Vec<GoodbyeReason> {
         let mut said = Vec::new();
         let agent = say_goodbyes(&sockets.systemd, &sockets.bus, has_gate, |reason| {
-            said.push(reason)
+            said.push(reason);
         });
         timeout(limit, async { tokio::join!(agent, host) }).await.unwrap();
         said

@@ -210,7 +210,7 @@ fn each_announced_address_is_named_with_its_outage() {
         (
             |all| {
                 all["Service my-net/gate"]["metadata"]["annotations"] =
-                    json!({"purelb.io/announcing-IPv4": "n1,eth0"})
+                    json!({"purelb.io/announcing-IPv4": "n1,eth0"});
             },
             "192.0.2.50 for about 5 to 15 s, until PureLB",
         ),

@@ -140,7 +140,7 @@ impl Change {
             (Self::ReleasePods, Answer::Namespace { releases, .. }) => *releases = Releases::AnnotatedPods,
             (Self::Unbind, Answer::ReplicaSet(set)) => *set.template = Placement::default(),
             (Self::UnmixClaims, Answer::Claim { shared, is_mixed, .. }) => {
-                *shared |= std::mem::take(is_mixed)
+                *shared |= std::mem::take(is_mixed);
             }
             _ => {}
         }
