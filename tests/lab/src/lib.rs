@@ -12,6 +12,7 @@
 #![expect(clippy::disallowed_methods, reason = "labs use clocks, threads and processes")]
 
 // Building blocks.
+mod bridge_port;
 pub mod certificates;
 pub mod cgroup;
 mod cpu_group;

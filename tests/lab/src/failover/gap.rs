@@ -9,6 +9,7 @@ use detector_controller::incident::{IncidentRecord, Step};
 
 use super::watcher::{Change, ObjectState};
 use super::{Timeline, Watcher};
+use crate::bridge_port::{BridgePort, PortState};
 use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::pods::incidents;
@@ -71,18 +72,23 @@ impl Gap {
     /// # Errors
     /// Fails if there is no such node, or if `meanwhile` fails. The gap ends in any case.
     pub fn make(lab: &Lab, victim: &str, meanwhile: impl FnOnce(Moment) -> Result<()>) -> Result<Self> {
-        const DISABLED: &str = "0";
-        const FORWARDING: &str = "3";
-        let hub = lab.hub()?;
-        let set_port = |state| hub.exec(&["bridge", "link", "set", "dev", victim, "state", state]);
+        let port = BridgePort::open(&lab.hub()?, victim)?;
         let began = Moment::now();
-        set_port(DISABLED)?;
+        port.set(PortState::Disabled)?;
         let result = meanwhile(began);
-        set_port(FORWARDING).and(result)?;
+        port.set(PortState::Forwarding).and(result)?;
         Ok(Self {
             victim: victim.to_owned(),
             began,
             ended: Moment::now(),
+        })
+    }
+
+    /// The same for a fixed time.
+    pub(crate) fn lasting(lab: &Lab, victim: &str, length: Duration) -> Result<Self> {
+        Self::make(lab, victim, |_| {
+            std::thread::sleep(length);
+            Ok(())
         })
     }
 

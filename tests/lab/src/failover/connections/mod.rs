@@ -135,7 +135,7 @@ pub struct Results {
     pub turnover: Turnover,
     /// How many pods the workload lacked in the end, without those of the victims.
     pub unreplaced: usize,
-    /// The length of a gap, including the commands that began and ended it.
+    /// The length of a gap.
     pub length: Option<f64>,
     /// The requests of each client, by its name.
     pub clients: Vec<(String, Tally)>,
@@ -441,12 +441,7 @@ impl Scene {
     }
 
     fn make_gap(&self, lab: &Lab, length: Duration) -> Result<Gap> {
-        // The commands that begin and end it take about the same time, so that of the first one counts.
-        let clock = Instant::now();
-        Gap::make(lab, &self.victims.first().context("no victim")?.name(), |_| {
-            sleep(length.saturating_sub(clock.elapsed()));
-            Ok(())
-        })
+        Gap::lasting(lab, &self.victims.first().context("no victim")?.name(), length)
     }
 
     fn cause_fault(&self, lab: &Lab, watcher: &Watcher) -> Result<Span> {
