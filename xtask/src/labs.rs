@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use xtask_options::{
-    Arch, Bench, BenchOptions, ChaosOptions, ConnectionScene, DemoOptions, LabOptions, LabVerb, Network,
-    Operation,
+    AddOn, Arch, Bench, BenchOptions, ChaosOptions, ConnectionScene, DemoOptions, LabOptions, LabVerb,
+    Network, Operation,
 };
 
 use crate::build::{self, Profile};
@@ -146,7 +146,11 @@ pub(crate) fn lab(workspace: &Workspace, options: &LabOptions) -> Result<()> {
     };
     let mut needs = needs.to_vec();
     if let LabVerb::Up(up) = &options.verb {
-        needs.extend((!up.with.is_empty()).then_some(Need::AddOns));
+        needs.extend(up.with.iter().map(|add_on| match add_on {
+            AddOn::Traefik | AddOn::Coredns | AddOn::Prometheus => Need::PackagedAddOns,
+            AddOn::Jobset | AddOn::Leaderworkerset => Need::AddOns,
+            AddOn::Metallb => Need::MetalLb,
+        }));
         needs.push(Need::Network(up.network));
     }
     setup::install(workspace, &steps, &needs)?;

@@ -38,6 +38,8 @@ pub(crate) enum Need<'a> {
     AddOns,
     /// Only the add-ons that need not be compiled, such as Prometheus and CoreDNS.
     PackagedAddOns,
+    /// The speaker of MetalLB. Only a bench needs it, so `setup` leaves it out.
+    MetalLb,
     /// Clients with grpc-go and client-go. Only a bench needs them, so `setup` leaves them out.
     GoClients,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
@@ -125,6 +127,7 @@ impl Need<'_> {
             Self::Helm
             | Self::AddOns
             | Self::PackagedAddOns
+            | Self::MetalLb
             | Self::GoClients
             | Self::Network(_)
             | Self::Lint => &[],
@@ -177,6 +180,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             }
             Need::AddOns => add_ons::install(workspace, steps),
             Need::PackagedAddOns => add_ons::download(workspace, steps),
+            Need::MetalLb => add_ons::install_metallb(workspace, steps),
             Need::GoClients => go_clients::program().build(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Peers => comparison::build_members(workspace, steps),

@@ -1,5 +1,7 @@
-//! Real add-ons in a lab. Each runs as a Deployment in a namespace of its name, so it can die with its node. None talks to anything
+//! Real add-ons in a lab. Each runs as pods in a namespace of its name, so it can die with its node. None talks to anything
 //! outside the lab.
+
+pub mod metallb;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -37,8 +39,8 @@ pub const TRAEFIK_ADVICE: [&str; 3] = [
     "--serversTransport.forwardingTimeouts.responseHeaderTimeout=2s",
 ];
 
-/// Without `forward`, it asks no other server.
-const COREFILE: &str = ".:53 {\n  kubernetes cluster.local\n}\n";
+/// Without `forward`, it asks no other server. It caches the names of the cluster too, as many clusters do.
+const COREFILE: &str = ".:53 {\n  kubernetes cluster.local\n  cache 30\n}\n";
 
 /// Scrapes agents and stewards by the annotations that the chart's value `metrics.scrapeAnnotations` gives them.
 const PROMETHEUS: &str = r"
@@ -72,6 +74,7 @@ struct Recipe {
 pub fn program(add_on: AddOn) -> Result<PathBuf> {
     let found = match add_on {
         AddOn::Jobset | AddOn::Leaderworkerset => go_program::find("gangs"),
+        AddOn::Metallb => go_program::find("metallb"),
         AddOn::Traefik | AddOn::Coredns | AddOn::Prometheus => {
             go_program::find(&format!("add-ons/bin/{}", add_on.name()))
         }
@@ -97,7 +100,9 @@ pub fn install(lab: &Lab, add_on: AddOn) -> Result<()> {
     );
     images::of_program(&image, &program(add_on)?, &archive)?;
     lab.import(&archive)?;
-    let recipe = recipe(add_on)?;
+    let Some(recipe) = recipe(add_on)? else {
+        return metallb::install(lab);
+    };
     if recipe.webhooks.is_some() {
         let definition = go_program::find(&format!("gang-definitions/{name}"))?;
         // It is too large for the annotation of a plain apply.
@@ -117,7 +122,14 @@ pub(crate) fn await_pods(lab: &Lab, add_on: AddOn) -> Result<()> {
         lab.kubectl(&["-n", name, "logs", "--tail=20", "-l", "app"])
             .unwrap_or_default()
     };
-    let rollout = lab.kubectl(&["-n", name, "rollout", "status", "deployment", name, &timeout]);
+    let rollout = lab.kubectl(&[
+        "-n",
+        name,
+        "rollout",
+        "status",
+        "deployments,daemonsets",
+        &timeout,
+    ]);
     rollout.map(drop).with_context(logs)
 }
 
@@ -151,7 +163,8 @@ pub fn query(mut stream: TcpStream, expression: &str) -> Result<Vec<Value>> {
     results.cloned().with_context(|| answer.clone())
 }
 
-fn recipe(add_on: AddOn) -> Result<Recipe> {
+/// None: the add-on is no Deployment.
+fn recipe(add_on: AddOn) -> Result<Option<Recipe>> {
     let at_nodes = |port: u16, node_port: u16| json!({"type": "NodePort", "ports": [{"port": port, "nodePort": node_port}]});
     let recipe = |arguments: &[&str], files: &[(&'static str, &str)], port, service| Recipe {
         replicas: 1,
@@ -164,7 +177,8 @@ fn recipe(add_on: AddOn) -> Result<Recipe> {
         port,
         webhooks: None,
     };
-    Ok(match add_on {
+    Ok(Some(match add_on {
+        AddOn::Metallb => return Ok(None),
         AddOn::Traefik => {
             let own = [
                 "--global.checkNewVersion=false",
@@ -222,7 +236,7 @@ fn recipe(add_on: AddOn) -> Result<Recipe> {
                 )
             }
         }
-    })
+    }))
 }
 
 /// The webhooks that fill in the defaults of a gang, and the labels of its pods.

@@ -205,6 +205,8 @@ pub enum AddOn {
     Jobset,
     /// The controller of LeaderWorkerSets
     Leaderworkerset,
+    /// The speakers of MetalLB in layer 2, for the addresses 10.99.0.100 to 10.99.0.149
+    Metallb,
 }
 
 impl AddOn {
@@ -217,6 +219,7 @@ impl AddOn {
             Self::Prometheus => "prometheus",
             Self::Jobset => "jobset",
             Self::Leaderworkerset => "leaderworkerset",
+            Self::Metallb => "metallb",
         }
     }
 }

@@ -1,0 +1,34 @@
+//! MetalLB in layer 2. A lab runs only its speakers, which elect the node that announces an address. [`assign`] does the work of its
+//! controller.
+
+use std::net::Ipv4Addr;
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::{AddOn, await_pods};
+use crate::go_program;
+use crate::lab::Lab;
+
+/// Starts a speaker on each node. The nodes must have its image.
+pub(super) fn install(lab: &Lab) -> Result<()> {
+    let definitions = go_program::find("metallb-definitions/metallb")?;
+    let definitions = definitions.display().to_string();
+    lab.kubectl(&["apply", "--server-side", "-f", &definitions])?;
+    lab.kubectl(&["wait", "--for=condition=Established", "-f", &definitions])?;
+    lab.apply(include_str!("../../manifests/metallb.yaml"))?;
+    await_pods(lab, AddOn::Metallb)?;
+    // A speaker lists its peers only every five minutes, and at the first start they may have had no address yet.
+    lab.kubectl(&["-n", AddOn::Metallb.name(), "rollout", "restart", "daemonsets"])?;
+    await_pods(lab, AddOn::Metallb)
+}
+
+/// Gives a LoadBalancer Service in `default` an address from 10.99.0.100 to 10.99.0.149.
+///
+/// # Errors
+/// Fails if there is no such Service.
+pub fn assign(lab: &Lab, service: &str, address: Ipv4Addr) -> Result<()> {
+    let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
+    lab.kubectl(&["patch", "service", service, "--subresource=status", "-p", &status])
+        .map(drop)
+}
