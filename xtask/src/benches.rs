@@ -17,6 +17,7 @@ const ROUNDS: &[&str] = &[
     "api-server --nodes 100 --kills 1 --seconds 5",
     "chaos --minutes 1",
     "chaos --maintenance --only rollout --rounds 1",
+    "chaos --pauses --gaps 4 --death",
     "cost --pairs 1",
     "detection --kills 1",
     "echo --rounds 1 --seconds 1",

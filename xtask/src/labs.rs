@@ -206,6 +206,14 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Chaos(chaos) if chaos.planned.maintenance => {
             needs.extend([Need::AnyCluster, Need::PackagedAddOns]);
         }
+        Bench::Chaos(chaos) if chaos.short.pauses && !chaos.short.skip_add_ons => {
+            needs.extend([
+                Need::AnyCluster,
+                Need::Databases,
+                Need::PackagedAddOns,
+                Need::MetalLb,
+            ]);
+        }
         Bench::Chaos(_) | Bench::Stateful(_) => needs.extend([Need::AnyCluster, Need::Databases]),
         _ => needs.extend(options.bench.needs_cluster().then_some(Need::AnyCluster)),
     }
@@ -214,10 +222,18 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     setup::install(workspace, &steps, &needs)?;
     ebpf::build(workspace, &steps, Arch::HOST)?;
     let (mut defaults, mut released) = (Vec::new(), None);
-    if let Bench::Chaos(ChaosOptions { planned, .. }) = &options.bench
+    if let Bench::Chaos(ChaosOptions { planned, short, .. }) = &options.bench
         && (planned.previous || planned.plays(Operation::Upgrade))
         && planned.previous_detector.is_none()
-        && let Some(detector) = previous::build(workspace, &steps, Profile::Dev)?
+        && let Some(detector) = previous::build(
+            workspace,
+            &steps,
+            if short.pauses {
+                Profile::Release
+            } else {
+                Profile::Dev
+            },
+        )?
     {
         released = planned.previous.then(|| detector.clone());
         defaults.push(("--previous-detector", detector));
@@ -241,7 +257,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
     let programs: &[&str] = if options.bench.needs_guests() {
         &["guests", "guest_init", "signals_host", "lab"]
     } else if matches!(options.bench, Bench::Chaos(_) | Bench::Failover(_)) {
-        &["lab", "webhook"]
+        &["lab", "responder", "webhook"]
     } else {
         &["lab"]
     };

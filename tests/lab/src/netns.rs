@@ -28,7 +28,7 @@ const EXEC_LIMIT: Duration = Duration::from_secs(20);
 const BRIDGE_MAC: &str = "02:00:00:00:ff:01";
 
 /// A network namespace. It exists as long as this value or a process inside.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Namespace {
     name: String,
     fd: Arc<OwnedFd>,

@@ -55,6 +55,8 @@ pub enum Rule {
     ValidateNodes,
     /// It validates CREATE, UPDATE and DELETE of both.
     ValidateBoth,
+    /// It validates CREATE and UPDATE of Ingresses, like ingress-nginx.
+    ValidateIngresses,
     /// It adds the label [`MUTATED`] to new pods, like a sidecar injector.
     MutatePods,
 }
@@ -109,6 +111,11 @@ impl Webhook {
     /// # Errors
     /// Fails if this takes longer than the limit. The error shows the pods.
     pub fn start(self, lab: &Lab, limit: Duration) -> Result<Running> {
+        self.start_beside(lab, &[], limit)
+    }
+
+    /// The same with further containers in its pods.
+    pub(crate) fn start_beside(self, lab: &Lab, others: &[Value], limit: Duration) -> Result<Running> {
         let folder = tempfile::tempdir()?;
         let authority = Authority::create(folder.path())?;
         let pair = authority.server(NAME, &[format!("{NAME}.{NAME}.svc")])?;
@@ -120,7 +127,7 @@ impl Webhook {
             certificate: fs::read_to_string(pair.certificate)?,
             key: fs::read_to_string(pair.key)?,
         };
-        lab.apply(&workload(&settings)?.to_string())?;
+        lab.apply(&workload(&settings, others)?.to_string())?;
         let mut pods = Vec::new();
         lab.with_cluster(|cluster| {
             until("each node of the webhook has a Ready pod", limit, || {
@@ -193,7 +200,7 @@ impl Running {
                     {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": [NAME]},
                 ]},
                 "rules": [{
-                    "apiGroups": [""],
+                    "apiGroups": [rule.group()],
                     "apiVersions": ["v1"],
                     "resources": rule.resources(),
                     "operations": rule.operations(),
@@ -229,8 +236,17 @@ impl Running {
 impl Rule {
     const fn configuration(self) -> &'static str {
         match self {
-            Self::ValidatePods | Self::ValidateNodes | Self::ValidateBoth => "ValidatingWebhookConfiguration",
+            Self::ValidatePods | Self::ValidateNodes | Self::ValidateBoth | Self::ValidateIngresses => {
+                "ValidatingWebhookConfiguration"
+            }
             Self::MutatePods => "MutatingWebhookConfiguration",
+        }
+    }
+
+    const fn group(self) -> &'static str {
+        match self {
+            Self::ValidatePods | Self::ValidateNodes | Self::ValidateBoth | Self::MutatePods => "",
+            Self::ValidateIngresses => "networking.k8s.io",
         }
     }
 
@@ -239,13 +255,14 @@ impl Rule {
             Self::ValidatePods | Self::MutatePods => &["pods"],
             Self::ValidateNodes => &["nodes"],
             Self::ValidateBoth => &["pods", "nodes"],
+            Self::ValidateIngresses => &["ingresses"],
         }
     }
 
     const fn operations(self) -> &'static [&'static str] {
         match self {
             Self::ValidatePods | Self::ValidateBoth => &["CREATE", "UPDATE", "DELETE"],
-            Self::ValidateNodes => &["CREATE", "UPDATE"],
+            Self::ValidateNodes | Self::ValidateIngresses => &["CREATE", "UPDATE"],
             Self::MutatePods => &["CREATE"],
         }
     }
@@ -258,13 +275,28 @@ impl Rule {
                 json!({"metadata": {"name": PROBE}, "spec": {"containers": [{"name": PROBE, "image": images::PAUSE}]}}),
             ),
             Self::ValidateNodes => ("/api/v1/nodes?dryRun=All", json!({"metadata": {"name": PROBE}})),
+            Self::ValidateIngresses => (
+                "/apis/networking.k8s.io/v1/namespaces/default/ingresses?dryRun=All",
+                json!({"metadata": {"name": PROBE}, "spec": {"rules": [{"host": PROBE}]}}),
+            ),
         }
     }
 }
 
 /// Namespace, Service and Deployment.
-fn workload(settings: &Settings) -> Result<Value> {
+fn workload(settings: &Settings, others: &[Value]) -> Result<Value> {
     let (metadata, labels) = (json!({"name": NAME, "namespace": NAME}), json!({"app": NAME}));
+    let server = json!({
+        "name": NAME,
+        "image": images::WEBHOOK,
+        "imagePullPolicy": "Never",
+        "env": [
+            {"name": VARIABLE, "value": serde_json::to_string(settings)?},
+            {"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
+        ],
+        "resources": {"requests": {"cpu": "100m"}},
+        "readinessProbe": {"tcpSocket": {"port": PORT}, "periodSeconds": 1},
+    });
     let pod = json!({
         "automountServiceAccountToken": false,
         "terminationGracePeriodSeconds": 0,
@@ -280,17 +312,7 @@ fn workload(settings: &Settings) -> Result<Value> {
                 "podAffinityTerm": {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": labels}},
             }]},
         },
-        "containers": [{
-            "name": NAME,
-            "image": images::WEBHOOK,
-            "imagePullPolicy": "Never",
-            "env": [
-                {"name": VARIABLE, "value": serde_json::to_string(settings)?},
-                {"name": "NODE", "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}},
-            ],
-            "resources": {"requests": {"cpu": "100m"}},
-            "readinessProbe": {"tcpSocket": {"port": PORT}, "periodSeconds": 1},
-        }],
+        "containers": Vec::from_iter([&server].into_iter().chain(others)),
     });
     Ok(json!({"apiVersion": "v1", "kind": "List", "items": [
         {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAME}},

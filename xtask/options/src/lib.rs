@@ -16,8 +16,9 @@ pub use self::arch::Arch;
 pub use self::bench::{
     ApiServerOptions, Bench, BenchOptions, ChaosOptions, ConnectionScene, CostOptions, DetectionOptions,
     Echo, EchoOptions, FailoverOptions, LargeHostOptions, MaintenanceOptions, Mishap, Operation,
-    OverheadOptions, PapersOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions, Setting,
-    SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions, Variant,
+    OverheadOptions, PapersOptions, PausesOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions,
+    Setting, SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions,
+    Variant,
 };
 pub use self::demo::DemoOptions;
 pub use self::figures::{FIGURES, SAMPLES};

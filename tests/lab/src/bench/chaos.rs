@@ -9,6 +9,7 @@ mod calm;
 mod faults;
 mod judge;
 mod maintenance;
+mod pauses;
 mod requests;
 mod schedule;
 mod witness;
@@ -87,6 +88,9 @@ struct Record {
 pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     if wanted.planned.maintenance {
         return maintenance::run(wanted, detector);
+    }
+    if wanted.short.pauses {
+        return pauses::run(wanted, detector);
     }
     println!(
         "seed {}; a host without a fault may pay these prices:",

@@ -38,7 +38,7 @@ const GANGS: &str = include_str!("../../manifests/gangs.yaml");
 const NAMESPACE: &str = "gangs";
 const RANKS: usize = 2;
 
-pub(super) const INGRESS: &str = "
+pub(crate) const INGRESS: &str = "
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: nginx},
  spec: {rules: [{http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: nginx, port: {number: 80}}}}]}}]}}";
 

@@ -241,7 +241,7 @@ pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, IpAddr)>
 }
 
 /// The network namespace of the pod with this address, on the host with this init, and one of its processes.
-pub(super) fn namespace_of_pod(init: u32, address: IpAddr) -> Result<(Namespace, u32)> {
+pub(crate) fn namespace_of_pod(init: u32, address: IpAddr) -> Result<(Namespace, u32)> {
     let mut seen = BTreeSet::new();
     for pid in tree(init)? {
         let pid = u32::try_from(pid.as_raw_pid())?;

@@ -178,7 +178,7 @@ impl<'a> Round<'a> {
 }
 
 /// Waits until the watched slices have rested for so long that each kube-proxy has applied them.
-pub(super) fn await_idle_proxies(watcher: &Watcher) -> Result<()> {
+pub(crate) fn await_idle_proxies(watcher: &Watcher) -> Result<()> {
     until("no endpoint changes", Duration::from_secs(60), || {
         let changes = watcher.changes();
         let slices = changes

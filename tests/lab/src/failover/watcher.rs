@@ -94,12 +94,12 @@ impl Watcher {
     }
 
     /// The same for all Services of a namespace, and its pods with any label `app`.
-    pub(super) fn of_all_apps(lab: &Lab, namespace: &'static str) -> Result<Self> {
+    pub(crate) fn of_all_apps(lab: &Lab, namespace: &'static str) -> Result<Self> {
         Self::selecting(lab, namespace, Subject::Apps(String::new()))
     }
 
     /// Starts to watch only pods: those of all namespaces but this one.
-    pub(super) fn of_other_pods(lab: &Lab, namespace: &'static str) -> Result<Self> {
+    pub(crate) fn of_other_pods(lab: &Lab, namespace: &'static str) -> Result<Self> {
         Self::selecting(lab, namespace, Subject::OtherPods)
     }
 

@@ -21,6 +21,7 @@ mod lab;
 mod laptop;
 mod large;
 mod maintenance;
+mod neighbours;
 mod networks;
 mod no_api_server;
 mod oldest;

@@ -27,13 +27,33 @@ pub struct ChaosOptions {
     /// The mode with planned work.
     #[command(flatten)]
     pub planned: MaintenanceOptions,
+    /// The mode with short pauses.
+    #[command(flatten)]
+    pub short: PausesOptions,
+}
+
+/// Options of `bench chaos --pauses`.
+#[derive(Debug, Args)]
+pub struct PausesOptions {
+    /// Makes the same gaps of 0.15 to 0.8 s in the modes observe and enforce instead, and compares what clients see
+    #[arg(long, group = "comparison", conflicts_with_all = ["control", "minutes", "first_round"])]
+    pub pauses: bool,
+    /// Number of gaps in each mode
+    #[arg(long, default_value_t = 50, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1_000), requires = "pauses")]
+    pub gaps: u16,
+    /// Leaves out the neighbours that need MetalLB, CoreDNS or Traefik
+    #[arg(long, requires = "pauses")]
+    pub skip_add_ons: bool,
+    /// Cuts the power of a node in the end, and measures when each client has another pod
+    #[arg(long, requires = "pauses")]
+    pub death: bool,
 }
 
 /// Options of `bench chaos --maintenance`.
 #[derive(Debug, Args)]
 pub struct MaintenanceOptions {
     /// Does planned work instead, in a lab with the detector and in one without it, and compares them
-    #[arg(long, conflicts_with = "control")]
+    #[arg(long, group = "comparison", conflicts_with = "control")]
     pub maintenance: bool,
     /// Plays only the rounds with these operations
     #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "maintenance")]
@@ -44,11 +64,11 @@ pub struct MaintenanceOptions {
     /// Gives each operation this mishap, if it allows it; default: by the seed
     #[arg(long, requires = "maintenance")]
     pub mishap: Option<Mishap>,
-    /// Tests the detector, chart and alerts of the last release instead
-    #[arg(long, requires = "maintenance")]
+    /// Tests the detector of the last release instead; with --maintenance, also its chart and alerts
+    #[arg(long, requires = "comparison")]
     pub previous: bool,
     /// The detector of the last release; default: xtask builds it
-    #[arg(long, value_name = "FILE", value_parser = absolute_path, requires_all = ["maintenance", "previous_deploy"])]
+    #[arg(long, value_name = "FILE", value_parser = absolute_path, requires_all = ["comparison", "previous_deploy"])]
     pub previous_detector: Option<PathBuf>,
     /// The directory deploy of that release
     #[arg(long, value_name = "DIRECTORY", value_parser = absolute_path, requires = "previous_detector")]

@@ -24,7 +24,7 @@ use clap::{Args, Subcommand};
 use crate::absolute_path;
 
 pub use self::api_server::ApiServerOptions;
-pub use self::chaos::{ChaosOptions, MaintenanceOptions, Mishap, Operation};
+pub use self::chaos::{ChaosOptions, MaintenanceOptions, Mishap, Operation, PausesOptions};
 pub use self::cost::CostOptions;
 pub use self::detection::{DetectionOptions, Realtime};
 pub use self::echo::{Echo, EchoOptions};

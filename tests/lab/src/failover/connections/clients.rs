@@ -18,7 +18,7 @@ use crate::topology::Host;
 use crate::workload::NGINX_PORT;
 
 /// Starts the pod whose network a client uses. It is no part of the workload, so that no scale-down takes it away.
-pub(super) fn deploy_pod(lab: &Lab, entry: Entry) -> Result<()> {
+pub(crate) fn deploy_pod(lab: &Lab, entry: Entry) -> Result<()> {
     let Entry::Host(node) = entry else { return Ok(()) };
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "kube-public", "name": "client"},
@@ -42,7 +42,7 @@ pub(super) fn await_pod(lab: &Lab, name: &str) -> Result<IpAddr> {
 }
 
 /// The network of the clients' pod, which runs on this node.
-pub(super) fn pod_network(lab: &Lab, node: Host) -> Result<Namespace> {
+pub(crate) fn pod_network(lab: &Lab, node: Host) -> Result<Namespace> {
     Ok(namespace_of_pod(host(lab, &node.name())?.init, await_pod(lab, "client")?)?.0)
 }
 

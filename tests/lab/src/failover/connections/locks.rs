@@ -24,7 +24,7 @@ const WORKERS: [(&str, &str); 2] = [
 ];
 
 /// Starts the database. The workers have no pods yet.
-pub(super) fn deploy(lab: &Lab) -> Result<()> {
+pub(crate) fn deploy(lab: &Lab) -> Result<()> {
     for image in [images::postgres(), images::psql()] {
         lab.import(&image.cached(&Cache::open()?, &mut Progress::terminal())?)?;
     }
@@ -42,7 +42,7 @@ pub(super) fn deploy(lab: &Lab) -> Result<()> {
 }
 
 /// Ends all sessions, and lets new workers on these nodes take the locks.
-pub(super) fn arrange(lab: &Lab, victims: &[Host]) -> Result<()> {
+pub(crate) fn arrange(lab: &Lab, victims: &[Host]) -> Result<()> {
     const END: &str = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity \
                        WHERE client_addr IS NOT NULL AND pid <> pg_backend_pid()";
     let workers = |words: &[&str]| lab.kubectl(&[words, &["-n", "kube-public", "-l", "app=worker"]].concat());

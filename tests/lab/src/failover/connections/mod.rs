@@ -3,11 +3,11 @@
 
 mod batch;
 mod census;
-mod clients;
+pub(crate) mod clients;
 mod control_plane;
 mod draws;
 mod go_clients;
-mod locks;
+pub(crate) mod locks;
 mod many_gaps;
 mod tally;
 mod workload;
