@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
+use std::time::Duration;
 use std::{fs, io, mem};
 
 use detector_core::message::refusal_list::RefusalScope;
@@ -22,12 +23,14 @@ use super::challenge::{CHALLENGE_AGAIN, Challenge, Challenger};
 use super::choice;
 use super::leftovers::Leftovers;
 use super::lookups::keep_refused;
-use super::worker::RETRY;
 use crate::clock;
 use crate::netlink::Netlink;
 use crate::netlink::conntrack::{Connection, Selection};
 use crate::netlink::conntrack_walk::ConntrackWalk;
 use crate::netlink::sockets::{Detail, Socket};
+
+/// Wait after a walk or a sweep has failed.
+pub(super) const RETRY: Duration = Duration::from_secs(10);
 
 /// Number of connections that are ended together. They need about 10 MiB.
 const BATCH: usize = 32_768;

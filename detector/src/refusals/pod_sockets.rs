@@ -18,13 +18,16 @@ use detector_core::time::Instant;
 use super::bypass::Bypass;
 use super::challenge::{CHALLENGE_AGAIN, Challenger};
 use super::choice::{AFTER_RETURN, Goal, PodChoice, Step};
+use super::connections::RETRY;
 use super::leftovers::Leftovers;
 use super::namespaces::PodNamespaces;
-use super::worker::{RETRY, TURN};
 use super::{lock, lookups};
 use crate::clock;
 use crate::netlink::Netlink;
 use crate::netlink::sockets::Detail;
+
+/// A sweep and a walk through conntrack each give way after this time.
+pub(super) const TURN: Duration = Duration::from_millis(20);
 
 /// A sweep waits this long for the other parts of a list.
 const GATHER: Duration = Duration::from_millis(20);

@@ -15,17 +15,11 @@ use super::bypass::Bypass;
 use super::choice::Goal;
 use super::connections::HostConnections;
 use super::network::PodNetwork;
-use super::pod_sockets::Sweeps;
+use super::pod_sockets::{Sweeps, TURN};
 use super::{ToThread, lock};
 use crate::mailbox::Outbox;
 use crate::netlink::{LINKS, Netlink, discard_events, subscribe};
 use crate::{clock, thread};
-
-/// A walk through conntrack and a sweep through pods each give way after this time.
-pub(super) const TURN: Duration = Duration::from_millis(20);
-
-/// Wait after one of them has failed.
-pub(super) const RETRY: Duration = Duration::from_secs(10);
 
 /// Interval at which the agent looks for a network plugin, which may start after it.
 const PLUGIN_INTERVAL: Duration = Duration::from_secs(10);
