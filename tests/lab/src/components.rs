@@ -154,6 +154,7 @@ impl Components<'_> {
             "--pvclaimbinder-sync-period=1s".to_owned(),
         ]);
         flags.extend((self.options.guests > 0).then(|| "--controllers=*,bootstrapsigner".to_owned()));
+        flags.extend_from_slice(&self.options.controller_flags);
         self.service(on, CONTROLLER_MANAGER, flags)
     }
 
@@ -257,6 +258,8 @@ impl Components<'_> {
             "cgroupRoot": format!("/{}", self.layout.cgroup(&name)),
             "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
             "failSwapOn": false,
+            // Room for 110 pods of a workload beside ours.
+            "maxPods": 120,
             "nodeStatusUpdateFrequency": status_period,
             // The default, unless the line above is set: a kubelet would then also write each unchanged status.
             "nodeStatusReportFrequency": "5m",

@@ -55,6 +55,8 @@ pub struct Options {
     /// Whether kubelets check their status every second, instead of every ten. A kubelet mounts an attached volume only
     /// after its status has listed it.
     pub quick_node_status: bool,
+    /// Further flags of the controller manager.
+    pub controller_flags: Vec<String>,
 }
 
 /// Settings of kube-proxy.
@@ -163,6 +165,7 @@ impl Options {
             proxy: ProxyOptions::default(),
             csi_driver: false,
             quick_node_status: false,
+            controller_flags: Vec::new(),
         }
     }
 

@@ -27,6 +27,9 @@ const GAPS: [u64; 5] = [500, 200, 1_000, 1_500, 2_000];
 /// The same for the scenes whose gaps are all shorter than the default of `move-after`.
 const SHORT_GAPS: [u64; 5] = [700, 200, 800, 400, 600];
 
+/// The manual's recipe for full nodes.
+const HIGH_LIMIT: [&str; 2] = ["--kube-api-qps=100", "--kube-api-burst=200"];
+
 /// One scene with one detector.
 #[derive(Debug)]
 pub struct Part {
@@ -38,6 +41,7 @@ pub struct Part {
     pub name: String,
     /// The manifests of its detector, for their alerts.
     deploy: Option<PathBuf>,
+    variant: Variant,
     rounds: usize,
 }
 
@@ -96,7 +100,7 @@ impl Part {
             ),
             _ => (ours, Some(DEPLOY.into())),
         };
-        let mode = if variant == Variant::Observe {
+        let mode = if matches!(variant, Variant::Observe | Variant::Floor) {
             "observe"
         } else {
             "enforce"
@@ -117,6 +121,7 @@ impl Part {
             detector,
             name: format!("connections/{}/{}", scene.name(), variant.name()),
             deploy,
+            variant,
             rounds: if runs_once {
                 1
             } else {
@@ -141,7 +146,7 @@ impl Part {
         };
         let real_gap =
             |ms| Scene::gap(Duration::from_millis(ms)).with(&[RealClient::Pools, RealClient::Locks]);
-        let scene = match self.scene {
+        let mut scene = match self.scene {
             ConnectionScene::Quiet | ConnectionScene::LateMove => Scene::QUIET,
             ConnectionScene::Busy => Scene::BUSY,
             ConnectionScene::Iptables => {
@@ -154,6 +159,8 @@ impl Part {
             }
             ConnectionScene::Dns => Scene::DNS,
             ConnectionScene::Full => Scene::FULL,
+            ConnectionScene::FullCordoned => Scene::cordoned(Workload::FullNode),
+            ConnectionScene::Crowded => Scene::cordoned(Workload::CrowdedNode),
             ConnectionScene::WithoutApi => Scene::WITHOUT_API,
             ConnectionScene::TwoOfFive => {
                 options.real = 5;
@@ -198,6 +205,11 @@ impl Part {
                 bail!("this scene boots a guest: the program `guests` runs it")
             }
         };
+        match self.variant {
+            Variant::Floor => scene.fault = Fault::ScaleUp,
+            Variant::HighLimit => options.controller_flags = HIGH_LIMIT.map(str::to_owned).into(),
+            Variant::Ours | Variant::AtOnce | Variant::Previous | Variant::Observe => {}
+        }
         options.stacked = scene.has(RealClient::Api);
         let lab = Lab::up(&options, launcher, &mut Progress::terminal())?;
         if matches!(
@@ -241,7 +253,7 @@ impl Part {
             if scene.fault == Fault::CutAfterGaps {
                 self.play_many_gaps(&scene, lab, report)?;
             }
-            self.add(round, &scene.play(lab, pause)?, scene.fault, report)?;
+            self.add(round, &scene.play(lab, pause)?, &scene, report)?;
         }
         Ok(())
     }
@@ -268,13 +280,14 @@ impl Part {
     ///
     /// # Errors
     /// Fails if a death lacks one of its steps.
-    pub fn add(&self, round: usize, results: &Results, fault: Fault, report: &mut Report) -> Result<()> {
+    pub fn add(&self, round: usize, results: &Results, scene: &Scene, report: &mut Report) -> Result<()> {
+        let fault = scene.fault;
         eprintln!("{} {}: {results}", self.name, round + 1);
         let timeline = &results.timeline;
         report.false_verdicts += timeline.false_verdicts;
         let name = |series: &str| format!("{}/{series}", self.name);
         let is_real = self.scene.has_real_clients();
-        let is_death = !matches!(fault, Fault::Gap(_) | Fault::Flapping);
+        let is_death = !matches!(fault, Fault::Gap(_) | Fault::Flapping | Fault::ScaleUp);
         report
             .extend(name("verdict"), Unit::Ms, timeline.verdict)
             .may_be_empty_if(!is_death);
@@ -285,15 +298,15 @@ impl Part {
         } else {
             report.count(name("unreplaced"), results.unreplaced);
             report.count(name("endpoint_returns"), results.endpoint_returns);
-            let mut steps = vec![
-                ("endpoints_first", timeline.endpoints_first),
-                ("endpoints", timeline.endpoints),
-                ("created", timeline.created),
-                ("ready", timeline.ready),
-            ];
-            // The log of an agent in a guest is out of reach.
-            if self.scene != ConnectionScene::Guest {
-                steps.push(("agent_knows", results.agent_knows));
+            let mut steps = vec![("created", timeline.created)];
+            steps.extend((!scene.is_cordoned).then_some(("ready", timeline.ready)));
+            if fault != Fault::ScaleUp {
+                steps.push(("endpoints_first", timeline.endpoints_first));
+                steps.push(("endpoints", timeline.endpoints));
+                // The log of an agent in a guest is out of reach.
+                if self.scene != ConnectionScene::Guest {
+                    steps.push(("agent_knows", results.agent_knows));
+                }
             }
             for (step, time) in steps {
                 let is_optional = is_real || matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
@@ -302,6 +315,14 @@ impl Part {
                     .add(name(step), vec![time.unwrap_or(NEVER)])
                     .may_be_empty_if(is_optional);
             }
+        }
+        if let Some(effort) = &results.effort {
+            report.count(name("requests"), effort.requests.values().sum());
+            report.push(name("steward_cpu"), Unit::Ms, effort.steward_cpu_ms);
+            report
+                .add(name("handed_over"), vec![effort.handed_over.unwrap_or(NEVER)])
+                .may_be_empty();
+            report.record(json!({"part": self.name, "requests": effort.requests}))?;
         }
         if let Some(election) = results.election {
             report.push(name("election"), Unit::Ms, election);

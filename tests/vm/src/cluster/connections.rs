@@ -59,7 +59,7 @@ fn pause(part: &Part, guest: &GuestNode, report: &mut Report) -> Result<()> {
             guest.await_alive()
         })?;
         let results = scene.play_gap(lab, phase, || guest.pause(PAUSE))?;
-        part.add(round, &results, scene.fault, report)?;
+        part.add(round, &results, &scene, report)?;
     }
     Ok(())
 }

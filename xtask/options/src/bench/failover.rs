@@ -101,7 +101,7 @@ pub enum ConnectionScene {
     Flannel,
     /// As busy, with queries to CoreDNS
     Dns,
-    /// The node has a pod of each of 30 Services
+    /// The node has a pod of each of 30 Services; also with the floor
     Full,
     /// The API server is stopped for 8 s
     WithoutApi,
@@ -115,7 +115,11 @@ pub enum ConnectionScene {
     PackedGaps,
     /// Such gaps of a node with a pod of each of 30 Services
     FullGaps,
-    /// Such gaps under the double of Cilium
+    /// As full, while the other nodes are cordoned, so that no replacement starts
+    FullCordoned,
+    /// The same with 110 Services; also with the floor, and with a higher request limit
+    Crowded,
+    /// Gaps of 0.2 to 0.8 s under the double of Cilium
     BypassGaps,
     /// Twenty gaps of 0.3 s in five minutes, with the alerts in a Prometheus, and then a death
     ManyGaps,
@@ -162,6 +166,10 @@ pub enum Variant {
     Previous,
     /// This one in mode observe
     Observe,
+    /// No node dies, and each Deployment is scaled up by one: the time that Kubernetes needs for so many new pods
+    Floor,
+    /// This one, while the controller manager has --kube-api-qps=100 and --kube-api-burst=200
+    HighLimit,
 }
 
 impl Variant {
@@ -199,6 +207,8 @@ impl ConnectionScene {
         match variant {
             Variant::Ours | Variant::Previous => true,
             Variant::AtOnce => matches!(self, Self::Quiet),
+            Variant::Floor => matches!(self, Self::Full | Self::Crowded),
+            Variant::HighLimit => matches!(self, Self::Crowded),
             Variant::Observe if self.has_real_clients() => true,
             Variant::Observe => matches!(
                 self,

@@ -6,6 +6,7 @@ mod census;
 pub(crate) mod clients;
 mod control_plane;
 mod draws;
+mod effort;
 mod go_clients;
 pub(crate) mod locks;
 mod many_gaps;
@@ -28,6 +29,8 @@ pub use self::census::Turnover;
 use self::census::{Census, ready_elsewhere};
 use self::clients::Clients;
 use self::draws::DrawLog;
+pub use self::effort::Effort;
+use self::effort::Meter;
 use self::locks::Rivals;
 pub(crate) use self::many_gaps::ManyGaps;
 pub use self::tally::Tally;
@@ -87,6 +90,8 @@ pub enum Fault {
     CutAfterGaps,
     /// The first of them is heard for 0.2 s in each second, until its pods have moved.
     Flapping,
+    /// They are only cordoned, and each Deployment gets one more pod.
+    ScaleUp,
 }
 
 /// The node through which the clients call.
@@ -112,6 +117,8 @@ pub struct Scene {
     pub workload: Workload,
     /// Whether another Service changes all the time.
     pub is_busy: bool,
+    /// Whether the other nodes are cordoned, so that new pods are created and never start.
+    pub is_cordoned: bool,
     /// The fault.
     pub fault: Fault,
     /// The nodes that have it.
@@ -143,6 +150,8 @@ pub struct Results {
     pub locks: Vec<(&'static str, Option<f64>)>,
     /// When etcd had a new leader, if it needed one.
     pub election: Option<f64>,
+    /// What the death of a full node has cost.
+    pub effort: Option<Effort>,
 }
 
 /// When a fault happened.
@@ -156,6 +165,15 @@ struct Span {
 }
 
 impl Span {
+    /// A fault without an end.
+    const fn lasting(began: Moment) -> Self {
+        Self {
+            began,
+            lost: began,
+            ended: None,
+        }
+    }
+
     /// Waits for the late effects of a gap.
     fn after(gap: &Gap) -> Result<Self> {
         gap.settle(&[], LIMIT)?;
@@ -190,6 +208,14 @@ impl fmt::Display for Results {
             self.turnover.ended,
             self.turnover.bystanders_ended
         )?;
+        if let Some(effort) = &self.effort {
+            let (requests, cpu) = (effort.requests.values().sum::<usize>(), effort.steward_cpu_ms);
+            let handed_over = figure(effort.handed_over, 0);
+            write!(
+                formatter,
+                "; handed over {handed_over}, {requests} requests, steward's CPU {cpu:.0}"
+            )?;
+        }
         if let Some(ms) = self.election {
             write!(formatter, "; etcd's election {ms:.0}")?;
         }
@@ -215,6 +241,7 @@ impl Scene {
     pub const QUIET: Self = Self {
         workload: Workload::SixPods,
         is_busy: false,
+        is_cordoned: false,
         fault: Fault::Cut,
         victims: &[Host(2)],
         entry: Entry::Host(Host(1)),
@@ -277,6 +304,16 @@ impl Scene {
         self.real.contains(&client)
     }
 
+    /// A node dies with this workload, and no other takes new pods.
+    #[must_use]
+    pub const fn cordoned(workload: Workload) -> Self {
+        Self {
+            workload,
+            is_cordoned: true,
+            ..Self::QUIET
+        }
+    }
+
     /// No node dies, but the network loses one for this time.
     #[must_use]
     pub const fn gap(length: Duration) -> Self {
@@ -318,10 +355,18 @@ impl Scene {
     /// # Errors
     /// Fails if a node does not recover.
     pub fn restore(&self, lab: &Lab) -> Result<()> {
-        if !matches!(self.fault, Fault::Gap(_) | Fault::Flapping) {
-            for victim in self.victim_names() {
-                lab.heal(&victim)?;
-            }
+        if self.is_cordoned {
+            // The new pods stay Pending, so their ReplicaSets delete them as the surplus.
+            lab.kubectl(&["cordon", "--selector=kubernetes.io/hostname"])?;
+        }
+        match self.fault {
+            Fault::Gap(_) | Fault::Flapping => {}
+            Fault::ScaleUp => self.scale_all(lab, self.workload.replicas())?,
+            _ => (self.victim_names().iter()).try_for_each(|victim| lab.heal(victim).map(drop))?,
+        }
+        if self.is_cordoned || self.fault == Fault::ScaleUp {
+            self.await_workload(lab)?;
+            lab.kubectl(&["uncordon", "--selector=kubernetes.io/hostname"])?;
         }
         if matches!(self.fault, Fault::CutAfterGaps | Fault::Flapping) {
             // After so many verdicts, these stewards could keep the taint for minutes.
@@ -349,6 +394,12 @@ impl Scene {
         if self.fault == Fault::CutEtcdLeader {
             lab.move_etcd_leader_to(&host(lab, victims.first().context("no victim")?)?)?;
         }
+        for node in lab.state()?.hosts {
+            let is_victim = victims.contains(&node.name);
+            if (is_victim && self.fault == Fault::ScaleUp) || (!is_victim && self.is_cordoned) {
+                lab.kubectl(&["cordon", &node.name])?;
+            }
+        }
         let census = Census::start(lab, self.workload.namespace())?;
         let watcher = &census.workload;
         if self.has(RealClient::Api) {
@@ -366,6 +417,8 @@ impl Scene {
         if self.workload == Workload::PreferClose {
             clients::ensure_one_pod(lab, self.entry)?;
         }
+        let is_metered = self.workload.services() > 1 && self.fault == Fault::Cut;
+        let meter = is_metered.then(|| Meter::start(lab)).transpose()?;
         sleep(pause);
 
         let Span { began, lost, ended } = cause(watcher)?;
@@ -379,6 +432,7 @@ impl Scene {
         await_idle_proxies(watcher)?;
 
         let requests = clients.stop()?;
+        let effort = meter.map(|meter| meter.stop(lab, began)).transpose()?;
         let (turnover, changes) = census.stop(&victims, began)?;
         let drawn = draws.map(DrawLog::stop).transpose()?.unwrap_or_default();
         let agent_knows = self.agent_knows(lab, began)?;
@@ -397,6 +451,7 @@ impl Scene {
                 .collect(),
             locks: rivals.stop(began)?,
             election,
+            effort,
         })
     }
 
@@ -423,13 +478,18 @@ impl Scene {
                     has_moved && rivals.have_ended() && (!self.has(RealClient::Api) || is_api_settled());
                 Ok(has_ended || clock.elapsed() > REAL_LIMIT)
             }),
-            Fault::Cut | Fault::CutWithoutApi | Fault::CutEtcdLeader => until(
-                "the endpoints are gone, and the replacements Ready",
+            Fault::Cut | Fault::CutWithoutApi | Fault::CutEtcdLeader | Fault::ScaleUp => until(
+                "the endpoints are gone, and the new pods are there",
                 LIMIT,
                 || {
                     let so_far = timeline();
                     ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
-                    Ok(so_far.endpoints.is_some() && so_far.ready.is_some())
+                    let last_step = if self.is_cordoned {
+                        so_far.created
+                    } else {
+                        so_far.ready
+                    };
+                    Ok(last_step.is_some() && (so_far.endpoints.is_some() || self.fault == Fault::ScaleUp))
                 },
             ),
         }
@@ -457,6 +517,11 @@ impl Scene {
                 signal(Signal::CONT).and(cut)?
             }
             Fault::Gap(length) => return Span::after(&self.make_gap(lab, length)?),
+            Fault::ScaleUp => {
+                let began = Moment::now();
+                self.scale_all(lab, self.workload.replicas() + 1)?;
+                return Ok(Span::lasting(began));
+            }
             Fault::Flapping => {
                 let (began, clock) = (Moment::now(), Instant::now());
                 for second in 1..=MOVE_LIMIT.as_secs() {
@@ -466,11 +531,7 @@ impl Scene {
                     }
                     sleep(Duration::from_secs(second).saturating_sub(clock.elapsed()));
                 }
-                return Ok(Span {
-                    began,
-                    lost: began,
-                    ended: None,
-                });
+                return Ok(Span::lasting(began));
             }
         };
         let lost = if victims.len() == 1 {

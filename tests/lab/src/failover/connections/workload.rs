@@ -1,9 +1,11 @@
 //! The pods that the clients of a scene call, and the nodes on which they run.
 
 use anyhow::Result;
+use serde_json::json;
 
 use super::{LIMIT, RealClient, Scene, batch, clients, control_plane, go_clients, locks};
 use crate::add_on::{self, AddOn};
+use crate::api::request;
 use crate::failover::add_ons::INGRESS;
 use crate::lab::Lab;
 use crate::topology::Host;
@@ -14,8 +16,7 @@ use crate::workload::{
 
 /// How many of the six pods a single victim has.
 const ON_VICTIM: usize = 2;
-/// Number of Deployments on a full node, and of the pods of each.
-const SERVICES: u16 = 30;
+/// Number of pods of each Deployment on a full node.
 const REPLICAS: usize = 3;
 
 /// What the clients call.
@@ -25,6 +26,8 @@ pub enum Workload {
     SixPods,
     /// 30 Deployments with a Service each, and one pod of each on each of three nodes.
     FullNode,
+    /// 110 such Deployments, with one pod of each on the victim, and one on another node.
+    CrowdedNode,
     /// Two pods of CoreDNS, of which one is on the victim. The six pods run too.
     Dns,
     /// Two pods of CoreDNS, both on the victim, which has the taint of a control plane.
@@ -47,8 +50,16 @@ impl Workload {
 
     /// Number of all its pods.
     pub(super) fn pods(self) -> usize {
-        let services = if self == Self::FullNode { SERVICES } else { 1 };
-        usize::from(services) * self.replicas()
+        usize::from(self.services()) * self.replicas()
+    }
+
+    /// Number of its Services.
+    pub(super) const fn services(self) -> u16 {
+        match self {
+            Self::FullNode => 30,
+            Self::CrowdedNode => 110,
+            _ => 1,
+        }
     }
 
     /// Number of pods behind each Service.
@@ -56,7 +67,7 @@ impl Workload {
         match self {
             Self::SixPods | Self::Packed | Self::Traefik => NGINX_PODS,
             Self::FullNode | Self::PreferClose => REPLICAS,
-            Self::Dns | Self::ControlPlaneDns => 2,
+            Self::Dns | Self::ControlPlaneDns | Self::CrowdedNode => 2,
         }
     }
 }
@@ -101,17 +112,13 @@ impl Scene {
                 deploy_nginx(lab, LIMIT)?;
             }
             Workload::FullNode => {
-                let manifests = (0..SERVICES).map(|number| {
-                    servers
-                        .replace(": nginx", &format!(": web-{number}"))
-                        .replace(&NGINX_PORT.to_string(), &(NGINX_PORT + number).to_string())
-                        .replace(
-                            &format!("replicas: {NGINX_PODS}"),
-                            &format!("replicas: {REPLICAS}"),
-                        )
-                        .replace("cpu: 100m", "cpu: 20m")
-                });
-                lab.apply(&Vec::from_iter(manifests).join("---\n"))?;
+                lab.apply(&self.copies_of(&servers, REPLICAS))?;
+                self.await_workload(lab)?;
+            }
+            Workload::CrowdedNode => {
+                // A probe each second for 220 pods would take much of this machine.
+                lab.apply(&self.copies_of(&servers.replace("periodSeconds: 1", "periodSeconds: 10"), 0))?;
+                self.arrange(lab)?;
             }
         }
         clients::deploy_pod(lab, self.entry)?;
@@ -122,6 +129,34 @@ impl Scene {
             self.arrange(lab)?;
         }
         self.await_workload(lab)
+    }
+
+    /// The manifests of a Deployment with so many pods and its Service, once for each Service of the workload.
+    fn copies_of(&self, manifests: &str, replicas: usize) -> String {
+        let cpu = format!("cpu: {}m", 600 / self.workload.services());
+        let copies = (0..self.workload.services()).map(|number| {
+            manifests
+                .replace(": nginx", &format!(": web-{number}"))
+                .replace(&NGINX_PORT.to_string(), &(NGINX_PORT + number).to_string())
+                .replace(
+                    &format!("replicas: {NGINX_PODS}"),
+                    &format!("replicas: {replicas}"),
+                )
+                .replace("cpu: 100m", &cpu)
+        });
+        Vec::from_iter(copies).join("---\n")
+    }
+
+    /// Scales all those Deployments at once. kubectl would send one request after the other.
+    pub(super) fn scale_all(&self, lab: &Lab, replicas: usize) -> Result<()> {
+        let patch = json!({"spec": {"replicas": replicas}});
+        let requests = (0..self.workload.services()).map(|number| {
+            let path = format!("/apis/apps/v1/namespaces/default/deployments/web-{number}/scale");
+            request("PATCH", &path, "application/merge-patch+json", &patch)
+        });
+        let requests = requests.collect::<Result<_>>()?;
+        lab.with_cluster(|cluster| cluster.request_all(requests, 16))
+            .map(drop)
     }
 
     /// Puts the pods where the scene needs them, so that each round and each version loses as many.
@@ -143,7 +178,7 @@ impl Scene {
                     self.await_workload(lab)
                 })?;
             }
-            (Workload::FullNode, [victim]) => self.refill(lab, *victim)?,
+            (Workload::FullNode | Workload::CrowdedNode, [victim]) => self.refill(lab, *victim)?,
             (Workload::PreferClose, _) => {
                 remove_pods(lab)?;
                 only_on(lab, self.victims, || scale(lab, 1, LIMIT))?;
@@ -161,17 +196,19 @@ impl Scene {
 
     /// Gives the victim a pod of each Service again. After a round in which Kubernetes has lost it too, its pods do not return.
     fn refill(&self, lab: &Lab, victim: Host) -> Result<()> {
-        self.await_workload(lab)?;
+        let (services, replicas) = (usize::from(self.workload.services()), self.workload.replicas());
         let pods = lab.with_cluster(|cluster| cluster.pods(self.workload.namespace()))?;
         let on_victim = pods.iter().filter(|pod| pod.node == Some(victim.name()));
-        if on_victim.count() < usize::from(SERVICES) {
-            // A ReplicaSet first removes a pod that shares its node with a twin.
-            for replicas in [REPLICAS - 1, REPLICAS] {
-                lab.kubectl(&["scale", "deployments", "--all", &format!("--replicas={replicas}")])?;
-                self.await_pods(lab, replicas * usize::from(SERVICES))?;
-            }
+        if on_victim.count() == services {
+            return Ok(());
         }
-        Ok(())
+        let scale = |replicas| {
+            self.scale_all(lab, replicas)?;
+            self.await_pods(lab, replicas * services)
+        };
+        scale(0)?;
+        only_on(lab, &[victim], || scale(1))?;
+        while_cordoned(lab, &[&victim.name()], || scale(replicas))
     }
 
     /// Waits until the workload has exactly its pods, and all are Ready.
