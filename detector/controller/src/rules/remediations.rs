@@ -48,7 +48,7 @@ impl Remediations {
         let remediation = self.by_member.get(&subject);
         remediation.map_or_else(
             || context.incident(IncidentId(0), subject, BootId(0)),
-            |remediation| remediation.node.incident.clone(),
+            |remediation| remediation.node.incident().clone(),
         )
     }
 
@@ -63,7 +63,7 @@ impl Remediations {
             let verdict = remediation.node.verdict();
             verdict.is_none_or(|verdict| verdict >= Verdict::Partial)
         });
-        suspected.map(|(&subject, remediation)| (subject, remediation.node.failed_at))
+        suspected.map(|(&subject, remediation)| (subject, remediation.node.failed_at()))
     }
 
     /// Whether there is a remediation of this member.
@@ -115,7 +115,7 @@ impl Remediations {
             let is_healthy = self
                 .by_member
                 .get(&member)
-                .is_some_and(|remediation| remediation.node.healthy_since.is_some());
+                .is_some_and(|remediation| remediation.node.healthy_since().is_some());
             if is_cut_off && !is_healthy && entry.is_none_or(|entry| entry.steward != context.config.own) {
                 self.watch(member, context);
             } else {
@@ -151,13 +151,13 @@ impl Remediations {
         let mut remediation = self.by_member.get_mut(&member);
         let traffic = self.traffic.entry(member).or_default();
         if let Some(remediation) = &mut remediation {
-            if let Some(since) = remediation.node.healthy_since
+            if let Some(since) = remediation.node.healthy_since()
                 && context.reached(since + self.deaths.recovery_time(member, context))
             {
                 remediation.handle_healthy_rounds(context.now);
             }
             remediation.step(patches, traffic, context);
-            if std::mem::take(&mut remediation.node.has_restarted) {
+            if remediation.take_restart() {
                 self.rules.end_failure(&incident, context);
             }
         }
@@ -192,7 +192,7 @@ impl Remediations {
             context.now
                 < node
                     .group_wait_end(HANDOVERS_WAIT, context)
-                    .max(context.verdict_expected_until(node.incident.subject))
+                    .max(context.verdict_expected_until(node.subject()))
         };
         let recent = self.by_member.values().filter(is_recent);
         let mut group_wait = GroupWait::default();
@@ -217,13 +217,13 @@ impl Remediations {
         let serves_webhook = !self.by_member.is_empty() && context.webhooks.are_served_by(&slice);
         let is_dead = |name: &str| {
             let mut nodes = self.by_member.values().map(|remediation| &remediation.node);
-            nodes.any(|node| node.incident.node == name && node.needs_remediation())
+            nodes.any(|node| node.incident().node == name && node.needs_remediation())
         };
         let is_webhook_back = serves_webhook && context.slices.gains_ready_pod(&slice, is_dead);
         for (&subject, remediation) in &mut self.by_member {
             let node = &remediation.node;
             let is_concerned =
-                node.needs_remediation() && context.slices.concerns(&slice, &node.incident.node);
+                node.needs_remediation() && context.slices.concerns(&slice, &node.incident().node);
             if serves_webhook || is_concerned {
                 self.dirty.insert(subject);
             }
@@ -240,7 +240,7 @@ impl Remediations {
     /// Handles that a pod was handed over, perhaps by another steward.
     pub(crate) fn note_handover(&mut self, pod: &Pod) {
         let mut remediations = self.by_member.iter();
-        let of_node = remediations.find(|(_, remediation)| remediation.node.incident.node == pod.node);
+        let of_node = remediations.find(|(_, remediation)| remediation.node.incident().node == pod.node);
         if let Some((subject, _)) = of_node {
             self.traffic
                 .entry(*subject)
@@ -319,7 +319,7 @@ impl Remediations {
         }
         context.mesh.suspected_at.insert(subject, at);
         let old = self.by_member.get(&subject);
-        if old.is_none_or(|old| old.node.incident.boot != boot) {
+        if old.is_none_or(|old| old.node.incident().boot != boot) {
             self.start(id, subject, boot, at, context);
         }
         // The API server is busy in a storm, and no verdict follows soon.
@@ -328,7 +328,7 @@ impl Remediations {
         if let Some(remediation) = self.by_member.get_mut(&subject) {
             context
                 .queue
-                .record(&remediation.node.incident, Step::Suspected, at);
+                .record(remediation.node.incident(), Step::Suspected, at);
             if may_read {
                 remediation.prefetch(context);
             }
@@ -377,8 +377,8 @@ impl Remediations {
         let old = self.by_member.get(subject).map(|old| &old.node);
         let old_boot = old
             .filter(|_| before.is_some_and(Verdict::needs_remediation))
-            .map(|old| old.incident.boot);
-        if needs_remediation && old.is_none_or(|old| old.incident.boot != *boot) {
+            .map(|old| old.incident().boot);
+        if needs_remediation && old.is_none_or(|old| old.incident().boot != *boot) {
             self.start(incident.unwrap_or_default(), *subject, *boot, *at, context);
             before = None;
         }
@@ -403,14 +403,16 @@ impl Remediations {
             return;
         };
         if needs_remediation && old_boot != Some(*boot) {
-            remediation.node.silence = self.silences.begin(*subject, *at, &context.config);
+            remediation
+                .node
+                .begin_silence(self.silences.begin(*subject, *at, &context.config));
         } else if !needs_remediation && old_boot == Some(*boot) {
             note_if_paused(&remediation.node, *at, &mut self.deaths, context);
         }
         if old_boot.is_some_and(|old_boot| !needs_remediation || old_boot != *boot) {
             context
                 .queue
-                .record(&remediation.node.incident, Step::Revoked, *at);
+                .record(remediation.node.incident(), Step::Revoked, *at);
         }
         // Planned reboots do not make a host flapping.
         if *verdict == Verdict::Dead
@@ -423,7 +425,7 @@ impl Remediations {
         // The verdict on a host that has started again is about its new boot.
         let incident = Incident {
             boot: *boot,
-            ..remediation.node.incident.clone()
+            ..remediation.node.incident().clone()
         };
         context.queue.record(&incident, step, *at);
     }
@@ -459,8 +461,8 @@ impl Remediations {
 /// Handles that the same boot is back. If its pods were not given up yet, it has only paused.
 fn note_if_paused(node: &FailedNode, at: Instant, deaths: &mut Deaths, context: &mut Context) {
     if !node.is_given_up() {
-        deaths.take_back(node.incident.subject, node.silence.judged_at);
-        context.queue.record(&node.incident, Step::Paused, at);
+        deaths.take_back(node.subject(), node.judged_at());
+        context.queue.record(node.incident(), Step::Paused, at);
     }
 }
 

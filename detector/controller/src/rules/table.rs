@@ -50,7 +50,7 @@ const NODE_RULES: &[(When, Start)] = &[
         start::<shutdown::ShutdownReport>,
     ),
     (
-        When::Failed(|node, context| restore::is_needed(node.incident.subject, context)),
+        When::Failed(|node, context| restore::is_needed(node.subject(), context)),
         start::<restore::Restore>,
     ),
     (

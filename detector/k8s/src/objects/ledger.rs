@@ -24,11 +24,12 @@ pub const SCHEMA: u32 = 1;
 pub const MAX_ENTRIES: usize = 1_024;
 
 /// How far a remediation has come. The order of the variants is the order of the steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
     /// The node said goodbye or is deaf. It gets the taint, and its endpoints are set to not ready. The next
     /// steps wait until it is `Dead`.
+    #[default]
     Leaving,
     /// The node is `Dead`. The next step is the taint.
     Condemned,

@@ -23,8 +23,8 @@ use crate::rules::rule::{Rule, Subject};
 use crate::rules::shared::confirmation::Confirmation;
 use crate::rules::shared::deletes::is_quorum_reduced;
 use crate::rules::shared::ending::{self, Ending};
-use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::off::{self, OffTaint};
+use crate::rules::shared::failure::{FailedNode, Notice};
 use crate::rules::shared::kubelet_lease::fresh::FreshLease;
 use crate::rules::shared::planned;
 use crate::rules::shared::suspects;
@@ -155,7 +155,7 @@ fn is_writing(incident: &Incident, context: &Context) -> bool {
 impl ForcedMove {
     /// Takes in what has ended. A change of the situation ends the round.
     fn observe(&mut self, node: &mut FailedNode, context: &mut Context) {
-        let incident = &node.incident;
+        let incident = &node.incident().clone();
         for write in context.queue.take_ended(context.task(incident), &WriteKind::ALL) {
             match write.kind {
                 WriteKind::Mark => self.observe_mark(&write, incident, context),
@@ -163,7 +163,7 @@ impl ForcedMove {
             }
         }
         for uid in self.ending.ended() {
-            if node.forced_pods.insert(uid.clone()) {
+            if node.handle_forced(uid) {
                 // The remediation ends its connections, and has run before this rule.
                 context.wake_at(context.now + Duration::from_millis(1));
             }
@@ -173,10 +173,10 @@ impl ForcedMove {
         }
         self.kubelet.observe(incident, context);
         if let Some(at) = self.kubelet.renewed_after() {
-            node.off_taint.handle_life_after(at);
+            node.handle_life_after(at);
         }
         self.gate.note(node, context);
-        let situation = self.situation_now(node.off_taint, incident, context);
+        let situation = self.situation_now(node.off_taint(), incident, context);
         if std::mem::replace(&mut self.situation, situation) != situation {
             self.rounds = 0;
             self.end_round(incident, context);
@@ -188,7 +188,7 @@ impl ForcedMove {
 
     /// Goes to the next stage, if that is due and no write is in flight.
     fn advance(&mut self, node: &mut FailedNode, context: &mut Context) {
-        if is_writing(&node.incident, context) {
+        if is_writing(node.incident(), context) {
             return;
         }
         if matches!(self.stage, Stage::Ending) {
@@ -196,18 +196,18 @@ impl ForcedMove {
         }
         match &self.stage {
             Stage::Resting(at) if context.reached(self.due.before(SURVEY_LEAD).max(*at)) => {
-                self.start_round(&node.incident, context);
+                self.start_round(node.incident(), context);
             }
             Stage::Surveying(survey, _) if survey.is_over() && context.reached(self.due) => {
                 self.decide(node, context);
             }
             Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
         }
-        if !is_writing(&node.incident, context) {
+        if !is_writing(node.incident(), context) {
             self.write(node, context);
         }
         if self.situation.obstacle == Some(Obstacle::KubeletRuns) {
-            self.kubelet.check(&node.incident, context);
+            self.kubelet.check(node.incident(), context);
         }
     }
 
@@ -307,7 +307,7 @@ impl ForcedMove {
 
     /// Chooses the goal of a round whose survey is over, and sends its marks.
     fn decide(&mut self, node: &mut FailedNode, context: &mut Context) {
-        let incident = &node.incident;
+        let incident = &node.incident().clone();
         let Stage::Surveying(mut survey, started) = std::mem::replace(&mut self.stage, Stage::Ending) else {
             return;
         };
@@ -320,10 +320,9 @@ impl ForcedMove {
             self.rest(context);
             return;
         }
-        node.has_half_ended_pod |= survey
-            .all_pods()
-            .iter()
-            .any(|pod| pod.finished && ending::has_begun(pod));
+        if (survey.all_pods().iter()).any(|pod| pod.finished && ending::has_begun(pod)) {
+            node.post(Notice::HalfEndedPod);
+        }
         let mut pods = Coverage::of(&survey, candidates, force);
         pods.0.retain(|assessed| !self.is_done_with(&assessed.pod));
         let volumes = LeftVolumes::of(&survey, force);
@@ -464,7 +463,7 @@ impl ForcedMove {
 
     /// Runs the confirmation of a round, and then sends its next writes.
     fn write(&mut self, failed: &FailedNode, context: &mut Context) {
-        let incident = &failed.incident;
+        let incident = failed.incident();
         let Stage::Writing(round) = &mut self.stage else {
             return;
         };

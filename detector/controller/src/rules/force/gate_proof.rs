@@ -44,7 +44,7 @@ pub(super) enum Poll {
 impl GateProof {
     /// Takes the present state of the Node, and the votes.
     pub(super) fn note(&mut self, node: &FailedNode, context: &Context) {
-        let Incident { subject, boot, .. } = node.incident;
+        let Incident { subject, boot, .. } = *node.incident();
         if let Some(JudgeEvent::GateProven {
             subject: of,
             resource_version,
@@ -53,13 +53,13 @@ impl GateProof {
         {
             self.proven_version = Some(resource_version.clone());
         }
-        let object = context.node_of(&node.incident);
+        let object = context.node_of(node.incident());
         let record = object.as_ref().and_then(|node| node.armed_gate(boot));
         let record = record.filter(|record| record.terms.mode == Mode::Enforce);
         // At the verdict, the host has been silent for a window.
         let silence = record.map(|record| silence_before_vote(record.terms.pause));
         self.due =
-            silence.map(|silence| node.failed_at + silence.saturating_sub(context.config.profile.window));
+            silence.map(|silence| node.failed_at() + silence.saturating_sub(context.config.profile.window));
     }
 
     /// From when on it is worth asking. [`Instant::NEVER`]: there is no gate.

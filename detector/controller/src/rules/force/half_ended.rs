@@ -11,7 +11,7 @@ use crate::know::cache::Fresh;
 use crate::model::task::Moment;
 use crate::rules::rule::Subject;
 use crate::rules::shared::ending::{self, Grounds};
-use crate::rules::shared::failure::FailedNode;
+use crate::rules::shared::failure::{FailedNode, Notice};
 use detector_core::backoff::Backoff;
 use detector_k8s::read::Read;
 
@@ -59,7 +59,7 @@ impl HalfEndedPods {
     pub(super) fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) {
         let (incident, failure) = (&subject.incident, subject.failure.as_deref_mut());
         let is_not_dead = !failure.as_deref().is_some_and(FailedNode::is_dead);
-        let has_half_ended_pod = failure.is_some_and(|node| std::mem::take(&mut node.has_half_ended_pod));
+        let has_half_ended_pod = failure.is_some_and(|node| node.take(Notice::HalfEndedPod));
         let (task, read) = (context.task(incident), Read::pods_on(&incident.node));
         let Some(node) = context
             .nodes

@@ -61,19 +61,15 @@ pub(crate) fn vacate_lease(lease: &Lease) -> Write {
 /// is committed goes on.
 pub(crate) fn may_move(node: &FailedNode, context: &Context) -> bool {
     context.config.settings.force.is_some()
-        && (context.outage.is_small()
-            || context
-                .nodes
-                .get(node.incident.subject)
-                .is_some_and(Node::is_fenced))
+        && (context.outage.is_small() || context.nodes.get(node.subject()).is_some_and(Node::is_fenced))
         && has_had_turn(node, context)
 }
 
 /// Whether this boot has had its place in the budget and has our taint, and nothing protects its Node.
 fn has_had_turn(node: &FailedNode, context: &Context) -> bool {
-    let subject = node.incident.subject;
+    let subject = node.subject();
     let has_had_budget = context.ledger.get(subject).is_some_and(|entry| {
-        entry.boot == node.incident.boot
+        entry.boot == node.incident().boot
             && !entry.awaits_turn
             && (Progress::Tainted..Progress::Revoked).contains(&entry.progress)
     });
@@ -86,9 +82,9 @@ fn has_had_turn(node: &FailedNode, context: &Context) -> bool {
 fn write_due(after: Duration, off_since: Option<Instant>, node: &FailedNode, context: &Context) -> Instant {
     let profile = &context.config.profile;
     // At the verdict, the host has been silent for a window.
-    let silent = node.failed_at + after.saturating_sub(profile.window);
+    let silent = node.failed_at() + after.saturating_sub(profile.window);
     let waited = off_since.unwrap_or_else(|| node.confirmation_due(profile).max(node.given_up_at()));
     let in_drill = node.is_drill(context);
-    let after_drill = node.failed_at + if in_drill { DRILL_OVER } else { Duration::ZERO };
+    let after_drill = node.failed_at() + if in_drill { DRILL_OVER } else { Duration::ZERO };
     silent.max(waited).max(after_drill) + SLOW_TURN * context.mesh.rank
 }

@@ -34,13 +34,10 @@ const NEXT_LOOK: Duration = Duration::from_millis(100);
 
 /// Whether the option is on, and the Node shows the boot that is dead.
 pub(crate) fn may_release(node: &FailedNode, context: &Context) -> bool {
-    let shown = context
-        .nodes
-        .get(node.incident.subject)
-        .and_then(|node| node.boot);
+    let shown = context.nodes.get(node.subject()).and_then(|node| node.boot);
     context.config.settings.release_after.is_some()
         && node.is_dead()
-        && shown == Some(node.incident.boot)
+        && shown == Some(node.incident().boot)
         && context.outage.is_small()
         && has_had_turn(node, context)
 }
@@ -87,7 +84,7 @@ impl Rule for PodRelease {
         let Some(node) = subject.failure.as_deref() else {
             return false;
         };
-        let (incident, task) = (&node.incident, context.task(&node.incident));
+        let (incident, task) = (node.incident(), context.task(node.incident()));
         for write in context.queue.take_ended(task, &WriteKind::ALL) {
             self.observe_write(&write, incident, context);
         }
@@ -129,7 +126,7 @@ impl PodRelease {
 
     /// Continues the reads. When they are over and the time has come, it chooses the pods and marks them.
     fn survey(&mut self, due: Instant, node: &FailedNode, context: &mut Context) {
-        let (Stage::Surveying(started, survey), incident) = (&mut self.stage, &node.incident) else {
+        let (Stage::Surveying(started, survey), incident) = (&mut self.stage, node.incident()) else {
             return;
         };
         let (fresh, valid_until) = (Fresh::After(*started), started.at + SURVEY_VALID);
@@ -193,7 +190,7 @@ impl PodRelease {
                 valid_until,
             },
             incident,
-        ) = (&mut self.stage, &failed.incident)
+        ) = (&mut self.stage, failed.incident())
         else {
             return;
         };

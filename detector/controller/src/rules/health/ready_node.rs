@@ -11,6 +11,7 @@ use crate::model::schedule::PATIENCE;
 use crate::model::task::Incident;
 use crate::rules::health::living_kubelet::followed;
 use crate::rules::rule::{Rule, Subject};
+use crate::rules::shared::failure::Notice;
 use crate::rules::shared::kubelet_lease::watch::{LeaseWatch, pause_among};
 use crate::write::queue::Event;
 use detector_core::identity::{BootId, MemberId};
@@ -113,8 +114,8 @@ impl Rule for ReadyNode {
             }
         }
         if let Some(node) = failure {
-            node.healthy_since = healthy_since;
-            if std::mem::take(&mut node.has_returned_unheard) {
+            node.handle_health(healthy_since);
+            if node.take(Notice::ReturnedUnheard) {
                 self.alarm_at = context.nodes.ready(subject).map(|(_, since)| since + AGENT_START);
             }
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::know::cache::Fresh;
 use crate::model::api::RequiredVerdict;
-use crate::model::schedule::{self, RETRY};
+use crate::model::schedule::RETRY;
 use crate::model::task::{Incident, Moment};
 use crate::rules::force::vacate_lease;
 use crate::rules::shared::deletes::is_quorum_reduced;
@@ -83,21 +83,14 @@ impl NodeLeases {
         let Self::Held { leases, read_at } = self else {
             return false;
         };
-        let profile = &context.config.profile;
-        let due = schedule::confirmation_due(
-            profile,
-            node.failed_at,
-            node.tainted_at,
-            node.longest_silence,
-            None,
-        );
+        let due = node.confirmation_due_despite_reboot(&context.config.profile);
         leases
             .iter()
-            .any(|lease| context.is_due(&node.incident, KIND, &lease.id.to_string()))
+            .any(|lease| context.is_due(node.incident(), KIND, &lease.id.to_string()))
             && node.is_given_up()
             && context.reached(due.max(*read_at + RENEWAL_WAIT))
             && context.outage.is_small()
-            && !is_quorum_reduced(node.incident.subject, context)
+            && !is_quorum_reduced(node.subject(), context)
     }
 
     /// Releases the Leases that are due. A confirmation allows this until `not_after`.

@@ -22,8 +22,7 @@ use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::recovery::Recovery;
 use crate::rules::remediation::traffic::{Rejections, Traffic};
 use crate::rules::remediation::work::Work;
-use crate::rules::shared::failure::off::OffTaint;
-use crate::rules::shared::failure::{FailedNode, Phase};
+use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::suspects;
 use crate::rules::shared::taints::{self, TaintChange};
 use crate::rules::{cold_start, force};
@@ -38,6 +37,18 @@ use detector_k8s::read::Read;
 /// A suspicion that led to nothing is forgotten after this time.
 const SUSPICION_MEMORY: Duration = Duration::from_secs(10);
 
+/// What stewards owe a node now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Duty {
+    /// No verdict counts yet.
+    Wait,
+    /// It is heard again, or gone.
+    Undo,
+    /// It has failed, but stewards must not touch it.
+    LeaveAlone,
+    Remediate,
+}
+
 /// One node that is suspected, in remediation or in recovery, and this steward's work on it.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeRemediation {
@@ -47,8 +58,8 @@ pub(crate) struct NodeRemediation {
     work: Option<Work>,
     pods: NodePods,
     recovery: Recovery,
-    /// Whether the Node itself had our taint when it last had none that says Off.
-    is_off_ordered: bool,
+    /// Whether the work was stopped since the rules last ran.
+    has_restarted: bool,
     /// Whether our taint was [waived](cold_start), and has not come back.
     is_taint_waived: bool,
 }
@@ -62,7 +73,7 @@ impl NodeRemediation {
             work: None,
             pods: NodePods::default(),
             recovery: Recovery::default(),
-            is_off_ordered: false,
+            has_restarted: true,
             is_taint_waived: false,
         }
     }
@@ -70,19 +81,15 @@ impl NodeRemediation {
     /// Continues the remediation of an earlier boot.
     pub(crate) fn continue_from(&mut self, mut old: Self, context: &mut Context) {
         old.stop_work(context);
-        if old.node.is_judged() {
-            self.node.follow_healthy_verdict();
-        }
+        self.node.continue_from(&old.node);
         self.ownership = old.ownership.for_next_boot();
-        self.node.heard_again_at = old.node.heard_again_at;
-        self.node.off_taint = old.node.off_taint.for_next_boot();
     }
 
     /// Cancels all calls, and forgets what was read and done.
     fn stop_work(&mut self, context: &mut Context) {
-        context.stop(&self.node.incident);
-        context.queue.stalls.forget(self.node.incident.subject, |_| true);
-        self.node.has_restarted = true;
+        context.stop(self.node.incident());
+        context.queue.stalls.forget(self.node.subject(), |_| true);
+        self.has_restarted = true;
         self.work = None;
         self.pods = NodePods::default();
     }
@@ -90,9 +97,12 @@ impl NodeRemediation {
     /// Starts again, and drops all that it has concluded from its own writes.
     pub(crate) fn start_again(&mut self, context: &mut Context) {
         self.restart(context.now, context);
-        if !self.is_off_ordered && self.node.off_taint != OffTaint::Old {
-            self.node.off_taint = OffTaint::Unseen;
-        }
+        self.node.forget_dry_run();
+    }
+
+    /// Whether the work was stopped since the last call. The rules about the failure then start again.
+    pub(crate) fn take_restart(&mut self) -> bool {
+        std::mem::take(&mut self.has_restarted)
     }
 
     /// Starts the work from its beginning.
@@ -105,7 +115,7 @@ impl NodeRemediation {
 
     /// Repeats the writes that have failed or hang, without a pause: a webhook has a new ready endpoint.
     pub(crate) fn try_again(&mut self, context: &mut Context) {
-        let (task, name) = (context.task(&self.node.incident), &self.node.incident.node);
+        let (task, name) = (context.task(self.node.incident()), &self.node.incident().node);
         context
             .queue
             .cancel_hanging(task, WriteKind::Taint, name, context.now);
@@ -116,9 +126,9 @@ impl NodeRemediation {
     /// Reads the Node and its pods, so that no read delays the first write after the verdict.
     pub(crate) fn prefetch(&mut self, context: &mut Context) {
         if !self.pods.facts.has_fresh_list(context.now) {
-            let (incident, fresh) = (&self.node.incident, Fresh::After(context.moment()));
+            let (incident, fresh) = (self.node.incident(), Fresh::After(context.moment()));
             context.read(&Read::node(&incident.node), fresh, None, incident);
-            self.pods.facts.list(&self.node.incident, context);
+            self.pods.facts.list(self.node.incident(), context);
         }
     }
 
@@ -134,15 +144,7 @@ impl NodeRemediation {
         before: Option<Verdict>,
         context: &mut Context,
     ) {
-        let JudgeEvent::Changed {
-            incident,
-            verdict,
-            farewell,
-            longest_silence,
-            at,
-            ..
-        } = event
-        else {
+        let &JudgeEvent::Changed { verdict, at, .. } = event else {
             return;
         };
         let needed_remediation = before.is_some_and(Verdict::needs_remediation);
@@ -150,52 +152,26 @@ impl NodeRemediation {
             if needed_remediation {
                 self.stop_work(context);
             }
-            if needed_remediation || before.is_none() {
-                self.node.heard_again_at = *at;
-            }
-            self.node.hear();
             self.recovery.start();
-            self.node.goodbye = None;
-            return;
-        }
-        if !needed_remediation && self.node.was_in_remediation() {
+        } else if !needed_remediation && self.node.was_in_remediation() {
             // This is a new death. Everything that was done and read for the last one is old.
-            self.restart(*at, context);
-        }
-        let (was_dead, is_dead) = (before == Some(Verdict::Dead), *verdict == Verdict::Dead);
-        if was_dead != is_dead
+            self.restart(at, context);
+        } else if (before == Some(Verdict::Dead)) != (verdict == Verdict::Dead)
             && let Some(work) = &mut self.work
         {
             // A node that is heard may lose its clients but no pod. If it dies after all, everything is read again.
-            work.leases.restart(&self.node.incident, context);
+            work.leases.restart(self.node.incident(), context);
             self.pods.reconsider(context.now);
         }
-        let node = &mut self.node;
-        if !needed_remediation || (is_dead && !was_dead) {
-            (node.failed_at, node.failed_ms) = (*at, context.wall_ms(*at));
-            node.unconfirmed_since = None;
-        }
-        // A host that was leaving or deaf has no gap.
-        let has_lasted = needed_remediation && (node.phase == Phase::Confirmed || !was_dead);
-        node.phase = if has_lasted {
-            Phase::Confirmed
-        } else {
-            Phase::Unconfirmed
-        };
-        node.incident.id = incident.unwrap_or(node.incident.id);
-        node.longest_silence = *longest_silence;
-        if let Some(farewell) = farewell {
-            node.note_goodbye(*farewell, *at);
-        }
+        self.node.handle_verdict(event, before, context);
     }
 
     /// Handles that a sign of life through the API server has ended a verdict that needed remediation.
     pub(crate) fn handle_alive(&mut self, context: &mut Context) {
         self.stop_work(context);
-        self.node.hear();
-        self.node.heard_again_at = context.now;
+        self.node.hear(context.now);
         self.recovery.start();
-        context.record(&self.node.incident, Step::Revoked);
+        context.record(self.node.incident(), Step::Revoked);
     }
 
     /// Handles so many healthy rounds that a recovery may begin.
@@ -207,7 +183,7 @@ impl NodeRemediation {
 
     /// Handles that the ledger has this entry, which this steward has written.
     pub(crate) fn handle_written_entry(&mut self, entry: &LedgerEntry, context: &Context) {
-        if entry.boot == self.node.incident.boot && entry.steward == context.config.own {
+        if entry.boot == self.node.incident().boot && entry.steward == context.config.own {
             self.ownership.is_own = true;
         }
     }
@@ -219,12 +195,12 @@ impl NodeRemediation {
 
     /// Whether the node is dead, and a steward is about to work on it.
     fn is_expected(&self, context: &Context) -> bool {
-        self.node.is_dead() && context.hold_of(self.node.incident.subject).is_none()
+        self.node.is_dead() && context.hold_of(self.node.subject()).is_none()
     }
 
     /// Until when other nodes that have died with this one wait for it.
     pub(crate) fn awaited_until(&self, context: &Context) -> GroupWait {
-        let (node, subject) = (&self.node, self.node.incident.subject);
+        let (node, subject) = (&self.node, self.node.subject());
         if !self.is_expected(context) {
             let until = if node.needs_remediation() {
                 Instant(0)
@@ -264,82 +240,83 @@ impl NodeRemediation {
         }
         self.recovery.observe(&mut self.node, context);
         self.remediate(patches, context);
-        self.note_off_taint(context);
+        self.node.note_off_taint(context);
     }
 
     /// What it allows for the connections of the node's pods.
     pub(crate) fn rejections(&self, context: &Context) -> Rejections<'_> {
-        let subject = self.node.incident.subject;
-        if self.node.verdict().is_none() && !context.is_gone(subject) {
-            Rejections::Undecided
-        } else if !self.node.needs_remediation() || self.is_left_alone(context) {
-            Rejections::Ended
-        } else if self.entry(context).is_some() {
-            Rejections::Allowed(&self.pods)
-        } else {
-            Rejections::Undecided
+        match self.duty(context) {
+            Duty::Remediate if self.entry(context).is_some() => Rejections::Allowed(&self.pods),
+            Duty::Remediate | Duty::Wait => Rejections::Undecided,
+            Duty::Undo | Duty::LeaveAlone => Rejections::Ended,
+        }
+    }
+
+    fn duty(&self, context: &Context) -> Duty {
+        match self.node.verdict() {
+            _ if context.is_gone(self.node.subject()) => Duty::Undo,
+            None => Duty::Wait,
+            Some(verdict) if !verdict.needs_remediation() => Duty::Undo,
+            Some(_) if self.is_left_alone(context) => Duty::LeaveAlone,
+            Some(_) => Duty::Remediate,
         }
     }
 
     /// Its entry in the ledger, unless that is revoked or about another boot.
     fn entry<'a>(&self, context: &'a Context) -> Option<&'a LedgerEntry> {
-        let Incident { subject, boot, .. } = self.node.incident;
+        let Incident { subject, boot, .. } = *self.node.incident();
         let entry = context.ledger.get(subject);
         entry.filter(|entry| entry.boot == boot && entry.progress != Progress::Revoked)
     }
 
     /// Keeps up with the Node and the time, and writes nothing.
     pub(crate) fn watch(&mut self, context: &Context) {
-        self.note_off_taint(context);
+        self.node.note_off_taint(context);
         self.node.follow_silence(context);
     }
 
-    /// Follows the taints that say that the host is off. A sign of life must never go unnoticed here.
-    fn note_off_taint(&mut self, context: &Context) {
-        if context.config.settings.force.is_some() {
-            self.node.off_taint = self.node.off_taint.next(&self.node, context);
-            if self.node.off_taint == OffTaint::Absent {
-                self.is_off_ordered = self.node.shows_taint(context);
+    fn remediate(&mut self, patches: &mut Patches, context: &mut Context) {
+        let subject = self.node.subject();
+        self.ownership.note_entry(&mut self.node, context);
+        self.node.note_taint(context);
+        if self.node.needs_remediation() {
+            self.is_taint_waived = !context.nodes.has_taint(subject, OwnTaint::Dead)
+                && (self.is_taint_waived || cold_start::is_waived(subject, context));
+        }
+        match self.duty(context) {
+            Duty::Wait => self.ownership.give_up_place(&self.node, context),
+            Duty::Undo => {
+                suspects::note_return(&self.node, context);
+                if !self.ownership.revoke(&self.node, context) {
+                    self.recovery.step(&mut self.node, context);
+                }
             }
+            Duty::LeaveAlone => self.leave_alone(context),
+            Duty::Remediate => self.follow_ledger(patches, context),
         }
     }
 
-    fn remediate(&mut self, patches: &mut Patches, context: &mut Context) {
-        let subject = self.node.incident.subject;
-        self.ownership.note_entry(&mut self.node, context);
-        self.node.note_taint(context);
-        let is_gone = context.is_gone(subject);
-        if self.node.verdict().is_none() && !is_gone {
+    fn leave_alone(&mut self, context: &mut Context) {
+        if self.work.is_some() {
+            self.stop_work(context);
+        }
+        let hold = context.hold_of(self.node.subject());
+        self.ownership.set_hold(hold, &self.node, context);
+        // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the policy yet.
+        let is_refused = self.ownership.is_own || context.watches.policy_allows_reserved == Some(false);
+        if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && is_refused) {
             self.ownership.give_up_place(&self.node, context);
-            return;
         }
-        if !self.node.needs_remediation() || is_gone {
-            suspects::note_return(&self.node, context);
-            if !self.ownership.revoke(&self.node, context) {
-                self.recovery.step(&mut self.node, context);
-            }
-            return;
-        }
-        let hold = context.hold_of(subject);
-        self.is_taint_waived = !context.nodes.has_taint(subject, OwnTaint::Dead)
-            && (self.is_taint_waived || cold_start::is_waived(subject, context));
-        if self.is_left_alone(context) {
-            if self.work.is_some() {
-                self.stop_work(context);
-            }
-            self.ownership.set_hold(hold, &self.node, context);
-            // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the policy yet.
-            let is_refused = self.ownership.is_own || context.watches.policy_allows_reserved == Some(false);
-            if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && is_refused) {
-                self.ownership.give_up_place(&self.node, context);
-            }
-            return;
-        }
+    }
+
+    /// Works on the node if the ledger names this steward. Otherwise it enters the node, or takes over when that is due.
+    fn follow_ledger(&mut self, patches: &mut Patches, context: &mut Context) {
+        let subject = self.node.subject();
         let entry = self.entry(context).cloned();
         // If the taint has gone, this steward may have been paused. So the ledger must allow the work anew.
         let has_lost_taint = self.work.as_ref().is_some_and(|work| work.is_taint_written)
             && cold_start::lacks_taint(subject, context)
-            && self.node.progress < Progress::Done;
+            && self.pods.progress() < Progress::Done;
         match entry {
             Some(entry)
                 if entry.steward == context.config.own && self.ownership.is_own && !has_lost_taint =>
@@ -349,7 +326,7 @@ impl NodeRemediation {
             entry => {
                 if self.work.is_some() {
                     // Another steward may have taken over, or revoked the entry.
-                    self.restart(self.node.failed_at, context);
+                    self.restart(self.node.failed_at(), context);
                 }
                 match entry.filter(|entry| entry.steward != context.config.own) {
                     Some(entry) => {
@@ -370,7 +347,7 @@ impl NodeRemediation {
     /// Whether the node is held, has no Node, or is Ready in a new boot with no taint to keep pods away. The verdict on its
     /// old boot lasts for some seconds more, and must not cost these pods anything.
     fn is_left_alone(&self, context: &Context) -> bool {
-        let Incident { subject, boot, .. } = self.node.incident;
+        let Incident { subject, boot, .. } = *self.node.incident();
         let has_booted = context
             .nodes
             .ready(subject)
@@ -383,17 +360,18 @@ impl NodeRemediation {
     /// Sends the taint while the first entry is on its way, which saves a round trip. The taint needs no place in the
     /// budget, and any steward removes one that has no entry.
     fn taint_beside_entry(&self, context: &mut Context) {
-        let (node, subject) = (&self.node, self.node.incident.subject);
+        let (node, subject) = (&self.node, self.node.subject());
         let is_first_entry = context.ledger.get(subject).is_none() && context.ledger.is_writing(subject);
         // After a pause of this steward, the verdict may be old.
-        let is_sure = node.is_dead() && context.now >= context.mesh.stale_until && node.tainted_at.is_none();
+        let is_sure =
+            node.is_dead() && context.now >= context.mesh.stale_until && node.tainted_at().is_none();
         if is_first_entry
             && is_sure
             && context.mesh.rank == 0
             && context.mesh.are_all_stewards_current()
             && cold_start::lacks_taint(subject, context)
         {
-            taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);
+            taints::write((OwnTaint::Dead, TaintChange::Add), None, node.incident(), context);
         }
     }
 
@@ -413,7 +391,7 @@ impl NodeRemediation {
             activity != Activity::Waiting
         };
         let is_queued =
-            entry.waits && needs_place && node.is_confirmed() && node.progress >= Progress::Marked;
+            entry.waits && needs_place && node.is_confirmed() && pods.progress() >= Progress::Marked;
         let is_in_reboot_grace = work.is_taint_written && node.is_in_reboot_grace(context);
         if (activity == Activity::Waiting || is_queued)
             && node.is_given_up()
@@ -421,15 +399,16 @@ impl NodeRemediation {
             && !pods.has_deferred_marks(node, context)
         {
             // From this step on, a renewal every few seconds is enough.
-            node.progress = node.progress.max(Progress::Deleted);
+            pods.reach(Progress::Deleted);
         }
-        self.ownership.update(entry, activity, needs_place, node, context);
+        self.ownership
+            .update(entry, (pods.progress(), activity), needs_place, node, context);
     }
 
     /// Whether nothing is left to do for this node. The end of an incident is recorded.
     pub(crate) fn is_over(&self, context: &mut Context) -> bool {
         let node = &self.node;
-        let subject = node.incident.subject;
+        let subject = node.subject();
         let is_forgotten = match node.verdict() {
             None => self.is_suspicion_over(context),
             // Between suspicion and `Dead`, some observers may hear the node. The facts about its pods are
@@ -442,17 +421,17 @@ impl NodeRemediation {
             && !context.ledger.is_busy(subject)
             && !context.nodes.has_taint(subject, OwnTaint::Dead)
             && !force::has_records(subject, context)
-            && !taints::is_busy(OwnTaint::Dead, &node.incident, context)
+            && !taints::is_busy(OwnTaint::Dead, node.incident(), context)
             && self.recovery.is_over();
         if is_over && node.is_judged() {
-            context.record(&node.incident, Step::Closed);
+            context.record(node.incident(), Step::Closed);
         }
         is_over
     }
 
     fn is_suspicion_over(&self, context: &Context) -> bool {
         // A storm may hold its verdict, and a steward on it must stay last in the takeover order.
-        !context.outage.members.contains_key(&self.node.incident.subject)
-            && context.reached(self.node.failed_at + SUSPICION_MEMORY)
+        !context.outage.members.contains_key(&self.node.subject())
+            && context.reached(self.node.failed_at() + SUSPICION_MEMORY)
     }
 }

@@ -10,7 +10,6 @@ use crate::model::schedule::{self, CONFIRMATION_GIVEN_UP, TAINT_ENTRY_DELAY};
 use crate::rules::cold_start;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::planned;
-use detector_core::message::GoodbyeReason;
 use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::time::Instant;
 use detector_core::verdict::{Hold, Verdict};
@@ -41,10 +40,10 @@ pub(crate) struct Ownership {
     hold: Option<Hold>,
 }
 
-/// Returns `entry` with the current state of the node. `waits`: the remediation needs no budget now.
-fn updated_entry(entry: &LedgerEntry, node: &FailedNode, waits: bool) -> LedgerEntry {
+/// Returns `entry` with this steward's progress and the state of the node. `waits`: the remediation needs no budget now.
+fn updated_entry(entry: &LedgerEntry, progress: Progress, node: &FailedNode, waits: bool) -> LedgerEntry {
     let mut next = entry.clone();
-    next.progress = next.progress.max(node.progress);
+    next.progress = next.progress.max(progress);
     if node.is_dead() {
         next.progress = next.progress.max(Progress::Condemned);
     }
@@ -84,16 +83,15 @@ impl Ownership {
 
     /// Notes when the ledger entry has changed.
     pub(crate) fn note_entry(&mut self, node: &mut FailedNode, context: &Context) {
-        let entry = context.ledger.get(node.incident.subject);
+        let entry = context.ledger.get(node.subject());
         if entry != self.entry.as_ref().map(|(entry, _)| entry) {
             self.entry = entry.map(|entry| (entry.clone(), context.now));
         }
-        let is_heard = node.verdict().is_some_and(|verdict| !verdict.needs_remediation());
         let announces_reboot = entry.is_some_and(|entry| {
-            entry.reboot && entry.boot == node.incident.boot && entry.progress != Progress::Revoked
+            entry.reboot && entry.boot == node.incident().boot && entry.progress != Progress::Revoked
         });
-        if !is_heard && announces_reboot && node.goodbye.is_none() {
-            node.goodbye = Some((GoodbyeReason::Reboot, context.now));
+        if announces_reboot {
+            node.handle_entered_reboot(context.now);
         }
     }
 
@@ -104,20 +102,20 @@ impl Ownership {
         }
         self.hold = hold;
         if let Some(hold) = hold {
-            let what = if hold == Hold::Budget && node.tainted_at.is_some() {
+            let what = if hold == Hold::Budget && node.tainted_at().is_some() {
                 "has stopped the traffic to this node, but does not move all its pods yet"
             } else {
                 "does not act on this node"
             };
             let note = format!("this steward {what}: {}", describe_hold(hold));
-            context.report_hold(&node.incident, hold, note);
+            context.report_hold(node.incident(), hold, note);
         }
     }
 
     /// Enters the node in the ledger. This is the first write of each remediation.
     pub(crate) fn enter(&mut self, node: &FailedNode, context: &mut Context) {
-        let subject = node.incident.subject;
-        if !context.reached(schedule::turn_at(node.failed_at, context.mesh.rank))
+        let subject = node.subject();
+        if !context.reached(schedule::turn_at(node.failed_at(), context.mesh.rank))
             || context.ledger.is_busy(subject)
         {
             return;
@@ -141,20 +139,20 @@ impl Ownership {
             node: object.name.clone(),
             uid: object.uid.clone(),
             zone: zone.unwrap_or_default(),
-            boot: node.incident.boot,
-            incident: node.incident.id,
+            boot: node.incident().boot,
+            incident: node.incident().id,
             steward: context.config.own,
             progress: if node.is_dead() {
                 Progress::Condemned
             } else {
                 Progress::Leaving
             },
-            reboot: schedule::reboot_grace_end(node.goodbye).is_some(),
+            reboot: node.is_rebooting(),
             shutdown: planned::of(subject, context).is_shutdown(),
             deaf: node.verdict() == Some(Verdict::Deaf),
             waits: false,
             awaits_turn: false,
-            verdict_ms: node.failed_ms,
+            verdict_ms: node.verdict_ms(),
             unknown: serde_json::Map::new(),
         };
         self.queue(within_budget(entry, true, node, context), node, context);
@@ -179,7 +177,7 @@ impl Ownership {
     pub(crate) fn update(
         &mut self,
         entry: &LedgerEntry,
-        activity: Activity,
+        (progress, activity): (Progress, Activity),
         needs_place: bool,
         node: &FailedNode,
         context: &mut Context,
@@ -187,7 +185,7 @@ impl Ownership {
         if context.ledger.is_busy(entry.subject) {
             return;
         }
-        let next = updated_entry(entry, node, !needs_place);
+        let next = updated_entry(entry, progress, node, !needs_place);
         let next = within_budget(next, entry.progress == Progress::Leaving, node, context);
         if entry.waits && next.waits && node.is_dead() {
             self.set_hold(needs_place.then_some(Hold::Budget), node, context);
@@ -236,7 +234,7 @@ impl Ownership {
         }
         // An older steward may only be waiting for the budget, which is the same for all. So this steward then takes over
         // together with a place in the budget, or not at all.
-        let next = updated_entry(entry, node, entry.waits);
+        let next = updated_entry(entry, entry.progress, node, entry.waits);
         let mut next = within_budget(next, entry.progress == Progress::Leaving, node, context);
         next.steward = context.config.own;
         self.queue(next, node, context);
@@ -246,7 +244,7 @@ impl Ownership {
     /// Since when the entry has stood still for this verdict.
     fn changed_at(&self, node: &FailedNode) -> Instant {
         let changed_at = self.entry.as_ref().map(|(_, since)| *since);
-        changed_at.unwrap_or_default().max(node.failed_at)
+        changed_at.unwrap_or_default().max(node.failed_at())
     }
 
     /// When the other stewards expect the next change of the entry.
@@ -272,13 +270,13 @@ impl Ownership {
     fn take_over_at(&self, entry: &LedgerEntry, node: &FailedNode, context: &Context) -> Instant {
         // The other steward's renewal may be on its way, behind another write.
         let mut due = self.next_step_due(entry, node, context) + context.slowness(2);
-        if entry.progress == Progress::Condemned && context.slices.has_many_on(&node.incident.node) {
+        if entry.progress == Progress::Condemned && context.slices.has_many_on(&node.incident().node) {
             // Its first renewal is among the patches, whose latency no other steward sees.
             due = due + WRITE_TIMEOUT;
         }
         // A steward whose own confirmations have failed first leaves the node to the others.
         let others_first_until = node
-            .unconfirmed_since
+            .unconfirmed_since()
             .map_or(due, |since| since + CONFIRMATION_GIVEN_UP);
         schedule::turn_at(due.max(others_first_until), context.mesh.rank)
     }
@@ -302,7 +300,7 @@ impl Ownership {
             return Instant::NEVER;
         };
         // A steward with other options may still work on a node that is left out here.
-        let may_continue = entry.steward != context.config.own && context.is_left_out(node.incident.subject);
+        let may_continue = entry.steward != context.config.own && context.is_left_out(node.subject());
         let after = if node.verdict().is_none() || may_continue {
             PLACE_GIVEN_UP_AFTER
         } else {
@@ -313,7 +311,7 @@ impl Ownership {
 
     /// Marks the entry as revoked, as the node is heard again. Returns whether it does so now.
     pub(crate) fn revoke(&self, node: &FailedNode, context: &mut Context) -> bool {
-        let subject = node.incident.subject;
+        let subject = node.subject();
         let entry = context.ledger.get(subject);
         let Some(entry) = entry.filter(|entry| entry.progress != Progress::Revoked) else {
             return false;
@@ -342,7 +340,7 @@ impl Ownership {
             None => Instant::NEVER,
             Some((entry, since)) if entry.steward == context.config.own => *since,
             Some((_, since)) => {
-                let since = (*since).max(node.heard_again_at);
+                let since = (*since).max(node.heard_again_at());
                 schedule::turn_at(since + WRITE_TIMEOUT, context.mesh.rank)
             }
         }

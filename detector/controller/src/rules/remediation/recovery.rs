@@ -9,7 +9,7 @@ use crate::know::ledger::store::LedgerChange;
 use crate::model::incident::Step;
 use crate::model::schedule::{self, RETRY};
 use crate::model::task::{Incident, Moment};
-use crate::rules::shared::failure::FailedNode;
+use crate::rules::shared::failure::{FailedNode, Notice};
 use crate::rules::shared::taints::{self, TaintChange};
 use crate::rules::{cold_start, force};
 use crate::write::queue::Event;
@@ -109,9 +109,9 @@ impl Recovery {
 
     /// Does the next step: it removes the taint, then the ledger entry, and later checks the endpoints.
     pub(crate) fn step(&mut self, node: &mut FailedNode, context: &mut Context) {
-        let subject = node.incident.subject;
+        let subject = node.subject();
         let is_gone = context.is_gone(subject);
-        let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at)) else {
+        let Some(recovered_at) = self.recovered_at.or(is_gone.then_some(node.failed_at())) else {
             return;
         };
         if !context.reached(schedule::turn_at(recovered_at, context.mesh.rank)) {
@@ -122,7 +122,7 @@ impl Recovery {
                 taints::write(
                     (OwnTaint::Dead, TaintChange::Remove),
                     None,
-                    &node.incident,
+                    node.incident(),
                     context,
                 );
             }
@@ -136,7 +136,7 @@ impl Recovery {
                 // Its pods cannot become ready again.
                 self.check_endpoints_at = None;
             } else {
-                self.check_endpoints(&node.incident, context);
+                self.check_endpoints(node.incident(), context);
             }
         }
     }
@@ -144,7 +144,7 @@ impl Recovery {
     /// Records the return of the node, if this steward has just removed the taint. If that write had no answer, the Node
     /// shows its result.
     pub(crate) fn observe(&mut self, node: &mut FailedNode, context: &mut Context) {
-        let incident = &node.incident;
+        let incident = node.incident();
         let (task, kind) = (context.task(incident), WriteKind::Untaint);
         let has_taint = context.nodes.has_taint(incident.subject, OwnTaint::Dead);
         self.is_recorded =
@@ -163,15 +163,16 @@ impl Recovery {
     fn record_return(&mut self, node: &mut FailedNode, context: &mut Context) {
         (self.is_recorded, self.is_second_check) = (true, false);
         self.check_endpoints_at = Some(context.after(CHECK_ENDPOINTS_AFTER));
-        context.record(&node.incident, Step::Returned);
-        node.has_returned_unheard =
-            node.healthy_since.is_some() && context.verdicts.heard_boot(node.incident.subject).is_none();
-        let note = if node.has_returned_unheard {
+        context.record(node.incident(), Step::Returned);
+        let is_unheard =
+            node.healthy_since().is_some() && context.verdicts.heard_boot(node.subject()).is_none();
+        let note = if is_unheard {
+            node.post(Notice::ReturnedUnheard);
             "Kubernetes finds it healthy: the taint is removed"
         } else {
             "its observers hear it again: the taint is removed"
         };
-        context.create_event(&node.incident, Event::normal("NodeReturned", note));
+        context.create_event(node.incident(), Event::normal("NodeReturned", note));
     }
 
     /// Raises an alarm if pods are ready and their endpoints are not. Stewards cannot repair this: only the

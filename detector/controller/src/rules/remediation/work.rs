@@ -13,8 +13,8 @@ use crate::rules::remediation::leases::NodeLeases;
 use crate::rules::remediation::ownership::Activity;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::shared::confirmation::Confirmation;
+use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::silence::{Shift, Stage};
-use crate::rules::shared::failure::{FailedNode, Phase};
 use crate::rules::shared::taints::{self, TaintChange};
 use crate::write::queue::retry::End;
 use detector_core::profile::CONFIRMATION_WAIT_MAX;
@@ -45,7 +45,7 @@ impl Work {
             since: context.now,
             // After a takeover, the entry says whether the other steward has got past the taint.
             is_taint_written: entry.progress >= Progress::Tainted
-                && node.tainted_at.is_some()
+                && node.tainted_at().is_some()
                 && context.nodes.has_taint(entry.subject, OwnTaint::Dead),
             endpoints: EndpointPatches::new(context.now),
             leases: NodeLeases::Unread(None),
@@ -55,35 +55,32 @@ impl Work {
 
     /// Takes in the end of the taint's write, and the result of a confirmation.
     pub(super) fn observe(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) {
-        let (incident, now) = (&node.incident, context.now);
-        let taint = context
-            .queue
-            .last(context.task(incident), WriteKind::Taint, &incident.node);
+        let task = context.task(node.incident());
+        let taint = context.queue.last(task, WriteKind::Taint, &node.incident().node);
         if let Some(taint) = taint.filter(|taint| taint.end == End::Done && !self.is_taint_written) {
-            (self.is_taint_written, node.tainted_at) = (true, Some(taint.moment.at));
+            self.is_taint_written = true;
+            node.handle_written_taint(taint.moment.at);
         }
+        let incident = node.incident();
         // The first steward may have set the taint, and lost the race for the ledger.
         self.is_taint_written |=
             node.has_new_taint(context) && !taints::is_busy(OwnTaint::Dead, incident, context);
         if cold_start::is_waived(incident.subject, context) {
-            context
-                .queue
-                .cancel(context.task(incident), |kind, _| kind == WriteKind::Taint);
+            context.queue.cancel(task, |kind, _| kind == WriteKind::Taint);
             self.is_taint_written = context.nodes.get(incident.subject).is_some_and(Node::is_unready);
         }
         let confirmation = self.confirmation.as_mut().filter(|_| node.is_dead());
-        match confirmation.and_then(|confirmation| confirmation.observe(incident, context)) {
-            Some(true) => node.unconfirmed_since = None,
-            Some(false)
-                if now.since(*node.unconfirmed_since.get_or_insert(now)) >= CONFIRMATION_GIVEN_UP
-                    && node.is_given_up() =>
-            {
-                // The verdict has stood for so long that marks are right, although no delete is.
-                node.phase = Phase::Confirmed;
-                self.leases.give_up();
-                pods.leave_to_kubernetes(node, context);
-            }
-            Some(false) | None => {}
+        let Some(is_dead) = confirmation.and_then(|confirmation| confirmation.observe(incident, context))
+        else {
+            return;
+        };
+        node.handle_confirmation(is_dead, context.now);
+        let has_lasted = |since| context.now.since(since) >= CONFIRMATION_GIVEN_UP;
+        if node.unconfirmed_since().is_some_and(has_lasted) && node.is_given_up() {
+            // The verdict has stood for so long that marks are right, although no delete is.
+            node.confirm();
+            self.leases.give_up();
+            pods.leave_to_kubernetes(node, context);
         }
     }
 
@@ -95,16 +92,16 @@ impl Work {
         node: &mut FailedNode,
         context: &mut Context,
     ) -> Activity {
-        if node.is_dead() && context.outage.gone.contains_key(&node.incident.subject) {
+        if node.is_dead() && context.outage.gone.contains_key(&node.subject()) {
             // A silence that has outlasted the wait for the kubelet is no gap.
-            node.phase = Phase::Confirmed;
+            node.confirm();
             if !context.outage.is_small() {
-                node.unconfirmed_since = None;
+                node.handle_confirmation(true, context.now);
             }
         }
         self.write(pods, patches, node, context);
-        if node.is_dead() && !context.nodes.is_reserved(node.incident.subject) {
-            self.leases.read(&node.incident, context);
+        if node.is_dead() && !context.nodes.is_reserved(node.subject()) {
+            self.leases.read(node.incident(), context);
         }
         let was_confirmed = node.is_confirmed();
         self.confirm(pods, node, context);
@@ -120,7 +117,7 @@ impl Work {
         } else {
             context.reached(self.since + BUDGET_KEPT)
         };
-        if self.confirmation.is_some() && node.unconfirmed_since.is_some() {
+        if self.confirmation.is_some() && node.unconfirmed_since().is_some() {
             Activity::Failing
         } else if is_waiting {
             Activity::Waiting
@@ -134,13 +131,13 @@ impl Work {
         &mut self,
         pods: &mut NodePods,
         patches: &mut Patches,
-        node: &mut FailedNode,
+        node: &FailedNode,
         context: &mut Context,
     ) {
         let spared = spared_endpoints(node, context);
         let is_lost = context
             .nodes
-            .get(node.incident.subject)
+            .get(node.subject())
             .is_some_and(|object| object.is_lost);
         // The kubelet of a leaving node may undo our marks. The pods of a lost one have the marks of Kubernetes.
         if !is_lost && (node.is_leaving() || !pods.are_marked()) {
@@ -149,7 +146,7 @@ impl Work {
         // The work on the pods repeats failed reads, but it starts only after the taint.
         let must_list = !self.is_taint_written;
         self.endpoints
-            .note_facts(&mut pods.facts, must_list, &node.incident, context);
+            .note_facts(&mut pods.facts, must_list, node.incident(), context);
         let may_repeat = node.is_confirmed() || !self.are_patches_paused(node, context);
         if context.reached(
             context
@@ -160,21 +157,21 @@ impl Work {
         ) {
             let due = self
                 .endpoints
-                .due(&spared.slices, pods, may_repeat, &node.incident, context);
+                .due(&spared.slices, pods, may_repeat, node.incident(), context);
             if due.is_empty()
                 && !context
                     .queue
-                    .is_writing(context.task(&node.incident), &[WriteKind::Slice])
+                    .is_writing(context.task(node.incident()), &[WriteKind::Slice])
             {
                 pods.handle_patched(node, context);
             }
-            patches.add(due, &node.incident);
+            patches.add(due, node.incident());
         }
         if self.is_taint_written {
             pods.step(&spared.pods, node, context);
-        } else if !cold_start::is_waived(node.incident.subject, context) {
+        } else if !cold_start::is_waived(node.subject(), context) {
             // Without the taint, Kubernetes would assign replacement pods to the dead node.
-            taints::write((OwnTaint::Dead, TaintChange::Add), None, &node.incident, context);
+            taints::write((OwnTaint::Dead, TaintChange::Add), None, node.incident(), context);
         }
     }
 
@@ -204,7 +201,7 @@ impl Work {
             // The deletes follow the marks, and can use the same confirmation.
             let is_useless = |confirmation: &mut Confirmation| !node.is_dead() || !confirmation.is_valid(now);
             if self.confirmation.take_if(is_useless).is_some() {
-                context.stop_reading(&node.incident, |_, write| write == Some(WriteKind::Delete));
+                context.stop_reading(node.incident(), |_, write| write == Some(WriteKind::Delete));
             }
             return;
         }
@@ -213,11 +210,11 @@ impl Work {
             .get_or_insert_with(|| Confirmation::new(WriteKind::Delete));
         if confirmation.has_found_dead() {
             // The answer of a slow API server is too old for a delete, but not for a mark.
-            node.phase = Phase::Confirmed;
+            node.confirm();
         }
-        if let Some(not_after) = confirmation.step(true, &node.incident, context) {
+        if let Some(not_after) = confirmation.step(true, node.incident(), context) {
             if may_vacate {
-                self.leases.vacate(not_after, &node.incident, context);
+                self.leases.vacate(not_after, node.incident(), context);
             }
             if may_delete {
                 pods.delete(not_after, node, context);
@@ -231,12 +228,10 @@ fn spared_endpoints(node: &FailedNode, context: &Context) -> LastEndpoints {
     if !node.may_serve() {
         return LastEndpoints::default();
     }
-    let (name, slices) = (&node.incident.node, &context.slices);
+    let (name, slices) = (&node.incident().node, &context.slices);
     let mut spared = context.last_endpoints(name);
     for slice in slices.on(name) {
-        let is_tied = !node
-            .silence
-            .allows(Stage::of(Shift::Removal, slices.tie_of(slice)));
+        let is_tied = node.stage() < Stage::of(Shift::Removal, slices.tie_of(slice));
         if is_tied || (node.is_leaving() && slices.routing_of(slice).is_node_local) {
             spared.add(slice, name);
         }

@@ -49,11 +49,11 @@ fn plain(name: &str) -> String {
 
 /// The visit of a pod's workload to this dead node, as far as it is known.
 fn visit_of(pod: &Pod, node: &FailedNode, context: &Context) -> Option<Visit> {
-    let entry = context.ledger.get(node.incident.subject)?;
+    let entry = context.ledger.get(node.subject())?;
     let new = Visit {
         workload: workload_of(pod)?,
         host: entry.node.clone(),
-        boot: node.incident.boot,
+        boot: node.incident().boot,
         incident: entry.incident,
         died_ms: entry.verdict_ms,
         moved_ms: None,
@@ -68,7 +68,7 @@ fn is_young(pod: &Pod, visit: &Visit) -> bool {
 
 /// Stores a visit. No pod has caused a planned end, so that leaves no history.
 fn put(visit: Visit, node: &FailedNode, context: &mut Context) {
-    let member = node.incident.subject;
+    let member = node.subject();
     let is_planned = planned::of(member, context).ends_host() || node.is_rebooting();
     if !is_planned {
         context.store_visit(member, visit);
@@ -113,7 +113,7 @@ fn silent_with<'a>(
     window: Duration,
     context: &'a Context,
 ) -> impl Iterator<Item = &'a str> {
-    let (subject, at) = (node.incident.subject, node.failed_at);
+    let (subject, at) = (node.subject(), node.failed_at());
     let others =
         context.mesh.suspected.iter().filter(move |&&(other, since)| {
             other != subject && since.since(at).max(at.since(since)) < window
@@ -152,9 +152,9 @@ pub(crate) fn note_move(pod: &Pod, node: &FailedNode, context: &mut Context) {
 
 /// Takes back all that the silence of this node counts against, if the same boot is heard again.
 pub(crate) fn note_return(node: &FailedNode, context: &mut Context) {
-    let (host, boot) = (&node.incident.node, node.incident.boot);
+    let (host, boot) = (&node.incident().node, node.incident().boot);
     // Without a verdict of its own, this steward may only be behind the one that wrote the history.
-    if !node.was_in_remediation() || context.verdicts.heard_boot(node.incident.subject) != Some(boot) {
+    if !node.was_in_remediation() || context.verdicts.heard_boot(node.subject()) != Some(boot) {
         return;
     }
     let visits = context.ledger.history.get().visits().iter();

@@ -125,7 +125,7 @@ impl PodFacts {
                 let may_read = is_needed
                     || self.prefetched.contains(read)
                     || (self.prefetched.len() < MAX_PREFETCHED && self.prefetched.insert(read.clone()));
-                may_read.then(|| context.read(read, fresh, BLOCKS, &node.incident))?
+                may_read.then(|| context.read(read, fresh, BLOCKS, node.incident()))?
             };
             self.survey.advance(|read| {
                 if let Some(deployment) = deployments.get(read) {

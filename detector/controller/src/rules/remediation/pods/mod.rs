@@ -81,11 +81,26 @@ pub(crate) struct NodePods {
     handed_over_at: Instant,
     /// When each pod first had its result or only waited, and the number of [`LATE_PODS`] that were listed since.
     settled: Option<(Instant, usize)>,
-    is_finished: bool,
+    /// How far this steward itself has come.
+    progress: Progress,
     summary: Summary,
 }
 
 impl NodePods {
+    /// How far this steward itself has come.
+    pub(super) const fn progress(&self) -> Progress {
+        self.progress
+    }
+
+    /// Notes that it has come at least so far.
+    pub(super) fn reach(&mut self, progress: Progress) {
+        self.progress = self.progress.max(progress);
+    }
+
+    fn is_finished(&self) -> bool {
+        self.progress == Progress::Done
+    }
+
     /// UIDs of the pods whose endpoints are left alone.
     pub(crate) const fn opted_out(&self) -> &BTreeSet<String> {
         &self.opted_out
@@ -108,7 +123,7 @@ impl NodePods {
 
     /// Whether the pods were listed, and no mark is missing.
     pub(crate) fn are_marked(&self) -> bool {
-        self.is_finished || (self.list.is_some() && self.pods.iter().all(|work| work.mark.is_over()))
+        self.is_finished() || (self.list.is_some() && self.pods.iter().all(|work| work.mark.is_over()))
     }
 
     /// Whether a mark waits for the confirmation, for `move-after`, or for the time that an operator gets.
@@ -129,7 +144,7 @@ impl NodePods {
     pub(crate) fn try_again(&mut self, node: &FailedNode, context: &mut Context) {
         for work in &mut self.pods {
             if context.queue.cancel_hanging(
-                context.task(&node.incident),
+                context.task(node.incident()),
                 WriteKind::HandOver,
                 &work.pod.id.uid,
                 context.now,
@@ -144,8 +159,8 @@ impl NodePods {
 
     /// Sends all that is due, except deletes. The node has the taint. `spared` are the UIDs of the pods that must stay
     /// in their Services.
-    pub(crate) fn step(&mut self, spared: &BTreeSet<String>, node: &mut FailedNode, context: &mut Context) {
-        let subject = node.incident.subject;
+    pub(crate) fn step(&mut self, spared: &BTreeSet<String>, node: &FailedNode, context: &mut Context) {
+        let subject = node.subject();
         let is_entered = context
             .ledger
             .get(subject)
@@ -162,7 +177,7 @@ impl NodePods {
             )
         {
             self.started_at = Some(context.now);
-            node.progress = node.progress.max(Progress::Tainted);
+            self.reach(Progress::Tainted);
         }
         if self.started_at.is_some() && self.placed_at.is_none() && context.ledger.has_death_budget(subject) {
             // A turn has the same length for a node that has waited for it.
@@ -173,7 +188,7 @@ impl NodePods {
             }
         }
         let is_dead = node.is_dead() && self.started_at.is_some();
-        if self.is_finished || !(is_dead || node.is_leaving() || node.verdict() == Some(Verdict::Deaf)) {
+        if self.is_finished() || !(is_dead || node.is_leaving() || node.verdict() == Some(Verdict::Deaf)) {
             return;
         }
         self.take_in_list(node, context);
@@ -214,8 +229,10 @@ impl NodePods {
             return;
         };
         self.list = Some(list);
-        let backends = context.webhooks.backends_on(&node.incident.node, &context.slices);
-        let endpoints = context.slices.pods_on(&node.incident.node, |_| true);
+        let backends = context
+            .webhooks
+            .backends_on(&node.incident().node, &context.slices);
+        let endpoints = context.slices.pods_on(&node.incident().node, |_| true);
         let known = std::mem::take(&mut self.pods).into_iter();
         let mut known: BTreeMap<_, _> = known.map(|work| (work.pod.id.uid.clone(), work)).collect();
         for pod in self.facts.listed() {
@@ -251,7 +268,7 @@ impl NodePods {
         }
         for work in &mut self.pods {
             if work.is_undecided()
-                && let Some(candidates) = context.candidates(node.incident.subject)
+                && let Some(candidates) = context.candidates(node.subject())
                 && let Some(action) = moves::action(
                     &work.pod,
                     work.offer != Offer::Refused,
@@ -277,14 +294,11 @@ impl NodePods {
                     self.summary.note_handover(work.pod.id.clone(), deployment);
                 }
                 // The steward that handed it over may have died before it could report that.
-                let of_this_death = context
-                    .ledger
-                    .get(node.incident.subject)
-                    .map(|entry| entry.incident);
+                let of_this_death = context.ledger.get(node.subject()).map(|entry| entry.incident);
                 let handover = work.pod.handover.as_ref();
                 if was_offered || handover.map(|handover| handover.incident) == of_this_death {
                     context.queue.record_unanswered(
-                        &node.incident,
+                        node.incident(),
                         WriteKind::HandOver,
                         work.pod.id.to_string(),
                         context.now,
@@ -319,8 +333,7 @@ impl NodePods {
 
     /// The webhooks for which replacements wait now.
     fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
-        if context.reached(node.given_up_at() + WEBHOOK_WAIT)
-            || !context.expects_replacements(node.incident.subject)
+        if context.reached(node.given_up_at() + WEBHOOK_WAIT) || !context.expects_replacements(node.subject())
         {
             return Vec::new();
         }
@@ -331,7 +344,7 @@ impl NodePods {
                 .is_some_and(|at| context.reached(at.max(node.given_up_at()) + CONNECTIONS_END));
         let mut needed = context
             .webhooks
-            .needed_on(&node.incident.node, &self.opted_out, &context.slices);
+            .needed_on(&node.incident().node, &self.opted_out, &context.slices);
         needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
         needed
     }
@@ -349,7 +362,7 @@ impl NodePods {
 
     /// Positions of the pods whose handover is due. Beyond a third, an earlier verdict also waits for the kubelets.
     fn due_handovers(&self, node: &FailedNode, context: &Context) -> Vec<usize> {
-        let subject = node.incident.subject;
+        let subject = node.subject();
         if context.outage.holds(subject) && !context.outage.gone.contains_key(&subject) {
             return Vec::new();
         }
@@ -363,7 +376,7 @@ impl NodePods {
             node,
             context,
         );
-        if !due.is_empty() && !may_delete(node.incident.subject, context) {
+        if !due.is_empty() && !may_delete(node.subject(), context) {
             due.clear();
         }
         due
@@ -390,14 +403,14 @@ impl NodePods {
     /// Whether the node has work that only a place in the budget allows: handovers that the pace has left, deletes, or the
     /// forced move.
     pub(crate) fn needs_place(&self, node: &FailedNode, context: &Context) -> bool {
-        let is_started = self.started_at.is_some() && !self.is_finished;
+        let is_started = self.started_at.is_some() && !self.is_finished();
         let may_force = awaits_forced_move(node, context) && context.outage.is_small();
         is_started && (may_force || self.has_replacements_due(node, context))
     }
 
     /// Sends the handovers that are due. Without a place in the budget, they follow the pace of the cluster.
     fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
-        let (subject, mut due) = (node.incident.subject, self.due_handovers(node, context));
+        let (subject, mut due) = (node.subject(), self.due_handovers(node, context));
         // A failed read is only repeated after a pause.
         let expects_facts = !self.facts.survey.has_failed();
         let missing = self
@@ -425,7 +438,7 @@ impl NodePods {
         let last = if has_place {
             BTreeSet::new()
         } else {
-            context.last_endpoints(&node.incident.node).pods
+            context.last_endpoints(&node.incident().node).pods
         };
         for position in due {
             if let Some(work) = self.pods.get_mut(position)
@@ -447,7 +460,7 @@ impl NodePods {
                     pace.note_handover(&work.pod, set.replicas as usize, now);
                 }
                 suspects::note_move(&work.pod, node, context);
-                pod_writes::hand_over(&work.pod, deployment.clone(), required, &node.incident, context);
+                pod_writes::hand_over(&work.pod, deployment.clone(), required, node.incident(), context);
                 (work.replace, work.offer) = (Write::Sent(context.now), Offer::Sent);
             }
         }
@@ -460,10 +473,7 @@ impl NodePods {
         } else {
             RequiredVerdict::NeedsRemediation
         };
-        let is_fenced = context
-            .nodes
-            .get(node.incident.subject)
-            .is_some_and(Node::is_fenced);
+        let is_fenced = context.nodes.get(node.subject()).is_some_and(Node::is_fenced);
         let is_complete = node.is_confirmed() && node.is_given_up();
         for work in &mut self.pods {
             if is_fenced && work.is_mark_deferred(node, context) {
@@ -476,27 +486,27 @@ impl NodePods {
             }
             if context.reached(work.mark_due(self.handed_over_at, node)) {
                 let form = work.start_mark(is_complete, context.now);
-                pod_writes::mark(&work.pod, form, required, &node.incident, context);
+                pod_writes::mark(&work.pod, form, required, node.incident(), context);
             }
         }
     }
 
     /// Whether pods wait only for a confirmation.
     pub(crate) fn may_delete(&self, node: &FailedNode, context: &Context) -> bool {
-        !self.is_finished
+        !self.is_finished()
             && self.is_list_valid(context.now)
-            && context.ledger.has_death_budget(node.incident.subject)
+            && context.ledger.has_death_budget(node.subject())
             && !self.due_deletes(node, context).is_empty()
     }
 
     /// Sends the deletes that are due. A confirmation allows them until `not_after`.
     pub(crate) fn delete(&mut self, not_after: Instant, node: &FailedNode, context: &mut Context) {
-        let may_be_late = context.has_kubernetes_noticed(node.incident.subject, node.failed_at);
+        let may_be_late = context.has_kubernetes_noticed(node.subject(), node.failed_at());
         for position in self.due_deletes(node, context) {
             if let Some(work) = self.pods.get_mut(position) {
                 work.replace = Write::Sent(context.now);
                 suspects::note_move(&work.pod, node, context);
-                pod_writes::delete(&work.pod, may_be_late, not_after, &node.incident, context);
+                pod_writes::delete(&work.pod, may_be_late, not_after, node.incident(), context);
             }
         }
     }
@@ -535,7 +545,7 @@ impl NodePods {
             *lists += 1;
         }
         if is_first || is_retry || is_late {
-            self.facts.list(&node.incident, context);
+            self.facts.list(node.incident(), context);
         }
     }
 
@@ -545,15 +555,15 @@ impl NodePods {
             .get_or_insert(now + schedule::retry_pause(self.retries.saturating_add(1)));
     }
 
-    fn note_progress(&mut self, node: &mut FailedNode, context: &mut Context) {
+    fn note_progress(&mut self, node: &FailedNode, context: &mut Context) {
         if self.list.is_none() || self.facts.is_listing() {
             return;
         }
         if !self.pods.iter().any(PodWork::is_busy) {
-            self.summary.report_handovers(&node.incident, context);
+            self.summary.report_handovers(node.incident(), context);
         }
         if node.is_confirmed() {
-            self.summary.report_suspects(&node.incident, context);
+            self.summary.report_suspects(node.incident(), context);
         }
         let now = context.now;
         // Until then, only this steward's patches keep the endpoints out. So the next steward must take over quickly.
@@ -562,7 +572,7 @@ impl NodePods {
             .iter()
             .all(|work| work.mark.is_over() || work.mark == Write::Failed);
         if are_marked {
-            node.progress = node.progress.max(Progress::Marked);
+            self.reach(Progress::Marked);
         }
         if !node.is_given_up()
             || self.retry_at.is_some()
@@ -574,19 +584,18 @@ impl NodePods {
         self.settled.get_or_insert((now, 0));
         context.wake_at(self.late_list_at().unwrap_or_default());
         if self.pods.iter().all(|work| work.replace.is_over()) {
-            self.summary.report_once(&node.incident, context);
+            self.summary.report_once(node.incident(), context);
         }
         if !are_marked || !node.is_confirmed() {
             return;
         }
-        node.progress = node.progress.max(Progress::Deleted);
+        self.reach(Progress::Deleted);
         if self.late_list_at().is_none()
             && !awaits_forced_move(node, context)
             && self.pods.iter().all(PodWork::is_finished)
         {
-            self.is_finished = true;
-            node.progress = node.progress.max(Progress::Done);
-            context.record(&node.incident, Step::Closed);
+            self.reach(Progress::Done);
+            context.record(node.incident(), Step::Closed);
         }
     }
 
@@ -596,7 +605,7 @@ impl NodePods {
         if self.pods.iter().any(PodWork::needs_delete) {
             let note =
                 "too few of its observers can confirm that it is silent: its pods are left to Kubernetes";
-            context.create_event(&node.incident, Event::alarm("PodsLeft", note));
+            context.create_event(node.incident(), Event::alarm("PodsLeft", note));
             for work in self.pods.iter_mut().filter(|work| work.needs_delete()) {
                 work.replace = Write::Unneeded;
             }
@@ -617,7 +626,7 @@ impl NodePods {
 
     /// Whether no handover or delete is due or under way, so that another node can have the place in the budget.
     pub(crate) fn is_waiting(&self, node: &FailedNode, context: &Context) -> bool {
-        let waits_for_reboot = node.is_in_reboot_grace(context) && node.progress >= Progress::Marked;
+        let waits_for_reboot = node.is_in_reboot_grace(context) && self.progress >= Progress::Marked;
         self.budget_kept_until(node)
             .is_some_and(|until| context.reached(until) || waits_for_reboot)
             && !self.pods.iter().any(|work| {
@@ -631,10 +640,10 @@ impl NodePods {
     /// that has failed. Returns whether there is a new list.
     pub(crate) fn observe(&mut self, node: &FailedNode, context: &mut Context) -> bool {
         let kinds = [WriteKind::HandOver, WriteKind::Mark, WriteKind::Delete];
-        for write in context.queue.take_ended(context.task(&node.incident), &kinds) {
+        for write in context.queue.take_ended(context.task(node.incident()), &kinds) {
             self.observe_write(&write, node, context);
         }
-        let is_listed = self.facts.poll_list(&node.incident, context);
+        let is_listed = self.facts.poll_list(node.incident(), context);
         if is_listed == Some(false) {
             self.retry_later(context.now);
         }
@@ -646,11 +655,11 @@ impl NodePods {
 
     /// Handles that the ledger names this steward.
     pub(crate) fn start_work(&mut self, node: &FailedNode, context: &mut Context) {
-        self.facts.need_all(&node.incident, context);
+        self.facts.need_all(node.incident(), context);
         if self.facts.has_fresh_list(context.now) {
             self.read_facts(node, context);
         } else {
-            self.facts.list(&node.incident, context);
+            self.facts.list(node.incident(), context);
         }
     }
 
@@ -695,7 +704,7 @@ impl NodePods {
                     if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
                         // The mark has overtaken the handover, which can only end in a conflict now.
                         let is_handover = |kind, uid: &str| kind == WriteKind::HandOver && uid == pod.id.uid;
-                        context.queue.cancel(context.task(&node.incident), is_handover);
+                        context.queue.cancel(context.task(node.incident()), is_handover);
                         work.replace = Write::Due;
                     }
                     work.set_state(pod.clone());
@@ -730,20 +739,20 @@ impl NodePods {
 /// Whether a steward of 0.3.0, which holds each reserved node, has ended its entry. It would end a new one too, so the work goes
 /// on without a place in the budget. Only deletes need one.
 fn has_lost_place(node: &FailedNode, context: &Context) -> bool {
-    let entry = context.ledger.get(node.incident.subject);
+    let entry = context.ledger.get(node.subject());
     entry.is_some_and(|entry| entry.progress == Progress::Done && context.nodes.is_reserved(entry.subject))
 }
 
 /// Whether the forced move is on, and waits for the node's first place in the budget.
 fn awaits_forced_move(node: &FailedNode, context: &Context) -> bool {
-    let entry = context.ledger.get(node.incident.subject);
+    let entry = context.ledger.get(node.subject());
     context.config.settings.force.is_some() && entry.is_some_and(|entry| entry.awaits_turn)
 }
 
 /// Whether another node has just died, and not together with this one.
 fn is_rolling(node: &FailedNode, context: &Context) -> bool {
     let together = context.config.profile.settling_time() * 3;
-    let is_apart = |at: Instant| at.since(node.failed_at).max(node.failed_at.since(at)) > together;
+    let is_apart = |at: Instant| at.since(node.failed_at()).max(node.failed_at().since(at)) > together;
     let is_dead = |member| {
         context
             .verdicts
@@ -767,7 +776,7 @@ fn record_stay(work: &PodWork, reason: &str, node: &FailedNode, context: &mut Co
         pod: work.pod.id.to_string(),
         reason: reason.to_owned(),
     };
-    context.record(&node.incident, step);
+    context.record(node.incident(), step);
 }
 
 /// Whether a pod has its result, or only waits: for the time of its mark, or for a delete that comes later than the first
@@ -791,10 +800,8 @@ fn delete_due(work: &PodWork, node: &FailedNode, context: &Context) -> Instant {
     };
     match reason.wait() {
         DeleteWait::Confirmation => due,
-        DeleteWait::TenSeconds => due.max(node.failed_at + CONFIRMATION_WAIT_MAX),
-        DeleteWait::Kubernetes if context.has_kubernetes_noticed(node.incident.subject, node.failed_at) => {
-            due
-        }
+        DeleteWait::TenSeconds => due.max(node.failed_at() + CONFIRMATION_WAIT_MAX),
+        DeleteWait::Kubernetes if context.has_kubernetes_noticed(node.subject(), node.failed_at()) => due,
         DeleteWait::Kubernetes | DeleteWait::ForceAfter => Instant::NEVER,
     }
 }

@@ -122,9 +122,9 @@ impl Traffic {
         let is_silent = (dead.is_some() || context.outage.holds(subject)) && context.is_known(subject);
         let may_shift = is_silent && may_shift(subject, dead.is_some(), context);
         let refuses = context.config.settings.end_connections_after.is_some();
-        let has_timed_out = dead.is_some_and(|node| context.reached(node.failed_at + TCP_GIVES_UP));
+        let has_timed_out = dead.is_some_and(|node| context.reached(node.failed_at() + TCP_GIVES_UP));
         if let Some(node) = dead
-            && std::mem::replace(&mut self.failed_at, node.failed_at) != node.failed_at
+            && std::mem::replace(&mut self.failed_at, node.failed_at()) != node.failed_at()
         {
             self.pods.forget_clients();
         }
@@ -217,14 +217,14 @@ impl Traffic {
         let Some(node) = dead else {
             return held;
         };
-        let subject = node.incident.subject;
+        let subject = node.subject();
         // Only the steward that works on the node learns of the confirmation. The others see the marks that follow it.
         let entry = context.ledger.get(subject);
         let is_marked =
-            node.tainted_at.is_some() && entry.is_some_and(|entry| entry.progress >= Progress::Marked);
+            node.tainted_at().is_some() && entry.is_some_and(|entry| entry.progress >= Progress::Marked);
         let end_after = settings.end_connections_after;
         let is_usual_end_due =
-            end_after.is_some_and(|time| context.reached(node.failed_at + time)) && node.is_given_up();
+            end_after.is_some_and(|time| context.reached(node.failed_at() + time)) && node.is_given_up();
         let is_early_end_due =
             node.is_early_end_due(context) && (is_usual_end_due || !settings.delays_early_ends);
         if is_early_end_due && !is_usual_end_due && context.doubtful_nodes().len() > 1 {
@@ -232,8 +232,8 @@ impl Traffic {
             context.wake_at(context.now + Duration::from_secs(1));
         }
         SilentNode {
-            stage: node.silence.stage(),
-            dead_for: context.now.since(node.failed_at),
+            stage: node.stage(),
+            dead_for: context.now.since(node.failed_at()),
             is_confirmed: node.is_confirmed() || is_marked,
             allows_early_ends: node.allows_early_ends(context),
             is_early_end_due,

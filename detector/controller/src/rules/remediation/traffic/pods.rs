@@ -72,11 +72,11 @@ impl SilentPods {
     ) {
         // A forced pod has left the API, but its connections are still there.
         for (uid, pod) in &mut self.pods {
-            pod.is_listed &= node.forced_pods.contains(uid);
+            pod.is_listed &= node.has_forced(uid);
         }
         self.addresses
-            .retain(|_, uid| node.forced_pods.contains(uid) || is_kept(uid));
-        let is_reserved = context.nodes.is_reserved(node.incident.subject);
+            .retain(|_, uid| node.has_forced(uid) || is_kept(uid));
+        let is_reserved = context.nodes.is_reserved(node.subject());
         let is_left_out = |pod: &Pod| pod.finished || pod.opted_out || is_control_plane(pod, is_reserved);
         for pod in pods.iter().filter(|pod| !is_left_out(pod)) {
             let known = self.add(&pod.id.uid, &pod.id.namespace, &pod.addresses);
@@ -126,7 +126,7 @@ impl SilentPods {
 
     /// Adds what the EndpointSlices and the work on the pods show now.
     pub(super) fn note_death(&mut self, node: &FailedNode, work: &NodePods, context: &Context) {
-        let (name, slices, doubtful) = (&node.incident.node, &context.slices, context.doubtful_nodes());
+        let (name, slices, doubtful) = (&node.incident().node, &context.slices, context.doubtful_nodes());
         let last = slices.last_on(name, &doubtful);
         for slice in slices.on(name) {
             let (service, webhooks) = (slice.service_name(), context.webhooks.ports_in(slice, slices));
@@ -158,12 +158,12 @@ impl SilentPods {
             pod.is_open = pod.is_open || work.facts.survey.is_open(&pod.namespace);
             pod.is_replaced |= replaced.contains(uid.as_str());
             pod.is_to_be_handed_over = to_hand_over.contains(uid.as_str());
-            pod.is_forced = node.forced_pods.contains(uid);
+            pod.is_forced = node.has_forced(uid);
             pod.served.is_last = last.pods.contains(uid);
             pod.served.has_alternatives = have_alternatives(&pod.served.services);
             pod.served.has_failed_over = have_alternatives(&pod.served.as_last);
             if let Some(ConnectionsEnd::After(time)) = pod.annotation {
-                context.wake_at(node.failed_at + time);
+                context.wake_at(node.failed_at() + time);
             }
         }
     }

@@ -23,7 +23,7 @@ pub(crate) enum OffTaint {
 }
 
 impl OffTaint {
-    pub(crate) const fn for_next_boot(self) -> Self {
+    pub(super) const fn for_next_boot(self) -> Self {
         match self {
             Self::Unseen | Self::Absent => Self::Unseen,
             Self::Proves(_) | Self::Old => Self::Old,
@@ -39,18 +39,18 @@ impl OffTaint {
     }
 
     /// Handles that the host has lived after this time. A taint that came later may still be right.
-    pub(crate) fn handle_life_after(&mut self, at: Instant) {
+    pub(super) fn handle_life_after(&mut self, at: Instant) {
         if self.proves_since().is_some_and(|since| since <= at) {
             *self = Self::Old;
         }
     }
 
     /// The state that follows from the present Node and the verdict.
-    pub(crate) fn next(self, node: &FailedNode, context: &Context) -> Self {
-        let incident = &node.incident;
+    pub(super) fn next(self, node: &FailedNode, context: &Context) -> Self {
+        let incident = node.incident();
         let is_silent = node.is_dead() || node.verdict().is_none();
         match (self, taints(incident, context).next()) {
-            (_, None) if node.is_dead() && node.tainted_at.is_some() => Self::Absent,
+            (_, None) if node.is_dead() && node.tainted_at().is_some() => Self::Absent,
             (_, None) => Self::Unseen,
             (_, Some(_)) if !is_silent => Self::Old,
             (Self::Absent, Some(_)) => Self::Proves(context.now),

@@ -85,34 +85,20 @@ impl Stage {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Silence {
     /// The time of the first verdict.
-    pub(crate) judged_at: Instant,
+    pub(super) judged_at: Instant,
     /// How long the node had been silent by then: for a window, and in its recent silences.
     head_start: Duration,
-    stage: Stage,
     given_up_at: Instant,
 }
 
 impl Silence {
-    /// The stage that it has reached.
-    pub(crate) const fn stage(&self) -> Stage {
-        self.stage
-    }
-
-    /// Whether it has reached this stage.
-    pub(crate) fn allows(&self, stage: Stage) -> bool {
-        self.stage >= stage
-    }
-
     /// When it has reached [`Stage::GivenUp`], or is expected to.
-    pub(crate) const fn given_up_at(&self) -> Instant {
+    pub(super) const fn given_up_at(&self) -> Instant {
         self.given_up_at
     }
 
-    /// Goes to the stage that is due. With `is_final`, the host is known to go down or to be off, and nothing waits.
-    pub(crate) fn advance(&mut self, is_final: bool, context: &Context) {
-        if self.allows(Stage::GivenUp) {
-            return;
-        }
+    /// The stage that is due. With `is_final`, the host is known to go down or to be off, and nothing waits.
+    pub(super) fn due_stage(&mut self, is_final: bool, context: &Context) -> Stage {
         let due = |stage: Stage| match stage.silence(&context.config).saturating_sub(self.head_start) {
             Duration::ZERO => self.judged_at.min(context.now),
             _ if is_final => context.now,
@@ -120,11 +106,11 @@ impl Silence {
             wait => (self.judged_at + wait).max(context.mesh.stale_until),
         };
         self.given_up_at = due(Stage::GivenUp);
-        for stage in [Stage::Rejected, Stage::GivenUp] {
-            if context.reached(due(stage)) {
-                self.stage = stage;
-            }
-        }
+        let stages = [Stage::Rejected, Stage::GivenUp].into_iter();
+        stages
+            .filter(|&stage| context.reached(due(stage)))
+            .max()
+            .unwrap_or_default()
     }
 }
 
