@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use detector_core::identity::MemberId;
 use detector_core::message::RefusalList;
 use detector_core::message::refusal_list::{REFUSED_FOR, RefusalScope};
-use detector_core::refusals::{Refusals, RefusedAddresses};
+use detector_core::refusals::{Refusals, Refused, RefusedAddresses};
 use detector_core::time::{Instant, nanos};
 use detector_k8s::objects::Endpoint;
 
@@ -15,7 +15,7 @@ use super::Cluster;
 #[derive(Clone, Debug, Default)]
 pub(super) struct HostRefusals {
     agent: Refusals,
-    table: RefusedAddresses,
+    table: Refused,
     expires_at: u64,
 }
 
@@ -25,11 +25,11 @@ impl HostRefusals {
         self.agent = Refusals::default();
     }
 
-    fn refused(&self, now: u64) -> RefusedAddresses {
+    fn refused(&self, now: u64) -> Refused {
         if now < self.expires_at {
             self.table.clone()
         } else {
-            RefusedAddresses::new()
+            Refused::default()
         }
     }
 }
@@ -38,7 +38,7 @@ impl Cluster {
     /// The addresses at which this host refuses connections now, and in which scope.
     #[must_use]
     pub fn refused_by(&self, host: u32) -> RefusedAddresses {
-        self.refusals[host as usize].refused(self.world.now())
+        self.refusals[host as usize].refused(self.world.now()).addresses
     }
 
     /// Whether the agent of this host was last told to end any open connection.
@@ -62,7 +62,9 @@ impl Cluster {
     /// A packet from this address arrives at all hosts.
     pub fn hear_address(&mut self, address: IpAddr) {
         for host in &mut self.refusals {
+            host.table.ports.retain(|port, _| port.ip() != address);
             host.table
+                .addresses
                 .retain(|known, scope| *known != address || *scope == RefusalScope::Surplus);
         }
     }
@@ -73,10 +75,10 @@ impl Cluster {
         let state = &mut self.refusals[host as usize];
         state.agent.set_can_redraw(true);
         if state.agent.handle_list(steward, sent_at, list, local) {
-            let remaining = state.refused(now).into_keys().collect();
+            let remaining = state.refused(now).all_addresses();
             state.agent.handle_remaining(&remaining, local);
             let wanted = state.agent.wanted(local);
-            state.table.clone_from(&wanted.addresses);
+            state.table.clone_from(&wanted);
             let _new = state.agent.note_applied(wanted, local);
             state.expires_at = now + nanos(REFUSED_FOR);
             self.has_changed = true;
