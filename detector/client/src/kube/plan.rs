@@ -259,6 +259,7 @@ async fn forecast<S: Source>(
         replacements.extend(plan.replacements());
         remediated.extend((plan.left_alone().is_none() && !prospects.nothing_moves).then(|| (*node).clone()));
     }
+    prospects.set_backlog(&replacements);
     let room = room::check(&inventory, lost, &replacements);
     let tenants = inventory.tenants_of(&remediated);
     let placed = replacements

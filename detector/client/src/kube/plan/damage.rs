@@ -44,8 +44,8 @@ pub(super) enum Kind {
 pub(super) enum Outage {
     /// The usual range, in seconds.
     Between(u64, u64),
-    /// Until a replacement that is caused after this time has started.
-    UntilStart(Duration),
+    /// Until a replacement has started. It is caused after the first time, and may wait for its creation for the second.
+    UntilStart(Duration, Duration),
     /// No end is known.
     Open,
 }
@@ -55,7 +55,7 @@ impl Outage {
     fn time(self) -> Option<Duration> {
         match self {
             Self::Between(seconds, _) => Some(Duration::from_secs(seconds)),
-            Self::UntilStart(time) => Some(time),
+            Self::UntilStart(time, _) => Some(time),
             Self::Open => None,
         }
     }
@@ -65,7 +65,13 @@ impl fmt::Display for Outage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Between(from, to) => write!(f, "for about {from} to {to} s"),
-            Self::UntilStart(time) => write!(f, "for {} s plus the start of a pod", time.as_secs_f32()),
+            Self::UntilStart(time, backlog) => {
+                write!(f, "for {}", time.as_secs_f32())?;
+                if !backlog.is_zero() {
+                    write!(f, " to {}", (*time + *backlog).as_secs_f32())?;
+                }
+                write!(f, " s plus the start of a pod")
+            }
             Self::Open => write!(f, "for an unknown time"),
         }
     }
@@ -140,7 +146,11 @@ impl Scene<'_> {
             });
         let recovery = Recovery::new(inventory, lost, &self.moving, leader);
         recovery.add_to(prospects);
-        losses.extend(recovery.losses().chain(addresses::without_lease(inventory, lost)));
+        losses.extend(
+            recovery
+                .losses(prospects.backlog)
+                .chain(addresses::without_lease(inventory, lost)),
+        );
         losses.extend(self.survivors.control_plane_failure().map(|failure| {
             let text = format!(
                 "The control plane is down until a lost node returns, because {}.",

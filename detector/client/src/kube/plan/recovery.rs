@@ -149,10 +149,10 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    pub(super) fn losses(&self) -> impl Iterator<Item = Loss> {
-        self.emptied.iter().map(|(name, service)| {
+    pub(super) fn losses(&self, backlog: Duration) -> impl Iterator<Item = Loss> {
+        self.emptied.iter().map(move |(name, service)| {
             let (outage, reason) = match self.back.get(name) {
-                Some(time) => (Outage::UntilStart(*time), ""),
+                Some(time) => (Outage::UntilStart(*time, backlog), ""),
                 None if !service.webhooks.is_empty() && self.is_deadlocked(name) => (Outage::Open, DEADLOCK),
                 None => (Outage::Open, ", because no replacement is known to start"),
             };

@@ -589,8 +589,18 @@ impl NodePlan {
 
     /// What becomes of the replacement of a pod that is handed over.
     fn prospect(&self, pod: &Pod) -> Option<String> {
-        let when = match self.prospects.move_after {
-            wait if self.is_storm() => format!("after about {} s", (STORM_WAIT + wait).as_secs()),
+        let storm_wait = if self.is_storm() {
+            STORM_WAIT
+        } else {
+            Duration::ZERO
+        };
+        let when = match storm_wait + self.prospects.move_after {
+            wait if !self.prospects.backlog.is_zero() => format!(
+                "after {} to {} s, as the controller manager's default request limit allows",
+                wait.as_secs_f32(),
+                (wait + self.prospects.backlog).as_secs_f32()
+            ),
+            wait if self.is_storm() => format!("after about {} s", wait.as_secs()),
             Duration::ZERO => "at once".to_owned(),
             wait => format!("after {} s", wait.as_secs_f32()),
         };

@@ -56,10 +56,23 @@ pub struct Prospects {
     pub restraint: Option<Restraint>,
     /// The silence before which they move no pod.
     pub move_after: Duration,
+    /// The time that the request limit of the controller manager adds for the last replacement.
+    pub backlog: Duration,
     /// Why a replacement cannot start, by namespace and name of the old pod.
     pub obstacles: BTreeMap<String, String>,
     /// What else a replacement waits for, by the same key.
     pub delays: BTreeMap<String, Delay>,
+}
+
+impl Prospects {
+    /// Sets the backlog of the replacements that are caused first, in whole seconds. With its default flags, the ReplicaSet
+    /// controller sends 20 requests a second after a burst of 30, and needs about 12 for five pods.
+    pub fn set_backlog(&mut self, replacements: &[Replacement]) {
+        let times = || replacements.iter().filter_map(|new| new.after);
+        let first = times().min();
+        let pods = times().filter(|after| Some(*after) == first).count() as u64;
+        self.backlog = Duration::from_secs((pods * 12 / 5).saturating_sub(30) / 20);
+    }
 }
 
 /// Something that dies with the node, and that a replacement needs.

@@ -44,6 +44,21 @@ fn obstacles(shop: &Shop) -> String {
 }
 
 #[test]
+fn many_replacements_wait_for_the_request_limit_of_the_controller_manager() {
+    for (pods, when) in [
+        (20, "after 1 s"),
+        (30, "after 1 to 3 s"),
+        (110, "after 1 to 12 s"),
+    ] {
+        let rows = cluster("abc", &"1".repeat(pods), &json!({})).json("n1");
+        assert_eq!(rows.len(), pods);
+        for row in rows {
+            assert_has(&row["why"], &format!("replaced {when}"));
+        }
+    }
+}
+
+#[test]
 fn anti_affinity_needs_a_free_domain() {
     let full = cluster("abc", "123", &apart(HOSTNAME));
     assert_has(&obstacles(&full), "anti-affinity");
