@@ -309,7 +309,9 @@ impl Part {
                 }
             }
             for (step, time) in steps {
-                let is_optional = is_real || matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
+                // With real clients, pods may stay. But an agent always learns of them, so its log must say so.
+                let may_stay = is_real && (step != "agent_knows" || self.variant == Variant::Observe);
+                let is_optional = may_stay || matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
                 ensure!(time.is_some() || is_optional, "the round lacks the step {step}");
                 report
                     .add(name(step), vec![time.unwrap_or(NEVER)])
