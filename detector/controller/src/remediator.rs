@@ -1,5 +1,7 @@
 //! The state machine of the remediation.
 
+use std::time::Duration;
+
 use crate::context::Context;
 use crate::know::cache::LONGEST_AGE;
 use crate::know::ledger::budget;
@@ -38,6 +40,13 @@ use detector_k8s::reply::Outcome;
 /// Maximum number of turns of a loop that gets no new input.
 const MAX_TURNS: usize = 32;
 
+/// A step looks at all pods of a node, and each pod causes a dozen inputs. So after a step, these inputs wait this long for each
+/// pod, and share the next step. The work for a death then grows with the number of pods, and not with its square.
+const STEP_PAUSE_PER_POD: Duration = Duration::from_micros(250);
+
+/// The inputs about a node with so few pods wait for nothing. Further pods count up to the second number.
+const PAUSED_PODS: (u32, u32) = (16, 200);
+
 /// The state machine of the remediation. It stores each input, and runs the rules that it concerns.
 pub struct Remediator {
     context: Context,
@@ -47,6 +56,7 @@ pub struct Remediator {
     /// When the rules about the whole cluster must run again.
     timer: Instant,
     swept_at: Instant,
+    stepped_at: Instant,
     /// Whether the rules were last held, see [`Context::is_cut_off`].
     was_cut_off: bool,
 }
@@ -62,6 +72,7 @@ impl Remediator {
             reported_members: ReportedMembers::default(),
             timer: Instant(0),
             swept_at: wall.at,
+            stepped_at: wall.at,
             was_cut_off: false,
         }
     }
@@ -267,6 +278,7 @@ impl Remediator {
     /// Handles an event from a watch, or the answer to a call.
     pub fn handle_api(&mut self, event: ApiEvent, now: Instant) {
         self.set_now(now);
+        let pause = self.pause_before(&event);
         match event {
             ApiEvent::Node(node) => self.handle_node(node),
             ApiEvent::NodeGone { uid } => self.handle_deleted_node(MemberId::of_node(&uid)),
@@ -323,7 +335,29 @@ impl Remediator {
                 }
             }
         }
-        self.run_until_idle();
+        if pause.is_zero() {
+            self.run_until_idle();
+        } else {
+            self.timer = self.timer.min(now.max(self.stepped_at + pause));
+        }
+    }
+
+    /// The least time between the last step and the one for this event. The rules must see each state of a Node and of the ledger.
+    fn pause_before(&self, event: &ApiEvent) -> Duration {
+        let may_wait = match event {
+            ApiEvent::Slice(_) | ApiEvent::HandedOverPod(_) | ApiEvent::HandedOverPodGone { .. } => true,
+            ApiEvent::Answered { outcome, .. } => {
+                matches!(outcome.answer(), Some(answer) if !matches!(answer, Answer::Node(_) | Answer::Ledger(_)))
+            }
+            _ => false,
+        };
+        let pods = if may_wait {
+            self.remediations.most_pods()
+        } else {
+            0
+        };
+        let (few, most) = PAUSED_PODS;
+        STEP_PAUSE_PER_POD * u32::try_from(pods).unwrap_or(most).saturating_sub(few).min(most)
     }
 
     /// Does what is due at `now`.
@@ -360,6 +394,7 @@ impl Remediator {
 
     /// Continues all work until nothing more can happen without new input.
     fn run_until_idle(&mut self) {
+        self.stepped_at = self.context.now;
         let rank = self.context.mesh.rank;
         let mut vouched = self.context.verdicts.vouched(self.context.now);
         vouched.retain(|(member, _)| !self.context.outage.is_survived_by(*member));

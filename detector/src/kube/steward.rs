@@ -50,6 +50,9 @@ use watches::{WatchUpdate, watch_all};
 /// Capacity of the channels for events of watches and for answers. If a channel is full, the senders wait.
 const CHANNEL: usize = 4_096;
 
+/// Maximum number of answers before the next look at the judge's events.
+const ANSWERS_AT_ONCE: usize = 64;
+
 /// Time limit for the write of a ConfigMap. A far or busy API server needs more time than a write of the remediation
 /// has.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -188,10 +191,13 @@ pub async fn run(
                 Some(input) => steward.handle_input(input, &mut output),
                 None => break,
             },
-            // 2. Answers to calls. The next step of a remediation waits for them.
-            answer = answers.recv() => if let Some(answer) = answer {
-                let now = steward.read_clocks();
-                steward.remediator.handle_api(answer, now);
+            // 2. Answers to calls. The next step of a remediation waits for them, and one step serves all that are there.
+            first = answers.recv() => {
+                let waiting = std::iter::from_fn(|| answers.try_recv().ok());
+                for answer in first.into_iter().chain(waiting).take(ANSWERS_AT_ONCE) {
+                    let now = steward.read_clocks();
+                    steward.remediator.handle_api(answer, now);
+                }
             },
             // 3. Events of watches. All waiting ones are handled together. Otherwise, a long list would cause
             // a full round of work for each of its Nodes.

@@ -65,6 +65,13 @@ pub(crate) fn reason_without_owner(pod: &Pod, survey: &Survey) -> Option<(Option
     Some((policy::stay_reason(pod, namespace, access), access))
 }
 
+/// Whether a pod seems to be that of a Deployment, and only its owners could keep it from moving. That is enough for the steps
+/// that send its clients to another pod, so these wait for no read of an owner.
+pub(crate) fn is_likely_moved(pod: &Pod, survey: &Survey) -> Option<bool> {
+    let (reason, _) = reason_without_owner(pod, survey)?;
+    Some(reason.is_none() && pod.deployment_name().is_some())
+}
+
 /// Where the replacement of a pod can run.
 pub(crate) fn fit(pod: &Pod, survey: &Survey, candidates: Candidates<'_>) -> Fit {
     let volumes: Option<Vec<_>> = volume_nodes(pod, survey).collect();

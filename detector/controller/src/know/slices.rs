@@ -187,13 +187,9 @@ impl SliceIndex {
 
     /// Whether this new state of an EndpointSlice belongs to a Service that has, or gets, an endpoint on this node.
     pub(crate) fn concerns(&self, slice: &EndpointSlice, node: &str) -> bool {
-        let service = slice.service_name();
-        self.on(node).any(|own| own.belongs_to(&service))
-            || slice
-                .endpoints
-                .iter()
-                .flatten()
-                .any(|endpoint| endpoint.node == node)
+        let all = self.of(&slice.service_name()).chain([slice]);
+        all.flat_map(|slice| slice.endpoints.iter().flatten())
+            .any(|endpoint| endpoint.node == node)
     }
 
     /// Whether this new state of an EndpointSlice has a ready pod that the known one lacks. Pods on the nodes for which

@@ -295,6 +295,12 @@ impl Remediations {
         }
     }
 
+    /// The highest number of pods that one of these nodes has.
+    pub(crate) fn most_pods(&self) -> usize {
+        let remediations = self.by_member.values();
+        remediations.map(NodeRemediation::count_pods).max().unwrap_or(0)
+    }
+
     /// Number of requests for lists of pods that are in flight.
     pub(crate) fn count_open_lists(&self) -> usize {
         let remediations = self.by_member.values();

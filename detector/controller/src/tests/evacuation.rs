@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::judge::{BOOT, changed};
-use super::world::{Post, RemediationHarness, START, WALL, id, kind, ms, steps, uid};
+use super::world::{Post, RemediationHarness, SET, START, WALL, id, kind, ms, steps, uid};
 use crate::double::{ApiFault, Effect, Resource, Verb, key};
 use crate::model::incident::Step;
 use crate::{Sickness, Stop};
@@ -442,11 +442,7 @@ fn pending_replacements_cost_no_pod_and_raise_one_alarm() {
 fn disruption_budget_and_last_endpoint_hold() {
     let mut cluster = Cluster::new();
     cluster.harness.add_slice("only", "only", &["n0-web-a"]);
-    cluster
-        .harness
-        .api
-        .disruption_budgets
-        .insert(key("shop", "ReplicaSet"), 6);
+    cluster.harness.api.disruption_budgets.insert(key("shop", SET), 6);
     cluster.sicken("n0", Cause::Storage, 100);
     cluster.replace_on(&["n2", "n3"]);
     assert_eq!(cluster.harness.terminating("n0"), [""; 0]);

@@ -3,7 +3,7 @@
 use super::judge::{BOOT, INCIDENT};
 use super::slow_api::handed_over;
 use super::webhooks::{add_backend, add_webhook};
-use super::world::{RemediationHarness, START, id, kind, ms};
+use super::world::{RemediationHarness, SET, START, id, kind, ms};
 use crate::double::{ApiFault, Effect, Resource, key};
 use detector_core::judge::{Extent, JudgeEvent};
 use detector_core::mode::Mode;
@@ -48,11 +48,7 @@ impl RemediationHarness {
         for node in ["n1", "n2"] {
             self.add_workload("big", node, 40);
         }
-        self.api
-            .replica_sets
-            .get_mut(&key("big", "ReplicaSet"))
-            .unwrap()
-            .replicas = 80;
+        self.api.replica_sets.get_mut(&key("big", SET)).unwrap().replicas = 80;
         self.label_pods();
     }
 
@@ -129,7 +125,7 @@ fn handovers_go_on_as_replacements_start() {
     harness
         .api
         .replica_sets
-        .get_mut(&key("big", "ReplicaSet"))
+        .get_mut(&key("big", SET))
         .unwrap()
         .replicas = 80;
     harness.label_pods();

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::judge::BOOT;
-use super::world::{RemediationHarness, kind, ms, steps};
+use super::world::{RemediationHarness, SET, kind, ms, steps};
+use crate::double::key;
 use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
 use detector_core::identity::{BootId, IncidentId};
@@ -126,7 +127,6 @@ fn pod_returns_late() {
         let mut harness = dead_node(1);
         harness.run(ms(3_000));
         change(&mut harness);
-        // By then, the steward has read the owners again.
         harness.run(ms(6_000));
         bring_back(&mut harness);
         harness.run(ms(20_000));
@@ -354,7 +354,7 @@ fn pods_are_evicted_back_after_a_long_outage_if_wanted() {
         harness
             .api
             .disruption_budgets
-            .insert("shop/ReplicaSet".into(), min_available);
+            .insert(key("shop", SET), min_available);
         harness.add_steward();
         harness.set_deployment();
         harness.label_pods();

@@ -16,6 +16,7 @@ mod death;
 mod degraded;
 mod evacuation;
 mod force;
+mod full_node;
 mod gaps;
 mod groups;
 mod handover;

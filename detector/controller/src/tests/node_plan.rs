@@ -150,13 +150,13 @@ fn object_that_decides_and_is_not_read_is_named() {
             |call| matches!(call, Call::Read(Read::ReplicaSet { .. })),
             "web-a",
             Delete,
-            "(not read: ReplicaSet ReplicaSet)",
+            "(not read: ReplicaSet web-h)",
         ),
         (
             |call| matches!(call, Call::Read(Read::ReplicaSet { .. })),
             "files",
             Stay,
-            "(not read: ReplicaSet ReplicaSet)",
+            "(not read: ReplicaSet web-h)",
         ),
         (
             |call| matches!(call, Call::Read(Read::Deployment { .. })),

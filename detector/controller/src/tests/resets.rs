@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use super::world::{RemediationHarness, START, WALL, id, ms, uid};
+use crate::double::{ApiFault, Effect, Resource, Verb};
 use crate::model::api::ApiEvent;
 use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
@@ -120,10 +121,32 @@ fn clients_do_not_wait_for_the_handover() {
 }
 
 #[test]
+fn each_steward_ends_connections_early_while_no_owner_can_be_read() {
+    let mut harness = death(
+        |harness| _ = harness.add_steward(),
+        |harness| {
+            harness
+                .api
+                .faults
+                .add(ApiFault::new(Resource::ReplicaSets, Effect::Hang).on(Verb::Read));
+        },
+    );
+    assert_eq!(harness.ended_after(900, WEB), "to its port");
+    harness.stewards.reverse();
+    assert_eq!(harness.ended_after(0, WEB), "to its port");
+}
+
+#[test]
 fn nothing_ends_early_without_an_alternative_or_in_doubt() {
     let changes: [(Change, Change); 6] = [
         (|harness| harness.delays_early_ends = true, |_| {}),
-        (|harness| harness.deployment().surges = false, |_| {}),
+        (
+            |harness| {
+                harness.replica_set().owner = None;
+                harness.api.pods.get_mut("uid-n0-web-a").unwrap().labels.clear();
+            },
+            |_| {},
+        ),
         (
             |_| {},
             |harness| harness.add_slice("admin", "admin", &["n0-web-a"]),

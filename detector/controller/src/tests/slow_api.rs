@@ -118,6 +118,7 @@ fn slow_list_is_not_taken_over() {
 #[test]
 fn hanging_namespace_delays_no_other_pod_and_no_mark() {
     let mut harness = death(ApiFault::new(Resource::Pods, Effect::Hang).in_namespace("blog"));
+    harness.add_slice("blog", "blog", &["n0-blog-0", "n0-blog-1", "n1-web-a"]);
     harness.run(ms(20));
     assert_eq!(handed_over(&harness, "n0"), ["n0-web-a", "n0-web-b"]);
     harness.run(ms(200));

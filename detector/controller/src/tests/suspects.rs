@@ -99,7 +99,7 @@ fn death_within_a_minute_of_the_binding_ends_the_moves_of_that_workload_only() {
     );
     assert!(harness.api.pods[&uid("n1-web-a")].handover.is_some());
 
-    let suspect = "ReplicaSet gpu/ReplicaSet was on n0, n1";
+    let suspect = "Deployment gpu/web was on n0, n1";
     assert_eq!(harness.suspects(), [suspect]);
     assert!(steps(&harness.stewards[0]).contains(&Step::Spared {
         pod: "gpu/n1-gpu-0".into(),
@@ -161,7 +161,7 @@ fn suspicion_holds_young_pods_for_an_hour() {
     assert!(!harness.visit("n4", MINUTE));
     assert_eq!(
         harness.suspects(),
-        ["ReplicaSet gpu/ReplicaSet was on n0, n1, n2, n3, n4"]
+        ["Deployment gpu/web was on n0, n1, n2, n3, n4"]
     );
     assert!(harness.visit("n5", MINUTE));
     assert_eq!(harness.suspects(), [""; 0]);

@@ -20,7 +20,8 @@ use detector_k8s::change::{NodeChange, PodChange};
 use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::objects::ledger::{self, Ledger};
 use detector_k8s::objects::{
-    Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, Taint, Toleration,
+    Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, TEMPLATE_HASH,
+    Taint, Toleration,
 };
 use detector_k8s::read::Answer;
 use detector_k8s::reply::{Outcome, TryResult};
@@ -52,7 +53,7 @@ pub(super) struct Steward {
     pub(super) retired: Vec<MemberId>,
     pub(super) dry_runs: Vec<(Duration, Call)>,
     pub(super) asks: Vec<JudgeRequest>,
-    latency: Latency,
+    pub(super) latency: Latency,
 }
 
 pub(super) struct RemediationHarness {
@@ -111,6 +112,10 @@ pub(super) struct RemediationHarness {
     pub(super) waives_taints: bool,
     mode: Mode,
 }
+
+/// The name of each ReplicaSet, and the hash with which its Deployment `web` has made it.
+pub(super) const SET: &str = "web-h";
+const HASH: &str = "h";
 
 pub(super) const START: Instant = Instant(1_000_000_000_000);
 
@@ -204,12 +209,12 @@ impl RemediationHarness {
             replicas: 2,
             ..ReplicaSet::default()
         };
-        self.api.replica_sets.insert(key(namespace, "ReplicaSet"), set);
+        self.api.replica_sets.insert(key(namespace, SET), set);
     }
 
     /// The ReplicaSet of `shop`.
     pub(super) fn replica_set(&mut self) -> &mut ReplicaSet {
-        self.api.replica_sets.get_mut("shop/ReplicaSet").unwrap()
+        self.api.replica_sets.get_mut(&key("shop", SET)).unwrap()
     }
 
     /// The Deployment of `shop`, after [`Self::set_deployment`].
@@ -220,14 +225,15 @@ impl RemediationHarness {
     /// Gives the ReplicaSet of `shop` a Deployment, so that its pods are handed over.
     pub(super) fn set_deployment(&mut self) {
         self.add_deployment("shop", "web");
+        for pod in self.api.pods.values_mut() {
+            if pod.owner.as_ref().is_some_and(Owner::is_replica_set) {
+                pod.labels.insert(TEMPLATE_HASH.into(), HASH.into());
+            }
+        }
     }
 
     fn add_deployment(&mut self, namespace: &str, uid: &str) {
-        let set = self
-            .api
-            .replica_sets
-            .get_mut(&key(namespace, "ReplicaSet"))
-            .unwrap();
+        let set = self.api.replica_sets.get_mut(&key(namespace, SET)).unwrap();
         set.owner = Some(Owner {
             api_version: "apps/v1".into(),
             kind: "Deployment".into(),
@@ -246,13 +252,14 @@ impl RemediationHarness {
     /// Adds a namespace with a Deployment, and its pods `NODE-NAMESPACE-0`… Its owners have the same names as those
     /// of `shop`.
     pub(super) fn add_workload(&mut self, namespace: &str, node: &str, pods: usize) {
-        let set_uid = uid(&key(namespace, "ReplicaSet"));
+        let set_uid = uid(&key(namespace, SET));
         self.api.namespaces.insert(namespace.into(), Namespace::default());
         self.add_replica_set(namespace, &set_uid);
         self.add_deployment(namespace, &uid(&key(namespace, "web")));
         for n in 0..pods {
             let pod = self.add_pod(node, &format!("{namespace}-{n}"), "ReplicaSet");
             pod.id.namespace = namespace.into();
+            pod.labels.insert(TEMPLATE_HASH.into(), HASH.into());
             pod.owner.as_mut().unwrap().uid.clone_from(&set_uid);
         }
     }
@@ -324,7 +331,7 @@ impl RemediationHarness {
             owner: Some(Owner {
                 api_version: "apps/v1".into(),
                 kind: kind.into(),
-                name: kind.into(),
+                name: if kind == "ReplicaSet" { SET } else { kind }.into(),
                 uid: kind.into(),
             }),
             ready: true,

@@ -726,6 +726,8 @@ pub struct Pod {
     pub has_finalizer: bool,
     /// Whether the grace period of the pod is 0. A plain delete then removes the object at once, as a forced one does.
     pub has_no_grace: bool,
+    /// The value of its PriorityClass.
+    pub priority: i32,
     /// All tolerations of the pod.
     pub tolerations: Vec<Toleration>,
     /// The Nodes that it allows. Unlike its template, this includes what admission has added.

@@ -473,6 +473,7 @@ impl PodView {
                 .is_some_and(|mark| {
                     [change::FAILED_MESSAGE, change::RELEASED_MESSAGE].contains(&&*mark.message)
                 }),
+            priority: self.spec.priority,
             ready: self.is_ready(),
             ready_ms: self.condition("Ready", "True").and_then(ConditionView::since_ms),
             obstacle: self.obstacle(),

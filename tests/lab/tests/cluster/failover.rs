@@ -160,8 +160,6 @@ fn check_order(entries: &[IncidentRecord], victim: &str, pods: usize) -> Result<
 /// Checks the order of the writes to one pod that gets a replacement. The confirmation waits for no pod.
 /// `confirmed` is its position.
 fn check_order_of_pod(entries: &[&IncidentRecord], pod: &str, confirmed: usize) -> Result<()> {
-    /// A mark waits at most 450 ms for the answer to the handover.
-    const MARK_FOLLOWS_US: u64 = 600_000;
     let at = |kind: WriteKind| {
         position(
             entries,
@@ -175,12 +173,14 @@ fn check_order_of_pod(entries: &[&IncidentRecord], pod: &str, confirmed: usize) 
         return Ok(());
     };
     // Only the pods of nginx have endpoints, which a replacement would make ready again.
-    ensure!(mark < handover || !pod.contains("/nginx-"), "not mark < handover");
-    let time = |position: usize| entries.get(position).map_or(0, |entry| entry.at_us);
-    ensure!(
-        mark < confirmed || time(confirmed) < time(handover) + MARK_FOLLOWS_US,
-        "its mark has waited for the confirmation"
-    );
+    if pod.contains("/nginx-") {
+        ensure!(
+            mark < handover.min(confirmed),
+            "not mark < handover and confirmation"
+        );
+    } else {
+        ensure!(confirmed < mark, "a pod without endpoints has an early mark");
+    }
     Ok(())
 }
 

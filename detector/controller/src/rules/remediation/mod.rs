@@ -132,6 +132,11 @@ impl NodeRemediation {
         }
     }
 
+    /// Number of pods in the newest list.
+    pub(crate) fn count_pods(&self) -> usize {
+        self.pods.facts.listed().len()
+    }
+
     /// Whether a request for a list of the pods is in flight.
     pub(crate) const fn is_listing_pods(&self) -> bool {
         self.pods.facts.is_listing()

@@ -134,13 +134,14 @@ impl Work {
         node: &FailedNode,
         context: &mut Context,
     ) {
-        let spared = spared_endpoints(node, context);
+        let mut spared = spared_endpoints(node, context);
+        let awaits_marks = self.put_marks_first(&mut spared, pods, node, context);
         let is_lost = context
             .nodes
             .get(node.subject())
             .is_some_and(|object| object.is_lost);
         // The kubelet of a leaving node may undo our marks. The pods of a lost one have the marks of Kubernetes.
-        if !is_lost && (node.is_leaving() || !pods.are_marked()) {
+        if !is_lost && (node.is_leaving() || awaits_marks || !pods.are_marked()) {
             self.endpoints.prolong(context.now);
         }
         // The work on the pods repeats failed reads, but it starts only after the taint.
@@ -159,6 +160,7 @@ impl Work {
                 .endpoints
                 .due(&spared.slices, pods, may_repeat, node.incident(), context);
             if due.is_empty()
+                && !awaits_marks
                 && !context
                     .queue
                     .is_writing(context.task(node.incident()), &[WriteKind::Slice])
@@ -173,6 +175,44 @@ impl Work {
             // Without the taint, Kubernetes would assign replacement pods to the dead node.
             taints::write((OwnTaint::Dead, TaintChange::Add), None, node.incident(), context);
         }
+    }
+
+    /// Spares the EndpointSlices of a full node that wait for the marks of their pods, and returns whether there are any.
+    /// Kubernetes undoes a patch after 1 s unless it has seen the mark by then, and so many marks can take longer. A webhook's slice
+    /// does not wait, because the marks may hang in that webhook. Nor does a slice whose patch was undone.
+    fn put_marks_first(
+        &self,
+        spared: &mut LastEndpoints,
+        pods: &NodePods,
+        node: &FailedNode,
+        context: &Context,
+    ) -> bool {
+        let (name, before) = (&node.incident().node, spared.slices.len());
+        if !context.slices.has_many_on(name) {
+            return false;
+        }
+        let (awaiting, task) = (
+            pods.awaiting_marks(self.since, context),
+            context.task(node.incident()),
+        );
+        for slice in context.slices.on(name) {
+            let mut uids = slice
+                .endpoints
+                .iter()
+                .flatten()
+                .filter_map(|endpoint| endpoint.pod.as_deref());
+            let key = (slice.namespace.clone(), slice.name.clone());
+            if uids.any(|uid| awaiting.contains(uid) && !spared.pods.contains(uid))
+                && !context.webhooks.are_served_by(slice)
+                && context
+                    .queue
+                    .last(task, WriteKind::Slice, &format!("{}/{}", key.0, key.1))
+                    .is_none()
+            {
+                spared.slices.insert(key);
+            }
+        }
+        spared.slices.len() > before
     }
 
     /// When the confirmation starts that ends a gap. Its wait counts from the taint, unless that keeps failing.

@@ -51,9 +51,14 @@ pub(crate) enum NodeState {
 
 /// The last outcome of a read about a ReplicaSet or its Deployment. It stays valid while the next one is on its way.
 pub(super) fn last_outcome(read: &Read, context: &Context) -> Option<Outcome> {
+    outcome_as_of(read, context.now.before(ANSWER_VALID), context)
+}
+
+/// The last such outcome, if it was fresh at this time or has arrived since.
+pub(super) fn outcome_as_of(read: &Read, of: Instant, context: &Context) -> Option<Outcome> {
     let fresh = Fresh::Within {
-        age: ANSWER_VALID * 2,
-        of: context.now,
+        age: ANSWER_VALID,
+        of,
     };
     context
         .cache

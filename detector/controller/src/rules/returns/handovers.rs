@@ -19,7 +19,7 @@ use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTI
 use crate::model::task::Incident;
 use crate::rules::returns::handover_steps::{
     LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_starting_again,
-    last_outcome, next_after_recovery, preferred_boot, state_of,
+    last_outcome, next_after_recovery, outcome_as_of, preferred_boot, state_of,
 };
 use crate::rules::returns::siblings::{LabelledPods, Siblings};
 use crate::rules::returns::surplus::Surplus;
@@ -252,17 +252,30 @@ impl NodeHandovers {
         incident
     }
 
+    /// The time between two reads of an owner. While the node is dead, owners only tell which pods have old code. These go after
+    /// 10 s, so each steward reads in its turn for deletes.
+    fn reading_period(&self, context: &Context) -> Duration {
+        match self.state.0 {
+            NodeState::Dead(_) => DELETE_TURN * context.mesh.rank.saturating_add(1),
+            NodeState::Recovered(_) | NodeState::Other => ANSWER_VALID,
+        }
+    }
+
     /// Reads the ReplicaSets that decide about these pods, as users may change them at any time.
     fn read_owners(&self, subject: MemberId, context: &mut Context) {
+        let period = self.reading_period(context);
         for pod in self.pods.values() {
-            if (self.state.0 != NodeState::Other || is_starting_again(pod, subject, context))
-                && let Some(owner) = pod.own_controller()
-            {
-                let incident = self.incident(pod, context);
-                let fresh = Fresh::Within {
-                    age: ANSWER_VALID,
-                    of: context.now,
-                };
+            let age = match self.state {
+                _ if is_starting_again(pod, subject, context) => ANSWER_VALID,
+                (NodeState::Recovered(_), _) => period,
+                (NodeState::Dead(_), since) if context.reached(since + period) => period,
+                (NodeState::Dead(_) | NodeState::Other, _) => continue,
+            };
+            if let Some(owner) = pod.own_controller() {
+                let (incident, fresh) = (
+                    self.incident(pod, context),
+                    Fresh::Within { age, of: context.now },
+                );
                 PodOwner::of(&pod.id.namespace, owner, |read| {
                     context.read(read, fresh, Some(WriteKind::HandOver), &incident);
                     last_outcome(read, context)
@@ -292,10 +305,15 @@ impl NodeHandovers {
         let (preferred, back_for) = (preferred_boot(subject, context), context.now.since(self.back_at));
         // The recovery of a flapping node takes minutes itself.
         let is_overdue = context.now.since(self.back_at.max(self.state.1)) >= LONGEST_WAIT;
+        // No owner counts that was read long before this state began.
+        let as_of = context.now.before(self.reading_period(context)).max(self.state.1);
         // None: the owner is not known now, so the last step stays.
         let next = |pod: &Pod| -> Option<Option<(NextStep, Duration)>> {
-            let owner =
-                |owner: &Owner| PodOwner::of(&pod.id.namespace, owner, |read| last_outcome(read, context));
+            let owner = |owner: &Owner| {
+                PodOwner::of(&pod.id.namespace, owner, |read| {
+                    outcome_as_of(read, as_of, context)
+                })
+            };
             let Some(handover) = &pod.handover else {
                 // It has returned, and is only kept.
                 let set = pod.owner.as_ref()?;
@@ -320,13 +338,15 @@ impl NodeHandovers {
             if is_overdue {
                 return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
             }
+            let is_harmful = |is_so| is_so && dead_for >= CONFIRMATION_WAIT_MAX;
+            let delete = (!may_be_pause).then_some((NextStep::Delete, Duration::ZERO));
+            if matches!(state, NodeState::Dead(_)) && (is_lost_for_good || is_harmful(pod.has_balancer_gate))
+            {
+                return Some(delete);
+            }
             let known = owner(&handover.owner).filter(|known| *known != PodOwner::Unreadable)?;
             Some(match state {
-                NodeState::Dead(_) => {
-                    let is_harmful = is_outdated(&known) || pod.has_balancer_gate;
-                    let is_doomed = is_lost_for_good || (dead_for >= CONFIRMATION_WAIT_MAX && is_harmful);
-                    (is_doomed && !may_be_pause).then_some((NextStep::Delete, Duration::ZERO))
-                }
+                NodeState::Dead(_) => delete.filter(|_| is_harmful(is_outdated(&known))),
                 NodeState::Recovered(_) => next_after_recovery(pod, handover, &known, preferred, back_for),
                 NodeState::Other => None,
             })

@@ -1,12 +1,13 @@
 //! The list of a failed node's pods, and the survey of what else decides about them. Each list starts a new survey.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::decide::owner;
 use crate::decide::policy::{NamespacePolicy, is_control_plane};
 use crate::decide::survey::Survey;
+use crate::decide::{moves, owner};
 use crate::know::cache::Fresh;
 use crate::model::schedule::ANSWER_VALID;
 use crate::model::task::{Incident, Moment};
@@ -24,8 +25,11 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
 const MAX_PREFETCHED: usize = 14;
 
-/// Longest time for which reads wait for the patches of EndpointSlices.
-const PATCHES_FIRST: Duration = Duration::from_millis(250);
+/// The owners of a full node's pods are read at least this long before their handovers are due.
+const OWNERS_LEAD: Duration = Duration::from_millis(500);
+
+/// They wait for its marks and patches for at most this time.
+const LONGEST_OWNERS_WAIT: Duration = Duration::from_secs(1);
 
 /// The kind of write that stalls while these reads fail.
 const BLOCKS: Option<WriteKind> = Some(WriteKind::HandOver);
@@ -37,6 +41,8 @@ pub(crate) struct PodFacts {
     listing: Option<Moment>,
     listed_as: Option<(Moment, Instant)>,
     pub(crate) survey: Survey,
+    /// UIDs of the pods that are [likely to move](moves::is_likely_moved). They stay here while the facts are read anew.
+    likely_moved: BTreeSet<String>,
     /// Its reads that were not needed yet.
     prefetched: BTreeSet<Read>,
     /// When the reads of all facts may start. None: this steward does not work on the node. It then needs only the namespaces,
@@ -45,14 +51,17 @@ pub(crate) struct PodFacts {
 }
 
 impl PodFacts {
-    /// Asks for all facts. If there are many EndpointSlices, their patches come first: the API server would otherwise share
-    /// its time between them and three times as many reads and marks.
-    pub(super) fn need_all(&mut self, incident: &Incident, context: &Context) {
-        let are_many = context.slices.has_many_on(&incident.node);
-        self.all_from = Some(context.now + if are_many { PATCHES_FIRST } else { Duration::ZERO });
+    /// Asks for all facts. On a full node, the marks and patches come first, because they end its traffic.
+    pub(super) fn need_all(&mut self, node: &FailedNode, context: &Context) {
+        let latest = node
+            .given_up_at()
+            .before(OWNERS_LEAD)
+            .min(context.now + LONGEST_OWNERS_WAIT);
+        let is_full = context.slices.has_many_on(&node.incident().node);
+        self.all_from = Some(if is_full { latest } else { context.now });
     }
 
-    /// The latest start of the reads that wait for the patches. None: no read waits.
+    /// The latest start of the reads that wait for them. None: no read waits.
     pub(super) fn deferred_until(&self, context: &Context) -> Option<Instant> {
         self.all_from.filter(|&from| !context.reached(from))
     }
@@ -98,7 +107,7 @@ impl PodFacts {
         };
         (self.listed_as, self.survey) = (
             Some((list.sent, list.arrived_at)),
-            Survey::for_moves(pods.to_vec()),
+            Survey::for_moves(by_urgency(pods, &incident.node, context)),
         );
         self.prefetched.clear();
         Some(true)
@@ -133,10 +142,22 @@ impl PodFacts {
                 }
                 request(read).map(|reading| reading.outcome.clone())
             });
+            for pod in self.survey.all_pods() {
+                match moves::is_likely_moved(pod, &self.survey) {
+                    Some(true) => drop(self.likely_moved.insert(pod.id.uid.clone())),
+                    Some(false) => drop(self.likely_moved.remove(&pod.id.uid)),
+                    None => {}
+                }
+            }
         }
     }
 
-    /// The newest list.
+    /// UIDs of the pods that are [likely to move](moves::is_likely_moved).
+    pub(crate) const fn likely_moved(&self) -> &BTreeSet<String> {
+        &self.likely_moved
+    }
+
+    /// The newest list, with the most urgent pod first.
     pub(crate) fn listed(&self) -> &[Pod] {
         self.listed_as.map_or(&[], |_| self.survey.all_pods())
     }
@@ -178,4 +199,18 @@ impl PodFacts {
     fn policy_of(&self, pod: &Pod) -> Option<NamespacePolicy> {
         self.survey.policy_of(&pod.id.namespace)
     }
+}
+
+/// Sorts pods in the order in which their owners are read and their writes are sent: the backends of webhooks, which other
+/// replacements need, then the last endpoints of Services, then by priority. The pods of one owner stay together, so that
+/// Kubernetes changes their EndpointSlice once.
+fn by_urgency(pods: &[Pod], node: &str, context: &Context) -> Vec<Pod> {
+    let backends = context.webhooks.backends_on(node, &context.slices);
+    let (last, mut pods) = (context.last_endpoints(node).pods, pods.to_vec());
+    pods.sort_by_cached_key(|pod| {
+        let id = pod.id.clone();
+        let urgency = (backends.contains(&id.uid), last.contains(&id.uid), pod.priority);
+        (Reverse(urgency), id.namespace, pod.owner.clone(), id.name)
+    });
+    pods
 }

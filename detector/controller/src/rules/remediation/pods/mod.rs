@@ -1,5 +1,5 @@
 //! The pods of a dead node. Once they are given up, each one is handed over to its Deployment, deleted after a confirmation, or stays for a named
-//! reason. All that may be changed are marked: those that get a replacement at once, the others [later](PodWork::mark_allowed_at).
+//! reason. All that may be changed are marked: those that are likely to get a replacement at once, the others [later](PodWork::mark_allowed_at).
 //! A leaving node gets the handovers and the marks too, as both can be undone.
 //!
 //! A list shows the pods, and each step sends the writes that they still need. After a failed write, the next list
@@ -7,7 +7,6 @@
 //! the pods that Kubernetes has assigned late.
 
 pub(super) mod facts;
-mod mark_wait;
 mod summary;
 mod work;
 
@@ -26,7 +25,6 @@ use crate::model::incident::Step;
 use crate::model::schedule::{self, BUDGET_KEPT};
 use crate::model::task::Moment;
 use crate::rules::remediation::pods::facts::{LIST_VALID, PodFacts};
-use crate::rules::remediation::pods::mark_wait::MarkWait;
 use crate::rules::remediation::pods::summary::Summary;
 use crate::rules::remediation::pods::work::{Offer, PodWork, Write};
 use crate::rules::shared::deletes::may_delete;
@@ -57,14 +55,17 @@ const CONNECTIONS_END: Duration = Duration::from_millis(200);
 /// may be rolling from host to host.
 const ROLLING_WAIT: Duration = Duration::from_secs(2);
 
+/// A write waits for an earlier one until the API server has answered none about these pods for this time. It is short, because
+/// a write may hang in a webhook that only a replacement brings back.
+const PATIENCE: Duration = Duration::from_millis(300);
+
 /// The pods of one node, and this steward's work on them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NodePods {
     pub(crate) facts: PodFacts,
     /// UIDs of the pods that are known to have opted out, now or in an earlier list. Their endpoints are left alone.
     opted_out: BTreeSet<String>,
-    /// Backends of webhooks come first. The rest is sorted by owner, so that Kubernetes changes an EndpointSlice once,
-    /// and not once per pod.
+    /// In the order of the list.
     pods: Vec<PodWork>,
     /// The last list that `pods` has taken in.
     list: Option<Moment>,
@@ -76,9 +77,8 @@ pub(crate) struct NodePods {
     started_at: Option<Instant>,
     /// When the node first had a place in the budget.
     placed_at: Option<Instant>,
-    mark_wait: MarkWait,
-    /// When the API server last accepted a handover.
-    handed_over_at: Instant,
+    /// When the API server last accepted a mark or a handover.
+    answered_at: Instant,
     /// When each pod first had its result or only waited, and the number of [`LATE_PODS`] that were listed since.
     settled: Option<(Instant, usize)>,
     /// How far this steward itself has come.
@@ -108,17 +108,30 @@ impl NodePods {
 
     /// UIDs of the pods for which this steward has got a replacement.
     pub(crate) fn replaced(&self) -> BTreeSet<&str> {
-        self.uids(|work| work.replace == Write::Done)
+        let replaced = self.pods.iter().filter(|work| work.replace == Write::Done);
+        replaced.map(|work| work.pod.id.uid.as_str()).collect()
     }
 
-    /// UIDs of the pods that this steward has decided to hand over.
-    pub(crate) fn chosen_for_handover(&self) -> BTreeSet<&str> {
-        self.uids(|work| matches!(work.action, Some(PodAction::HandOver(_))))
+    /// UIDs of the pods that get an early mark, which Kubernetes may not have seen yet. Marks that hang do not count. Answers that
+    /// have taken long since the work began show a busy server, whose answers come in bursts.
+    pub(crate) fn awaiting_marks(&self, since: Instant, context: &Context) -> BTreeSet<&str> {
+        let last = self.answered_at.max(since);
+        let is_patient = is_patient(last + last.since(since) + PATIENCE, context);
+        let likely = self.facts.likely_moved().iter().map(String::as_str);
+        let mut pods = BTreeSet::from_iter(likely.filter(|_| is_patient));
+        for work in &self.pods {
+            if !context.reached(work.mark_seen_at) {
+                pods.insert(&work.pod.id.uid);
+            } else if work.marked_at.is_some() || !matches!(work.mark, Write::Due | Write::Sent(_)) {
+                pods.remove(work.pod.id.uid.as_str());
+            }
+        }
+        pods
     }
 
-    fn uids(&self, is_wanted: impl Fn(&PodWork) -> bool) -> BTreeSet<&str> {
-        let wanted = self.pods.iter().filter(|work| is_wanted(work));
-        wanted.map(|work| work.pod.id.uid.as_str()).collect()
+    /// Whether this write is in flight, and does not hang. While other answers arrive, it only waits in a queue.
+    fn is_awaited(&self, write: Write, context: &Context) -> bool {
+        matches!(write, Write::Sent(at) if is_patient(at.max(self.answered_at), context))
     }
 
     /// Whether the pods were listed, and no mark is missing.
@@ -196,6 +209,7 @@ impl NodePods {
         let has_lost_place = has_lost_place(node, context);
         for work in &mut self.pods {
             work.is_spared = spared.contains(&work.pod.id.uid);
+            work.is_likely_moved = self.facts.likely_moved().contains(&work.pod.id.uid);
             if has_lost_place && work.needs_delete() {
                 work.replace = Write::Unneeded;
                 record_stay(work, "an older steward has left it to Kubernetes", node, context);
@@ -248,15 +262,6 @@ impl NodePods {
                 },
             });
         }
-        self.pods.sort_by_cached_key(|work| {
-            let id = work.pod.id.clone();
-            (
-                !work.serves_webhook,
-                id.namespace,
-                work.pod.owner.clone(),
-                id.name,
-            )
-        });
     }
 
     /// Decides about each pod whose facts are there, and notes the results that need no write. Without `is_death`, the silence may
@@ -411,19 +416,10 @@ impl NodePods {
     /// Sends the handovers that are due. Without a place in the budget, they follow the pace of the cluster.
     fn hand_over(&mut self, node: &FailedNode, context: &mut Context) {
         let (subject, mut due) = (node.subject(), self.due_handovers(node, context));
-        // A failed read is only repeated after a pause.
-        let expects_facts = !self.facts.survey.has_failed();
-        let missing = self
-            .pods
-            .iter()
-            .filter(|work| expects_facts || !work.is_undecided())
-            .map(|work| work.awaited_answers(node, context.now));
-        // No answer is late before its read may start.
-        let from = self.facts.deferred_until(context).unwrap_or(context.now);
-        self.mark_wait.update(missing.sum(), context.slowness(1), from);
-        if self.mark_wait.holds(context) {
-            due.retain(|position| self.pods.get(*position).is_some_and(PodWork::skips_mark_wait));
-        }
+        // A mark in flight changes the version that the handover names.
+        let follows_mark =
+            |work: &PodWork| work.needs_mark_first(node, context.now) || self.is_awaited(work.mark, context);
+        due.retain(|position| !self.pods.get(*position).is_some_and(follows_mark));
         let has_place = context.ledger.has_death_budget(subject);
         if due.is_empty()
             || !(has_place || (context.mesh.are_all_stewards_current() && !is_rolling(node, context)))
@@ -475,16 +471,20 @@ impl NodePods {
         };
         let is_fenced = context.nodes.get(node.subject()).is_some_and(Node::is_fenced);
         let is_complete = node.is_confirmed() && node.is_given_up();
+        // Second marks would only delay the handovers.
+        let is_handing_over = self.pods.iter().any(|work| {
+            self.is_awaited(work.replace, context)
+                || (work.needs_handover() && self.is_awaited(work.mark, context))
+        });
         for work in &mut self.pods {
             if is_fenced && work.is_mark_deferred(node, context) {
                 // The forced move has marked the pod. By the end of the wait, its name may be that of its successor.
                 work.waive_mark();
             }
-            // A second mark would only prolong the wait.
-            if is_complete && !(work.needs_handover() && self.mark_wait.holds(context)) {
+            if is_complete && !is_handing_over {
                 work.complete_mark();
             }
-            if context.reached(work.mark_due(self.handed_over_at, node)) {
+            if context.reached(work.mark_due(self.answered_at, node)) {
                 let form = work.start_mark(is_complete, context.now);
                 pod_writes::mark(&work.pod, form, required, node.incident(), context);
             }
@@ -655,7 +655,7 @@ impl NodePods {
 
     /// Handles that the ledger names this steward.
     pub(crate) fn start_work(&mut self, node: &FailedNode, context: &mut Context) {
-        self.facts.need_all(node.incident(), context);
+        self.facts.need_all(node, context);
         if self.facts.has_fresh_list(context.now) {
             self.read_facts(node, context);
         } else {
@@ -663,7 +663,7 @@ impl NodePods {
         }
     }
 
-    /// Handles that no patch of an EndpointSlice is due or in flight.
+    /// Handles that no patch of an EndpointSlice is due, in flight, or waiting for a mark.
     pub(crate) fn handle_patched(&mut self, node: &FailedNode, context: &mut Context) {
         if self.facts.deferred_until(context).is_some() && self.facts.knows_opt_outs() {
             self.facts.handle_patched(context.now);
@@ -699,6 +699,7 @@ impl NodePods {
             }
             (WriteKind::Mark, End::Done) => {
                 work.handle_written_mark(context.now);
+                self.answered_at = context.now;
                 if let Some(pod) = write.written_pod() {
                     work.has_own_mark |= node.is_dead();
                     if matches!(work.replace, Write::Sent(_)) && pod.handover.is_none() {
@@ -713,7 +714,7 @@ impl NodePods {
             (WriteKind::Mark, End::Refused) => work.handle_refused_mark(),
             (WriteKind::Mark, End::Conflict | End::Failed) => work.mark = Write::Failed,
             (WriteKind::HandOver, End::Done) => {
-                (work.replace, self.handed_over_at) = (Write::Done, context.now);
+                (work.replace, self.answered_at) = (Write::Done, context.now);
                 let deployment = match &work.action {
                     Some(PodAction::HandOver(deployment)) => Some(deployment.clone()),
                     _ => write.written_pod().and_then(|pod| pod.owner.clone()),
@@ -734,6 +735,11 @@ impl NodePods {
             (_, End::Conflict | End::Failed) => work.replace = Write::Failed,
         }
     }
+}
+
+/// Whether a wait for an answer goes on that began at this time.
+fn is_patient(since: Instant, context: &Context) -> bool {
+    !context.reached(since + PATIENCE + context.slowness(1))
 }
 
 /// Whether a steward of 0.3.0, which holds each reserved node, has ended its entry. It would end a new one too, so the work goes

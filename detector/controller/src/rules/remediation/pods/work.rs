@@ -12,6 +12,10 @@ use crate::rules::shared::pod_writes::MarkForm;
 use detector_core::time::Instant;
 use detector_k8s::objects::{Owner, Pod};
 
+/// A mark that takes longer shows an overloaded API server. Its watch of pods then lags behind, by up to twice the excess.
+/// Stewards allow at most 4.8 s for that, because no controller may be running.
+const QUICK_MARK: Duration = Duration::from_millis(800);
+
 /// The part of a mark that sets `ContainersReady=False`. The AWS Load Balancer Controller keeps a pod without it, and
 /// takes long to register one again. So it follows the confirmation and `move-after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +79,8 @@ pub(super) struct PodWork {
     pub(super) containers: ContainersMark,
     /// When this steward learned of the mark.
     pub(super) marked_at: Option<Instant>,
+    /// When the EndpointSlice controller can be expected to know of this steward's first mark.
+    pub(super) mark_seen_at: Instant,
     /// Whether a mark of this steward has arrived while the node was dead.
     pub(super) has_own_mark: bool,
     pub(super) offer: Offer,
@@ -82,6 +88,8 @@ pub(super) struct PodWork {
     pub(super) is_wait_reported: bool,
     pub(super) serves_webhook: bool,
     pub(super) has_endpoint: bool,
+    /// Whether it is [likely to move](crate::decide::moves::is_likely_moved).
+    pub(super) is_likely_moved: bool,
     /// Whether it must stay in a Service, whose clients have no other pod or are tied to this one.
     pub(super) is_spared: bool,
 }
@@ -102,11 +110,13 @@ impl PodWork {
             replace: Write::Due,
             mark: if is_marked { Write::Done } else { Write::Due },
             marked_at: is_marked.then_some(now),
+            mark_seen_at: Instant(0),
             has_own_mark: false,
             offer: Offer::NotSent,
             is_wait_reported: false,
             serves_webhook: false,
             has_endpoint: false,
+            is_likely_moved: false,
             is_spared: false,
         }
     }
@@ -155,6 +165,9 @@ impl PodWork {
 
     /// Handles that the API server has accepted its mark.
     pub(super) fn handle_written_mark(&mut self, now: Instant) {
+        if let (Write::Sent(at), None) = (self.mark, self.marked_at) {
+            self.mark_seen_at = now + now.since(at + QUICK_MARK).min(QUICK_MARK * 3) * 2;
+        }
         (self.mark, self.marked_at) = (Write::Done, Some(now));
         if self.containers == ContainersMark::Sent {
             self.containers = ContainersMark::Written;
@@ -252,21 +265,15 @@ impl PodWork {
         self.replace == Write::Due && matches!(self.action, Some(PodAction::HandOver(_)))
     }
 
-    /// Number of answers about this pod for which the handovers [wait](super::mark_wait): its facts, and the mark that keeps
-    /// its endpoint out. Any mark in flight also changes the version that its own handover names.
-    pub(super) fn awaited_answers(&self, node: &FailedNode, now: Instant) -> usize {
-        let may_get_traffic = node.is_dead() && self.has_endpoint && self.marked_at.is_none();
-        match self.mark {
-            Write::Due if may_get_traffic && self.is_undecided() => 2,
-            Write::Due if may_get_traffic && self.mark_allowed_at(node) <= now => 1,
-            Write::Sent(_) if may_get_traffic || self.needs_handover() => 1,
-            _ => 0,
-        }
-    }
-
-    /// Whether its replacement is more urgent than the marks: other replacements need it, or its clients have no other pod.
-    pub(super) const fn skips_mark_wait(&self) -> bool {
-        (self.serves_webhook || self.is_spared) && !matches!(self.mark, Write::Sent(_))
+    /// Whether its mark must precede its handover. The new pod makes Kubernetes compute the EndpointSlice again, which undoes
+    /// our patch unless the old pod is marked. The replacement of a webhook's backend is more urgent than that.
+    pub(super) fn needs_mark_first(&self, node: &FailedNode, now: Instant) -> bool {
+        self.mark == Write::Due
+            && self.marked_at.is_none()
+            && self.has_endpoint
+            && !self.serves_webhook
+            && node.is_dead()
+            && self.mark_allowed_at(node) <= now
     }
 
     /// Whether its delete is the next write. The API server deletes only marked pods.
@@ -282,16 +289,16 @@ impl PodWork {
         matches!(self.action, Some(PodAction::Delete(_))) && self.mark.is_over() && self.marked_at.is_none()
     }
 
-    /// From when on a mark does more good than harm. Before the confirmation, that is only so for a pod that gets a
-    /// replacement without a further wait, and whose clients have another endpoint. Any other pod needs a mark before
-    /// `move-after` only to stay out of its Services.
+    /// From when on a mark does more good than harm. It keeps the pod out of its Services, or allows its delete. Before the
+    /// confirmation, only a pod that is likely to be replaced gets one. A pod without endpoints also waits for `move-after`.
     pub(super) fn mark_allowed_at(&self, node: &FailedNode) -> Instant {
-        let gets_replacement = self.replace == Write::Done
+        let gets_replacement = self.is_likely_moved
+            || self.replace == Write::Done
             || policy::has_replacement(&self.pod)
-            || matches!(self.action, Some(PodAction::HandOver(_)))
-            || self.is_deleted_first();
-        let is_useful =
-            gets_replacement || (node.is_confirmed() && (self.has_endpoint || node.is_given_up()));
+            || matches!(self.action, Some(PodAction::HandOver(_)));
+        let is_useful = self.is_deleted_first()
+            || (self.has_endpoint && gets_replacement)
+            || (node.is_confirmed() && (self.has_endpoint || node.is_given_up()));
         if !is_useful || (node.may_serve() && self.is_spared) {
             Instant::NEVER
         } else if self.pod.owner.as_ref().is_some_and(Owner::is_custom) {
@@ -308,11 +315,13 @@ impl PodWork {
 
     /// When its mark is sent. A mark changes the pod's version, and its ReplicaSet then writes a status in place of
     /// creating pods. So it follows a handover in flight, unless that hangs. `answered_at`: when the API server last accepted a
-    /// handover on this node. Until then, this one has probably waited in a queue.
+    /// write to a pod of this node. Until then, this one has probably waited in a queue.
     pub(super) fn mark_due(&self, answered_at: Instant, node: &FailedNode) -> Instant {
         const PATIENCE: Duration = Duration::from_millis(150);
+        // Only the decision tells whether a second mark would hide a sign of life.
+        let needs_no_decision = self.is_likely_moved && self.has_endpoint && !self.has_own_mark;
         let after_handover = match self.replace {
-            _ if self.mark != Write::Due || self.is_undecided() => Instant::NEVER,
+            _ if self.mark != Write::Due || (self.is_undecided() && !needs_no_decision) => Instant::NEVER,
             Write::Sent(at) => answered_at.clamp(at, at + PATIENCE * 2) + PATIENCE,
             _ => Instant(0),
         };

@@ -46,8 +46,8 @@ pub(super) struct SilentPod {
     /// Whether its namespace is known to allow remediation.
     pub(super) is_open: bool,
     pub(super) annotation: Option<ConnectionsEnd>,
-    /// Whether this steward has decided to hand it over.
-    pub(super) is_to_be_handed_over: bool,
+    /// Whether it is [likely to move](crate::decide::moves::is_likely_moved).
+    pub(super) is_likely_moved: bool,
     /// Whether the API server has shown its handover.
     pub(super) is_handed_over: bool,
     /// Whether this steward has got it a replacement.
@@ -190,7 +190,7 @@ impl SilentNode {
 
     /// The connections that end beyond that, if the silence allows early ends.
     const fn early(&self, pod: &SilentPod) -> Ended {
-        let is_moved = pod.is_to_be_handed_over || pod.is_handed_over;
+        let is_moved = pod.is_likely_moved || pod.is_handed_over;
         if pod.is_forced || (pod.is_handed_over && self.is_usual_end_due && self.is_lost) {
             Ended::BothWays
         } else if (self.is_usual_end_due && pod.served.has_failed_over)

@@ -153,11 +153,11 @@ impl SilentPods {
             let has_alternative = |service| slices.offers_alternative(service, name, &doubtful);
             allows_early_ends && !services.is_empty() && services.iter().all(has_alternative)
         };
-        let (replaced, to_hand_over) = (work.replaced(), work.chosen_for_handover());
+        let replaced = work.replaced();
         for (uid, pod) in &mut self.pods {
             pod.is_open = pod.is_open || work.facts.survey.is_open(&pod.namespace);
             pod.is_replaced |= replaced.contains(uid.as_str());
-            pod.is_to_be_handed_over = to_hand_over.contains(uid.as_str());
+            pod.is_likely_moved = work.facts.likely_moved().contains(uid);
             pod.is_forced = node.has_forced(uid);
             pod.served.is_last = last.pods.contains(uid);
             pod.served.has_alternatives = have_alternatives(&pod.served.services);
