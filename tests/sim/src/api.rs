@@ -12,6 +12,7 @@ mod calls;
 mod controllers;
 mod kubelet;
 mod replica_set;
+mod slices;
 mod statistics;
 mod storage;
 mod workload;
@@ -21,7 +22,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 use detector_controller::api::ApiEvent;
-use detector_controller::double::{ApiServer, Faults, key};
+use detector_controller::double::{ApiServer, Faults};
 use detector_k8s::objects::ledger::LedgerObject;
 use detector_k8s::objects::{Endpoint, Node, Pod, PodRef};
 
@@ -30,6 +31,7 @@ use crate::queue::Queue;
 use controllers::Work;
 use kubelet::Kubelet;
 use replica_set::ReplicaSetState;
+use slices::SliceController;
 use statistics::Statistics;
 use workload::set_of;
 
@@ -75,6 +77,10 @@ pub struct Api {
     outages: Vec<Range<u64>>,
     /// Number of pods that fit on a Node. None: all do.
     capacity: Option<usize>,
+    /// The time for which each request occupies the API server, and when those so far have ended.
+    service_time: u64,
+    busy_until: u64,
+    slice_controller: SliceController,
     work: Queue<Work>,
     deletions: Vec<Deletion>,
     forced: Vec<Deletion>,
@@ -146,6 +152,21 @@ impl Api {
         self.capacity = pods;
     }
 
+    /// From now on, the API server handles one request after the other, and needs this time for each.
+    pub const fn set_service_time(&mut self, time: u64) {
+        self.service_time = time;
+    }
+
+    /// Lets so many requests wait for the API server. Returns the time until it has handled them.
+    pub(crate) fn serve(&mut self, requests: u64, now: u64) -> u64 {
+        self.busy_until = self.busy_until.max(now) + requests * self.service_time;
+        if self.service_time == 0 {
+            0
+        } else {
+            self.busy_until - now
+        }
+    }
+
     /// A Node.
     #[must_use]
     pub fn node(&self, name: &str) -> Option<&Node> {
@@ -190,8 +211,8 @@ impl Api {
 
     /// The ready endpoints of this workload's Service.
     pub fn ready_endpoints(&self, set: &str) -> impl Iterator<Item = &Endpoint> {
-        let slice = &self.server.slices[&key(self.workload(set).namespace, set)];
-        slice.endpoints.iter().flatten().filter(|endpoint| endpoint.ready)
+        let endpoints = self.slice(set).endpoints.iter().flatten();
+        endpoints.filter(|endpoint| endpoint.ready)
     }
 
     /// Numbers of ready endpoints of this workload: on living nodes, and on dead ones.

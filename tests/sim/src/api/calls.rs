@@ -5,7 +5,8 @@ use detector_k8s::change::PodChange;
 use detector_k8s::objects::PodRef;
 use detector_k8s::reply::Outcome;
 
-use super::controllers::{self, Work};
+use super::controllers::Work;
+use super::slices::SLICE_RECHECK;
 use super::{Api, Deletion, MS, set_of};
 use detector_k8s::read::Read;
 
@@ -18,8 +19,12 @@ impl Api {
         self.check_protection(call);
         let mut forced = None;
         match call {
-            Call::Read(Read::ReplicaSet { name, .. }) | Call::Read(Read::Deployment { name, .. }) => {
-                self.update_status(name);
+            Call::Read(Read::Deployment { name, .. }) => self.update_status(name),
+            Call::Read(Read::ReplicaSet { name, .. }) => {
+                let mut workloads = self.sets.values().map(|set| set.workload);
+                if let Some(workload) = workloads.find(|workload| workload.set_name() == *name) {
+                    self.update_status(workload.name);
+                }
             }
             Call::Read(Read::KubeletLease { node } | Read::Heartbeat { node }) => {
                 self.renew_heartbeat(node, now);
@@ -76,8 +81,7 @@ impl Api {
     fn wake_controllers(&mut self, call: &Call, now: u64) {
         match call {
             Call::Slice { name, .. } => {
-                self.work
-                    .push(now + controllers::SLICE_RECHECK, Work::Slice(name.clone()));
+                self.work.push(now + SLICE_RECHECK, Work::Slice(name.clone()));
             }
             Call::Mark { pod, .. } | Call::Restore { pod, .. } => self.handle_foreign_status(pod, now),
             Call::ChangePod { pod, .. } => self.sync_replica_set_soon(pod, now),
@@ -100,6 +104,8 @@ impl Api {
     fn handle_foreign_status(&mut self, id: &PodRef, now: u64) {
         let node = self.server.pods[&id.uid].node.clone();
         self.ready_since.insert(id.uid.clone(), now);
+        // Other controllers write the status of its ReplicaSet and its Deployment, and its Endpoints.
+        self.serve(3, now);
         self.update_slice_soon(id, now);
         self.schedule_status_round(&node, now);
     }

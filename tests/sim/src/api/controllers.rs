@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use detector_k8s::objects::{Endpoint, EndpointSlice, PodRef, Port, Taint};
+use detector_k8s::objects::{PodRef, Taint};
 
-use super::{Api, MS, set_of, timestamp};
+use super::{Api, MS, timestamp};
 
 /// The node controller checks all Nodes at this interval.
 pub(super) const MONITOR_PERIOD: u64 = 5_000 * MS;
@@ -15,13 +15,6 @@ const GRACE: u64 = 40_000 * MS;
 /// The pods of a lost kubelet are deleted after this further time (`tolerationSeconds` of the default
 /// tolerations).
 const EVICTION: u64 = 300_000 * MS;
-
-/// Time from the change of a pod to the update of its slice (15–35 ms).
-const SLICE_DELAY: u64 = 25 * MS;
-
-/// Time after which a slice is computed again if another client changed it
-/// (`endpointSliceChangeMinSyncDelay`).
-pub(super) const SLICE_RECHECK: u64 = 1_000 * MS;
 
 /// Time from the creation of a pod until it is bound to a node.
 pub(super) const BIND: u64 = 10 * MS;
@@ -46,6 +39,8 @@ pub(super) enum Work {
     Started(String),
     /// The slice of this workload is computed from its pods.
     Slice(String),
+    /// The controller's update of that slice arrives.
+    SliceUpdate(String),
     /// This kubelet starts and removes pods.
     SyncPods(String),
     /// This kubelet repairs the status of its pods.
@@ -73,7 +68,8 @@ impl Api {
             Work::DeleteSurplus(pod) => self.terminate(&pod, at),
             Work::Bind(pod) => self.bind_pod(&pod, at),
             Work::Started(pod) => self.start_containers(&pod, at),
-            Work::Slice(set) => self.recompute_slice(&set),
+            Work::Slice(set) => self.sync_slice(&set, at),
+            Work::SliceUpdate(set) => self.finish_slice_update(&set, at),
             Work::SyncPods(node) => self.sync_pods(&node, at),
             Work::StatusRound(node) => self.run_status_round(&node, at),
             Work::KubeletReturn(node) => self.set_kubelet(&node, true, at),
@@ -152,43 +148,6 @@ impl Api {
                 effect: "NoExecute".to_owned(),
                 time_added: None,
             }));
-        });
-    }
-
-    /// The EndpointSlice controller sees a change of this pod.
-    pub(super) fn update_slice_soon(&mut self, pod: &PodRef, now: u64) {
-        self.work
-            .push(now + SLICE_DELAY, Work::Slice(set_of(pod).to_owned()));
-    }
-
-    /// The EndpointSlice controller: it computes a slice from the pods, and overwrites the changes of other
-    /// clients.
-    pub(super) fn recompute_slice(&mut self, set: &str) {
-        let endpoints = self
-            .pods()
-            .filter(|pod| set_of(&pod.id) == set && !pod.node.is_empty())
-            .map(|pod| {
-                Some(Endpoint {
-                    node: pod.node.clone(),
-                    pod: Some(pod.id.uid.clone()),
-                    addresses: pod.addresses.clone(),
-                    ready: pod.ready && !pod.terminating,
-                    serving: pod.ready,
-                    ending: pod.terminating,
-                })
-            })
-            .collect();
-        self.server.put_slice(EndpointSlice {
-            namespace: self.workload(set).namespace.to_owned(),
-            name: set.to_owned(),
-            endpoints,
-            service: set.to_owned(),
-            port: Some(80),
-            tcp_ports: vec![Port {
-                name: String::new(),
-                number: 80,
-            }],
-            has_hostnames: false,
         });
     }
 }

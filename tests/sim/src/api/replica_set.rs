@@ -179,13 +179,13 @@ impl Api {
         let Some(&ReplicaSetState { workload, .. }) = self.sets.get(set) else {
             return;
         };
-        let (key, pods) = (key(workload.namespace, set), self.claimed(set));
+        let (key, pods) = (|name: &str| key(workload.namespace, name), self.claimed(set));
         let (count, ready) = (pods.len(), pods.iter().filter(|pod| pod.ready).count());
-        if let Some(set) = self.server.replica_sets.get_mut(&key) {
+        if let Some(set) = self.server.replica_sets.get_mut(&key(&workload.set_name())) {
             set.has_surplus = count > workload.replicas;
             set.ready = ready as u32;
         }
-        if let Some(deployment) = self.server.deployments.get_mut(&key) {
+        if let Some(deployment) = self.server.deployments.get_mut(&key(set)) {
             deployment.is_complete = count == workload.replicas;
         }
     }

@@ -1,4 +1,4 @@
-//! A workload: its controllers, its pods and a Service. All have the same name.
+//! A workload: its controllers, its pods and a Service. All are named after it.
 
 use std::net::IpAddr;
 
@@ -122,7 +122,10 @@ impl Workload {
             };
             server.services.insert(service, routing);
         }
-        let key = key(self.namespace, self.name);
+        let (key, set_key) = (
+            key(self.namespace, self.name),
+            key(self.namespace, &self.set_name()),
+        );
         if self.has_claim() {
             let is_shared = self.volume == Some(Volume::SharedClaim);
             server.claims.insert(key.clone(), is_shared);
@@ -148,7 +151,7 @@ impl Workload {
             replicas: self.replicas as u32,
             ..ReplicaSet::default()
         };
-        server.replica_sets.insert(key.clone(), set);
+        server.replica_sets.insert(set_key, set);
         let deployment = Deployment {
             uid: self.owner("Deployment").uid,
             surges: self.controller == Controller::Deployment,
@@ -188,6 +191,14 @@ impl Workload {
         }
     }
 
+    /// The name of its ReplicaSet. A Deployment appends the hash of its template, for which the workload's name stands.
+    pub(super) fn set_name(&self) -> String {
+        match self.controller {
+            Controller::ReplicaSet => self.name.to_owned(),
+            _ => format!("{0}-{0}", self.name),
+        }
+    }
+
     const fn has_claim(&self) -> bool {
         matches!(self.volume, Some(Volume::ExclusiveClaim | Volume::SharedClaim))
     }
@@ -197,7 +208,10 @@ impl Workload {
             Controller::Deployment
             | Controller::Recreate
             | Controller::MovedEarly
-            | Controller::ReplicaSet => self.owner("ReplicaSet"),
+            | Controller::ReplicaSet => Owner {
+                name: self.set_name(),
+                ..self.owner("ReplicaSet")
+            },
             Controller::StatefulSet => self.owner("StatefulSet"),
             Controller::CustomResource => Owner {
                 api_version: "example.org/v1".to_owned(),

@@ -71,6 +71,8 @@ pub enum Fault {
     ApiFault(Box<ApiFault>),
     /// From now on, so many pods fit on a Node. None: any number.
     Capacity(Option<usize>),
+    /// From now on, the API server is short of CPU: it handles one request after the other, and needs this time for each.
+    ServiceTime(u64),
     /// All faults of [`Self::ApiFault`] end.
     EndApiFaults,
     /// The steward with this index is killed by SIGKILL.
@@ -190,6 +192,7 @@ impl Cluster {
                 }
             }
             Fault::ApiFault(fault) => self.api_mut().faults().add(*fault),
+            Fault::ServiceTime(time) => self.api_mut().set_service_time(time),
             Fault::Capacity(pods) => self.api_mut().set_capacity(pods),
             Fault::EndApiFaults => self.api_mut().faults().clear(),
             Fault::KillSteward(steward) => self.kill_steward(steward),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detector_controller::api::{ApiEvent, RequestId};
-use detector_controller::double::{Access, TryEnd};
+use detector_controller::double::{Access, Effect, TryEnd};
 use detector_controller::verdicts::Verdicts;
 use detector_controller::writer::{Try, Writer, WriterCommand};
 use detector_core::limit::{End, Flow, Limit, Limiter, Ticket};
@@ -242,6 +242,8 @@ impl Cluster {
     fn handle_arrival(&mut self, attempt: Box<Attempt>, now: u64) {
         let call = &attempt.sent.request.call;
         let effect = self.api_mut().faults().effect(&Access::of(call)).cloned();
+        let wait = self.api_mut().serve(1, now);
+        let effect = effect.or_else(|| (wait > 0).then(|| Effect::Slow(Duration::from_nanos(wait))));
         let latency = self.stewards[attempt.steward].calls.latency.at(Instant(now));
         let TryEnd { takes, result, late } = TryEnd::of(call, attempt.sent.tried, latency, effect.as_ref());
         if let Some(late) = late {

@@ -8,6 +8,7 @@ mod crash;
 mod degraded;
 mod firewalls;
 mod force;
+mod full_node;
 mod gaps;
 mod gate;
 mod gossip;
