@@ -1,4 +1,4 @@
-# Checks each change without the labs. They need root and a kernel of their own: `.ci/run` runs everything.
+# Checks each change. Only `.ci/run` has the labs with Kubernetes, whose times a shared runner would disturb.
 name: ci
 on:
   push:
@@ -31,6 +31,26 @@ jobs:
       - run: apt-get update && apt-get install --yes --no-install-recommends busybox-static
       - run: cargo xtask lint
       - run: cargo xtask test --no-labs
+
+  # The eBPF programs, on the runner's own kernel and on Linux 6.1 in QEMU.
+  kernels:
+    runs-on: ubuntu-24.04
+    # xtask takes its tools and the guest's kernel from Debian. The lab creates namespaces and mounts, and loads eBPF programs.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --volume /lib/modules:/lib/modules:ro
+    timeout-minutes: 90
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # This also installs and builds what the lab needs.
+      - run: cargo xtask test --vm --kernel 6.1 --scene echo
+      - run: cargo lab-test --test echo -- --test-threads=1
 
   # The recipe of deploy/platforms.md#kind. The runner has Docker, kind, Helm and kubectl.
   kind:

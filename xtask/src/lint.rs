@@ -122,12 +122,15 @@ pub(crate) fn find_or_build_deny(workspace: &Workspace, steps: &Steps) -> Result
 mod tests {
     #[test]
     fn workflows_use_the_rust_version_of_the_workspace() {
-        let container = format!("container: rust:{}-bookworm\n", env!("CARGO_PKG_RUST_VERSION"));
+        let version = env!("CARGO_PKG_RUST_VERSION");
         for workflow in [
             include_str!("../../.github/workflows/ci.yaml"),
             include_str!("../../.github/workflows/release.yaml"),
         ] {
-            assert!(workflow.contains(&container), "a workflow lacks {container}");
+            let images = workflow.lines().filter_map(|line| line.split_once(" rust:"));
+            let mut tags = Vec::from_iter(images.map(|(_, tag)| tag));
+            tags.dedup();
+            assert_eq!(tags, [format!("{version}-bookworm")]);
         }
     }
 

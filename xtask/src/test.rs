@@ -500,9 +500,7 @@ impl<'a> Tests<'a> {
         )?;
         count.add(ran);
         for (test, tier) in &tests {
-            // A shallow clone lacks the last release, which the upgrade needs.
-            let is_excused = self.previous.is_none() && test.starts_with(UPGRADE);
-            if self.options.required && *tier == Tier::Required && skipped.contains(test) && !is_excused {
+            if self.options.required && *tier == Tier::Required && skipped.contains(test) {
                 eprintln!(
                     "error: the required test {test} has skipped itself; the lines above say what it needs"
                 );

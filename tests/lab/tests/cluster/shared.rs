@@ -3,7 +3,7 @@
 //! A scenario gets the cluster of the one before it, if that one has passed and has left it in a state that fits.
 //! Otherwise it gets a new one. A cluster that is still there at the end stops with this process.
 
-use std::any::type_name;
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -32,17 +32,13 @@ pub(crate) enum State {
 struct Shared {
     /// None while a scenario runs, so that a panic ends the cluster too.
     cluster: Option<(Lab, State)>,
-    /// The result of each scenario that has run, by the name of its function.
-    results: BTreeMap<&'static str, Result<(), String>>,
+    /// The result of each scenario that has run, by its type. Each function and each closure has a type of its own.
+    results: BTreeMap<TypeId, Result<(), String>>,
     /// The audit logs of clusters that have ended.
     former_logs: Vec<String>,
 }
 
-static SHARED: Mutex<Shared> = Mutex::new(Shared {
-    cluster: None,
-    results: BTreeMap::new(),
-    former_logs: Vec::new(),
-});
+static SHARED: Mutex<Shared> = Mutex::new(Shared::new());
 
 fn lock() -> MutexGuard<'static, Shared> {
     SHARED.lock().unwrap_or_else(PoisonError::into_inner)
@@ -50,16 +46,11 @@ fn lock() -> MutexGuard<'static, Shared> {
 
 /// Runs a scenario that finds the cluster in one state, and leaves it in another. If it has run before, it only
 /// returns its result.
-pub(crate) fn run<F: FnOnce(&Lab) -> Result<()>>(finds: State, leaves: State, scenario: F) -> Result<()> {
-    let mut shared = lock();
-    let name = type_name::<F>();
-    if let Some(result) = shared.results.get(name) {
-        return result.clone().map_err(|error| anyhow!(error));
-    }
-    let result = shared.run(finds, leaves, scenario);
-    let text = result.as_ref().map_err(|error| format!("{error:#}"));
-    shared.results.insert(name, text.copied());
-    result
+pub(crate) fn run<F>(finds: State, leaves: State, scenario: F) -> Result<()>
+where
+    F: FnOnce(&Lab) -> Result<()> + 'static,
+{
+    lock().once(scenario, |shared, scenario| shared.run(finds, leaves, scenario))
 }
 
 /// Runs a check that needs a cluster in any state, and the audit logs of all earlier clusters.
@@ -80,6 +71,27 @@ pub(crate) fn end_with(check: impl FnOnce(Lab) -> Result<()>) -> Result<()> {
 }
 
 impl Shared {
+    const fn new() -> Self {
+        Self {
+            cluster: None,
+            results: BTreeMap::new(),
+            former_logs: Vec::new(),
+        }
+    }
+
+    /// Gives the scenario to `play`, unless it has a result already.
+    fn once<F: 'static>(&mut self, scenario: F, play: impl FnOnce(&mut Self, F) -> Result<()>) -> Result<()> {
+        // One type must mean one scenario, which a function pointer or a closure with captured values does not.
+        const { assert!(size_of::<F>() == 0) };
+        if let Some(result) = self.results.get(&TypeId::of::<F>()) {
+            return result.clone().map_err(|error| anyhow!(error));
+        }
+        let result = play(self, scenario);
+        let text = result.as_ref().map_err(|error| format!("{error:#}"));
+        self.results.insert(TypeId::of::<F>(), text.copied());
+        result
+    }
+
     fn run(&mut self, finds: State, leaves: State, scenario: impl FnOnce(&Lab) -> Result<()>) -> Result<()> {
         let lab = self.take(finds).context("preparing the cluster")?;
         let result = scenario(&lab);
@@ -135,4 +147,13 @@ fn start(state: State) -> Result<Lab> {
     deploy_nginx(&lab, LIMIT)?;
     await_alive(&lab, LIMIT)?;
     Ok(lab)
+}
+
+#[test]
+fn each_scenario_runs_once_and_keeps_its_own_result() {
+    let mut shared = Shared::new();
+    let (passes, fails) = (|| Ok(()), || Err(anyhow!("it fails")));
+    assert!(shared.once(passes, |_, scenario| scenario()).is_ok());
+    assert!(shared.once(fails, |_, scenario| scenario()).is_err());
+    assert!(shared.once(fails, |_, _| Ok(())).is_err());
 }

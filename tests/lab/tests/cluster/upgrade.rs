@@ -119,7 +119,7 @@ fn roll(lab: &Lab, old: &Path, program: &Path) -> Result<()> {
 #[ignore = "required: .ci/run"]
 fn two_versions_work_together() -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
-        let reason = "`cargo xtask test` builds it and sets DETECTOR_PREVIOUS, unless the clone is shallow";
+        let reason = "`cargo xtask test` builds it and sets DETECTOR_PREVIOUS; a shallow clone needs `git fetch --unshallow`";
         return skipped("previous version", reason);
     };
     ensure!(

@@ -41,6 +41,9 @@ impl Outcome {
 
     fn logs(&self, words: &[&str]) -> Result<()> {
         ensure!(!self.log.contains("panicked"), "{}", self.log);
+        // An abort or a segfault ends it by a signal.
+        let is_orderly = self.early.is_none_or(|status| status.code() == Some(1));
+        ensure!(is_orderly, "{:?}: {}", self.early, self.log);
         for word in words {
             ensure!(self.log.contains(word), "{word:?} is missing: {}", self.log);
         }
@@ -164,15 +167,14 @@ fn agent_reports_a_full_or_read_only_disk() -> Result<()> {
 
 #[test]
 fn agent_does_not_panic_when_its_limits_are_too_small() -> Result<()> {
-    for limit in [
-        "--nofile=4",
-        "--nofile=8",
-        "--nofile=12",
-        "--as=20000000",
-        "--nproc=1",
-    ] {
+    for limit in ["--nofile=4", "--nofile=8", "--nofile=12", "--as=20000000"] {
         agent(|_| Ok(()), &[limit])?.logs(&[]).context(limit)?;
     }
+    // Linux limits threads only for a real user other than root, and without these capabilities.
+    let as_user = ["--", "setpriv", "--ruid=65533", "--bounding-set=-sys_admin,-sys_resource"];
+    agent(|_| Ok(()), &[&["--nproc=1"], &as_user[..]].concat())?
+        .refuses(&["thread"])
+        .context("one thread")?;
     agent(|_| Ok(()), &["--nofile=8"])?
         .refuses(&["Too many open files"])
         .context("eight descriptors")

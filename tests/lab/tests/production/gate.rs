@@ -144,7 +144,7 @@ fn outages_and_drills_leave_no_host_shut() -> Result<()> {
 #[ignore = "slow: cargo xtask test --all"]
 fn upgrade_rollback_and_uninstall_leave_no_host_shut() -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
-        let reason = "`cargo xtask test` builds it and sets DETECTOR_PREVIOUS, unless the clone is shallow";
+        let reason = "`cargo xtask test` builds it and sets DETECTOR_PREVIOUS; a shallow clone needs `git fetch --unshallow`";
         return skipped("previous version", reason);
     };
     with_gate(|lab, database| {

@@ -37,11 +37,9 @@ fn observer_sends_at_most_one_probe_per_5_ms_to_a_subject() {
             .handle_confirm_request(&request, MemberId(1_000 + step % 9), now);
         harness.run(std::time::Duration::from_micros(700));
     }
-    for (subject, sendings) in &harness.nodes[0].probes {
-        assert!(
-            gaps(sendings).all(|gap| gap >= nanos(Profile::LAN.densest())),
-            "{subject}"
-        );
+    for subject in [1, 2, 3].map(id) {
+        let shortest = gaps(&harness.nodes[0].probes[&subject]).min();
+        assert_eq!(shortest, Some(nanos(ms(5))), "{subject}");
     }
     assert!(harness.nodes[0].observer.counters().hints_limited > 0);
 }
