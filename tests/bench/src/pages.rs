@@ -26,9 +26,6 @@ pub const FIGURES: [(&str, &[Part]); 4] = [
 ];
 
 /// Compares a generated file with the text that it should have. Only `cargo xtask docs` sets the variable that writes it instead.
-///
-/// # Errors
-/// Fails if the file differs.
 pub fn compare(path: &Path, text: &str) -> Result<()> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
@@ -43,9 +40,6 @@ pub fn compare(path: &Path, text: &str) -> Result<()> {
 }
 
 /// The same for these parts of pages, whose paths start at the top of the repository.
-///
-/// # Errors
-/// Fails if a page differs, or lacks the marks of a part.
 pub fn compare_parts(pages: &[(&'static str, &[Part])]) -> Result<()> {
     pages.iter().try_for_each(|&(name, parts)| {
         let path = root().join(name);

@@ -97,9 +97,6 @@ impl Report {
     }
 
     /// Reads a stored report of any version.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, or holds anything else.
     pub fn read(path: &Path) -> Result<Self> {
         let bytes = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
         let file = serde_json::from_slice(&bytes).map_err(anyhow::Error::from);
@@ -150,9 +147,6 @@ impl Report {
     }
 
     /// Stores the evidence behind the samples, such as the faults of a round. No table shows it.
-    ///
-    /// # Errors
-    /// Fails if it cannot be written as JSON.
     pub fn record(&mut self, record: impl Serialize) -> Result<()> {
         self.records.push(serde_json::to_value(record)?);
         Ok(())
@@ -173,9 +167,6 @@ impl Report {
     }
 
     /// Returns the records of the parts whose names start with `prefix`, and those of no finished part.
-    ///
-    /// # Errors
-    /// Fails if one of them is no `T`.
     pub fn records<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<T>> {
         let parts = self.parts.iter().filter(|part| part.name.starts_with(prefix));
         let records = parts.flat_map(|part| &part.records).chain(&self.records);
@@ -201,9 +192,6 @@ impl Report {
     }
 
     /// The same as [`Self::part`] for parts that take turns or run side by side. `measure` gets the unfinished ones.
-    ///
-    /// # Errors
-    /// As [`Self::part`]. They all finish or fail together.
     pub fn parts_together<K: Display>(
         &mut self,
         keys: impl IntoIterator<Item = K>,
@@ -347,9 +335,6 @@ impl Report {
 
     /// Takes over the finished parts of a run that had a file of its own. They replace parts of the same name, and keep their
     /// commit and parameters.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, or has no finished part of this bench on this machine.
     pub fn join(&mut self, path: &Path) -> Result<()> {
         let mut other = Self::new(&self.bench, self.config.clone());
         other
@@ -373,9 +358,6 @@ impl Report {
     }
 
     /// Writes the file of this run, if it has one. A run without any result leaves an earlier file alone.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn save(&self) -> Result<()> {
         match &self.path {
             Some(path) if !(self.is_empty() && self.parts.is_empty()) => self.write(path),
@@ -384,9 +366,6 @@ impl Report {
     }
 
     /// Writes the report. A regular file is replaced in one step, because a run may be stopped at any time.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be written.
     pub fn write(&self, path: &Path) -> Result<()> {
         let text = self.document()?;
         let written = if path.is_file() && !path.is_symlink() {

@@ -68,9 +68,6 @@ struct Recipe {
 }
 
 /// The program of an add-on.
-///
-/// # Errors
-/// Fails if xtask has not provided it.
 pub fn program(add_on: AddOn) -> Result<PathBuf> {
     let found = match add_on {
         AddOn::Jobset | AddOn::Leaderworkerset => go_program::find("gangs"),
@@ -89,9 +86,6 @@ pub fn program(add_on: AddOn) -> Result<PathBuf> {
 }
 
 /// Starts an add-on, and waits until its pods are Ready.
-///
-/// # Errors
-/// Fails if its program is missing, or if it does not start.
 pub fn install(lab: &Lab, add_on: AddOn) -> Result<()> {
     let name = add_on.name();
     let (image, archive) = (
@@ -144,9 +138,6 @@ pub(crate) fn apply_when_admitted(lab: &Lab, objects: &str) -> Result<()> {
 }
 
 /// The results of a query of the Prometheus at the other end of this stream.
-///
-/// # Errors
-/// Fails if it does not answer, or refuses the expression.
 pub fn query(mut stream: TcpStream, expression: &str) -> Result<Vec<Value>> {
     stream.set_read_timeout(Some(LIMIT))?;
     let encoded: String = expression

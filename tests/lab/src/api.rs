@@ -36,9 +36,6 @@ impl std::fmt::Debug for Cluster {
 
 impl Cluster {
     /// Creates a client from this kubeconfig, and reads no other one.
-    ///
-    /// # Errors
-    /// Fails if the file is not a kubeconfig.
     pub fn new(kubeconfig: &Path) -> Result<Self> {
         let runtime = runtime()?;
         let client = runtime.block_on(async {
@@ -60,9 +57,6 @@ impl Cluster {
     }
 
     /// Runs calls to the API, for ten seconds at most.
-    ///
-    /// # Errors
-    /// Returns the errors of the calls. Also fails if the calls take too long.
     pub fn run<T, E>(&self, calls: impl Future<Output = Result<T, E>>) -> Result<T>
     where
         E: Into<anyhow::Error>,
@@ -89,9 +83,6 @@ impl Cluster {
     }
 
     /// Whether the controllers have created the service account of the default namespace.
-    ///
-    /// # Errors
-    /// Returns the errors of the API.
     pub fn has_service_account(&self) -> Result<bool> {
         let api: Api<ServiceAccount> = Api::namespaced(self.client(), "default");
         Ok(self.run(async { api.get_opt("default").await })?.is_some())
@@ -118,9 +109,6 @@ impl Cluster {
     }
 
     /// All Nodes, except virtual ones. A bench creates thousands of these, and no lab waits for them.
-    ///
-    /// # Errors
-    /// Returns the errors of the API.
     pub fn nodes(&self) -> Result<Vec<Node>> {
         let api: Api<Node> = Api::all(self.client());
         let real = ListParams::default().labels("type!=virtual-kubelet");
@@ -128,9 +116,6 @@ impl Cluster {
     }
 
     /// All pods of a namespace.
-    ///
-    /// # Errors
-    /// Returns the errors of the API.
     pub fn pods(&self, namespace: &str) -> Result<Vec<PodState>> {
         let api: Api<Pod> = Api::namespaced(self.client(), namespace);
         let pods = self.run(async { api.list(&ListParams::default()).await })?;
@@ -139,9 +124,6 @@ impl Cluster {
 
     /// Creates a token of a service account. If a Node is given, the token is bound to it, like a pod's
     /// token: it carries the name of the Node and ends with the Node.
-    ///
-    /// # Errors
-    /// Returns the errors of the API.
     pub fn token(&self, namespace: &str, account: &str, node: Option<&Node>) -> Result<String> {
         let bound = node.map(|node| BoundObjectReference {
             api_version: Some("v1".to_owned()),
@@ -171,9 +153,6 @@ impl Cluster {
 }
 
 /// Creates a request with this method, path with query, type of content, and body.
-///
-/// # Errors
-/// Fails if the path is invalid.
 pub fn request(method: &str, path: &str, content: &str, body: &Value) -> Result<http::Request<Vec<u8>>> {
     let bytes = if body.is_null() {
         Vec::new()

@@ -70,9 +70,6 @@ pub struct Comparison {
 
 impl Comparison {
     /// Reads the roles from the cluster and the uses from audit logs.
-    ///
-    /// # Errors
-    /// Returns the errors of the API. Also fails if a log is not an audit log.
     pub fn of(cluster: &Cluster, logs: &[String]) -> Result<Self> {
         let mut comparison = Self {
             granted: granted(cluster)?,

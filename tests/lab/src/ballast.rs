@@ -45,18 +45,12 @@ impl Drop for RaisedLimit {
 }
 
 /// Number of connections that a namespace tracks.
-///
-/// # Errors
-/// Fails if the kernel has no conntrack.
 pub fn tracked(host: &Namespace) -> Result<u32> {
     let count = host.enter(|| fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count"))??;
     Ok(count.trim().parse()?)
 }
 
 /// Makes a namespace track so many answered UDP flows on its loopback interface, for an hour.
-///
-/// # Errors
-/// Fails if they have no room.
 pub fn track(host: &Namespace, flows: u32) -> Result<()> {
     host.exec(&[
         "nft",

@@ -92,17 +92,11 @@ const ATTACH_XDP: u32 = 37;
 const GENERIC: u32 = 2;
 
 /// Loads a program that only returns `action`, and pins it. Its name has at most 15 letters.
-///
-/// # Errors
-/// Fails if the kernel refuses either.
 pub fn pin_returning(hook: Hook, name: &str, action: i32, pin: &Path) -> Result<()> {
     pin_program(hook, name, &[set(0, action), EXIT], pin)
 }
 
 /// Loads a program that marks each packet, gives it another queue, and passes it on.
-///
-/// # Errors
-/// Fails if the kernel refuses it.
 pub fn pin_marking(name: &str, pin: &Path) -> Result<()> {
     // r2 = 7; skb->mark = r2; skb->queue_mapping = r2; r0 = TC_ACT_UNSPEC
     let store = |at: u64| 0x63 | 0x21 << 8 | at << 16;
@@ -111,9 +105,6 @@ pub fn pin_marking(name: &str, pin: &Path) -> Result<()> {
 }
 
 /// Loads a program that drops each packet which has a mark or a queue.
-///
-/// # Errors
-/// Fails if the kernel refuses it.
 pub fn pin_dropping_marked(name: &str, pin: &Path) -> Result<()> {
     // r2 = skb->mark; r3 = skb->queue_mapping; r2 |= r3; r0 = TC_ACT_OK; if r2 == 0 goto exit; r0 =
     // TC_ACT_SHOT
@@ -131,9 +122,6 @@ pub fn pin_dropping_marked(name: &str, pin: &Path) -> Result<()> {
 }
 
 /// Loads a program that writes to the first byte of each packet, if there is one, and passes it on.
-///
-/// # Errors
-/// Fails if the kernel refuses it.
 pub fn pin_writing(name: &str, pin: &Path) -> Result<()> {
     // r2 = skb->data; r3 = skb->data_end; r4 = r2; r4 += 1; if r4 > r3 goto end; *(u8 *)r2 = 0; end: r0 =
     // TC_ACT_UNSPEC
@@ -256,9 +244,6 @@ pub(crate) fn load_port_filter(protocol: u8, port: u16) -> Result<OwnedFd> {
 }
 
 /// Checks that the kernel has tcx.
-///
-/// # Errors
-/// Fails if it is older than 6.6.
 pub fn require_tcx() -> Result<()> {
     let version = KernelVersion::current()?;
     ensure!(
@@ -300,9 +285,6 @@ struct Question {
 
 /// Whether the kernel copies shared packets before this TC program sees them. It does so if the program may
 /// write to packets directly (`bpf_unclone_prologue` in its net/core/filter.c).
-///
-/// # Errors
-/// Fails if the program does not exist, or if the kernel does not show it.
 pub fn copies_packets(pin: &Path) -> Result<bool> {
     let program = open(pin)?;
     let mut first = [0_u64; 2];
@@ -385,9 +367,6 @@ fn pin_program(hook: Hook, name: &str, code: &[u64], pin: &Path) -> Result<()> {
 
 /// Attaches a pinned XDP program in generic mode, to an interface in the calling thread's network. The
 /// program is detached when the link is dropped.
-///
-/// # Errors
-/// Fails if the kernel refuses, because another program is attached.
 pub fn attach_xdp(pin: &Path, interface: u32) -> Result<OwnedFd> {
     let program = open(pin)?;
     let link = Link {
@@ -400,9 +379,6 @@ pub fn attach_xdp(pin: &Path, interface: u32) -> Result<OwnedFd> {
 }
 
 /// Detaches a pinned link, as each process with the right can. The pin stays.
-///
-/// # Errors
-/// Fails if the kernel refuses.
 pub fn detach_link(pin: &Path) -> Result<()> {
     let link = open(pin)?;
     let fd = u32::try_from(link.as_raw_fd())?;
@@ -411,9 +387,6 @@ pub fn detach_link(pin: &Path) -> Result<()> {
 }
 
 /// Counts the entries of a pinned hash map.
-///
-/// # Errors
-/// Fails if there is no map at this path, or if the kernel refuses to read it.
 pub fn count_entries(pin: &Path) -> Result<usize> {
     let info = MapInfo::from_pin(pin).with_context(|| format!("reading {}", pin.display()))?;
     let map = open(pin)?;

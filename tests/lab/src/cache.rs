@@ -25,9 +25,6 @@ impl Key {
     }
 
     /// Adds a file's content.
-    ///
-    /// # Errors
-    /// Fails if it cannot be read.
     pub fn file(mut self, path: &Path) -> Result<Self> {
         self.add(&fs::read(path).with_context(|| format!("reading {}", path.display()))?);
         Ok(self)
@@ -50,9 +47,6 @@ impl Key {
 
 impl Cache {
     /// Opens the cache, and creates it if it does not exist.
-    ///
-    /// # Errors
-    /// Fails if neither `DETECTOR_CACHE` nor `HOME` is set, or the folder cannot be made.
     pub fn open() -> Result<Self> {
         let given = std::env::var_os("DETECTOR_CACHE").filter(|given| !given.is_empty());
         let home =
@@ -66,9 +60,6 @@ impl Cache {
     }
 
     /// A cache in a folder of the caller's choice.
-    ///
-    /// # Errors
-    /// Fails if the folder cannot be made.
     pub fn at(root: &Path) -> Result<Self> {
         fs::create_dir_all(root).with_context(|| format!("making the cache {}", root.display()))?;
         Ok(Self {
@@ -85,9 +76,6 @@ impl Cache {
 
     /// Returns the folder of an entry, and builds the entry if it does not exist. Another process that needs
     /// the same entry waits. A build that fails or is killed leaves no entry.
-    ///
-    /// # Errors
-    /// Returns the errors of `build`, which gets an empty folder to fill.
     pub fn entry(&self, name: &str, key: &Key, build: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
         if let Some(entry) = self.get(name, key) {
             return Ok(entry);

@@ -27,9 +27,6 @@ pub struct Pair {
 
 impl Authority {
     /// Creates an authority, and writes `ca.crt` and `ca.key` to the folder.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
     pub fn create(folder: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
         let mut params = CertificateParams::default();
@@ -53,25 +50,16 @@ impl Authority {
     }
 
     /// Issues a certificate that names a user and a group to the API server. The group may be empty.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
     pub fn client(&self, name: &str, user: &str, group: &str) -> Result<Pair> {
         self.issue(name, user, group, &[], ExtendedKeyUsagePurpose::ClientAuth)
     }
 
     /// Issues a certificate for a server with these names and addresses.
-    ///
-    /// # Errors
-    /// Fails if a name is invalid, or if a file cannot be written.
     pub fn server(&self, name: &str, names: &[String]) -> Result<Pair> {
         self.issue(name, name, "", names, ExtendedKeyUsagePurpose::ServerAuth)
     }
 
     /// Creates the key pair of service accounts: `sa.key`, and `sa.pub` in the place of a certificate.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be written.
     pub fn service_accounts(&self) -> Result<Pair> {
         let key = KeyPair::generate()?;
         let pair = Pair {

@@ -30,9 +30,6 @@ pub struct Group {
 
 impl Group {
     /// Creates a group below the root group. No other group may have a name that starts with this name.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses, or if version 2 is not mounted.
     pub fn new(name: String) -> Result<Self> {
         let first = root_of_v2();
         let folder = first.join(&name);
@@ -41,9 +38,6 @@ impl Group {
     }
 
     /// Moves a process to the group `inside` within this one.
-    ///
-    /// # Errors
-    /// Fails if the process does not exist, or if the kernel refuses.
     pub fn add(&self, inside: &str, process: u32) -> Result<()> {
         let folder = self.first.join(&self.name).join(inside);
         fs::create_dir_all(&folder)?;
@@ -75,9 +69,6 @@ fn empty(group: &Path, elsewhere: &Path) {
 }
 
 /// Starts a process with this name. It only waits until its standard input is closed.
-///
-/// # Errors
-/// Fails if the process cannot be started.
 pub fn start_idle_process(name: &str) -> Result<Child> {
     let script = format!("echo {name} > /proc/$$/comm && echo && read line");
     let mut command = Command::new("/bin/sh");
@@ -91,9 +82,6 @@ pub fn start_idle_process(name: &str) -> Result<Child> {
 }
 
 /// Creates a cgroup for the pods of a kubelet. With version 1, it creates one for every controller.
-///
-/// # Errors
-/// Fails if the kernel refuses.
 pub(crate) fn create(name: &str) -> Result<()> {
     for hierarchy in hierarchies() {
         let path = hierarchy.join(name);
@@ -118,9 +106,6 @@ pub(crate) fn create(name: &str) -> Result<()> {
 }
 
 /// Removes every cgroup whose name starts with `prefix`, as soon as its processes are gone.
-///
-/// # Errors
-/// Fails if one of them still holds a process after 20 seconds.
 pub(crate) fn remove(prefix: &str) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(20);
     loop {

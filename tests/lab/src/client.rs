@@ -122,17 +122,11 @@ pub struct Client {
 
 impl Client {
     /// Starts to send requests from inside a namespace.
-    ///
-    /// # Errors
-    /// Fails if there is no target.
     pub fn start(namespace: Namespace, targets: &[SocketAddr]) -> Result<Self> {
         Self::asking(namespace, targets, Query::Get)
     }
 
     /// The same with this kind of request.
-    ///
-    /// # Errors
-    /// Fails if there is no target.
     pub fn asking(namespace: Namespace, targets: &[SocketAddr], query: Query) -> Result<Self> {
         if targets.is_empty() {
             bail!("a client needs at least one target");
@@ -157,9 +151,6 @@ impl Client {
 
     /// Stops the client and waits for the last answers. Returns all requests, in the order in which they
     /// began.
-    ///
-    /// # Errors
-    /// Fails if the client could not send.
     pub fn stop(self) -> Result<Vec<Request>> {
         self.stop.store(true, Ordering::Relaxed);
         let mut requests = self
@@ -172,9 +163,6 @@ impl Client {
 }
 
 /// Sends one request from inside a namespace.
-///
-/// # Errors
-/// Fails if the namespace cannot be entered.
 pub fn request(namespace: &Namespace, target: SocketAddr) -> Result<Request> {
     namespace.enter(|| Ok(runtime()?.block_on(send_request(target, LIMIT))))?
 }
@@ -287,9 +275,6 @@ fn port_of(socket: &OwnedFd) -> u16 {
 
 /// Sends requests to a target until `count` different pods have answered. Only then does the target's proxy
 /// know all of them.
-///
-/// # Errors
-/// Fails if fewer have answered within the limit.
 pub fn await_pods(namespace: &Namespace, target: SocketAddr, count: usize, limit: Duration) -> Result<()> {
     let asked = async {
         let mut seen = BTreeSet::new();

@@ -17,9 +17,6 @@ use crate::progress::Progress;
 use crate::{add_on, control, images, init, network, supervisor, sweeper};
 
 /// Runs a verb.
-///
-/// # Errors
-/// Fails with a text for the user.
 pub fn run(options: &LabOptions) -> Result<ExitCode> {
     let name = &options.lab;
     match &options.verb {

@@ -104,9 +104,6 @@ pub struct HostState {
 }
 
 /// Sends a request to a running lab and returns the answer.
-///
-/// # Errors
-/// Fails if no such lab runs, or if it refuses the request.
 pub(crate) fn send_request<T: DeserializeOwned>(layout: &Layout, request: &Request) -> Result<T> {
     let socket = layout.socket();
     let stream = UnixStream::connect(&socket).with_context(|| {

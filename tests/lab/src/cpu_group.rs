@@ -41,9 +41,6 @@ impl CpuGroup {
     }
 
     /// Creates a group with this share of the processors.
-    ///
-    /// # Errors
-    /// Fails if there is no such controller.
     pub(crate) fn create(layout: &Layout, name: &str, shares: u32) -> Result<Self> {
         let group = Self::named(layout, name);
         let path = &group.path;
@@ -53,9 +50,6 @@ impl CpuGroup {
     }
 
     /// Creates a group with the share that a kubelet gives this CPU request, unless an earlier boot has.
-    ///
-    /// # Errors
-    /// Fails if there is no such controller.
     pub(crate) fn of_request(layout: &Layout, name: &str, millicores: u32) -> Result<Self> {
         let group = Self::named(layout, name);
         if group.exists() {
@@ -65,18 +59,12 @@ impl CpuGroup {
     }
 
     /// Changes the share of the group.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses.
     pub(crate) fn set_shares(&self, shares: u32) -> Result<()> {
         let path = self.path.join("cpu.shares");
         fs::write(&path, shares.to_string()).with_context(|| format!("{} = {shares}", path.display()))
     }
 
     /// Opens the list of the group's processes. A process can join the group by it.
-    ///
-    /// # Errors
-    /// Fails if the group is gone.
     pub(crate) fn processes(&self) -> Result<File> {
         let path = self.path.join("cgroup.procs");
         fs::OpenOptions::new()

@@ -20,9 +20,6 @@ pub(crate) fn is_13() -> bool {
 
 /// Downloads a package and unpacks it into a folder. Nothing is installed. `apt_get` is the command
 /// `apt-get`, which may have options.
-///
-/// # Errors
-/// Fails if apt-get cannot download the package, or if dpkg-deb cannot unpack it.
 pub fn unpack(mut apt_get: Command, package: &str, folder: &Path) -> Result<()> {
     let downloads = tempfile::tempdir_in(folder)?;
     apt_get

@@ -141,9 +141,6 @@ pub(crate) fn prepare(layout: &Layout, options: &DetectorOptions) -> Result<()> 
 
 /// Copies the detector without its symbols, and writes the image of that copy. Each host imports the image, and symbols would
 /// double its size.
-///
-/// # Errors
-/// Fails if the program is not built.
 pub fn write_image(binary: &Path, copy: PathBuf, archive: &Path) -> Result<()> {
     let mut strip = Command::new("strip");
     strip.arg("-o").arg(&copy).arg(binary);

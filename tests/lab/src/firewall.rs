@@ -47,17 +47,11 @@ pub struct Firewall {
 
 impl Firewall {
     /// Closes ports of a node, in a lab with any network.
-    ///
-    /// # Errors
-    /// Fails if there is no such node, or if the kernel is older than 6.6.
     pub fn close(lab: &Lab, node: &str, rules: &[(Direction, Port)]) -> Result<Self> {
         Self::close_in(&Namespace::open(&host(lab, node)?.network)?, rules)
     }
 
     /// Closes ports at `eth0` of a namespace.
-    ///
-    /// # Errors
-    /// Fails if it has no such interface, or if the kernel is older than 6.6.
     pub fn close_in(namespace: &Namespace, rules: &[(Direction, Port)]) -> Result<Self> {
         let links = namespace.enter(|| {
             let socket = socket(AddressFamily::INET, SocketType::DGRAM, None)?;

@@ -22,18 +22,12 @@ pub struct Frames {
 
 impl Frames {
     /// Opens a socket for all protocols. It sees frames before TC ingress does.
-    ///
-    /// # Errors
-    /// Fails if there is no such interface.
     pub fn open(namespace: &Namespace, interface: &str) -> Result<Self> {
         Self::of_protocol(namespace, interface, ALL)
     }
 
     /// Opens a socket for one protocol, as given in the Ethernet header. It sees frames as TC ingress left
     /// them.
-    ///
-    /// # Errors
-    /// Fails if there is no such interface.
     pub fn open_behind(namespace: &Namespace, interface: &str, ether_type: u16) -> Result<Self> {
         Self::of_protocol(namespace, interface, ether_type)
     }
@@ -61,9 +55,6 @@ impl Frames {
     }
 
     /// Sends a frame unchanged.
-    ///
-    /// # Errors
-    /// Fails if the interface does not take the whole frame.
     pub fn send(&self, frame: &[u8]) -> Result<()> {
         let sent = rustix::net::send(&self.socket, frame, rustix::net::SendFlags::empty())?;
         anyhow::ensure!(sent == frame.len(), "{sent} of {} bytes were sent", frame.len());
@@ -71,9 +62,6 @@ impl Frames {
     }
 
     /// Writes the next frame to `bytes` and returns its length. Returns `None` if no frame comes for 100 ms.
-    ///
-    /// # Errors
-    /// Fails if the socket fails.
     pub fn next(&self, bytes: &mut [u8]) -> Result<Option<usize>> {
         match rustix::net::recv(&self.socket, bytes, rustix::net::RecvFlags::empty()) {
             Ok((length, _)) => Ok(Some(length)),
@@ -83,9 +71,6 @@ impl Frames {
     }
 
     /// Returns the number of frames that found no room in the buffer since the last call.
-    ///
-    /// # Errors
-    /// Fails if the socket fails.
     pub fn missed(&self) -> Result<u32> {
         let mut counts = libc::tpacket_stats {
             tp_packets: 0,
@@ -108,9 +93,6 @@ impl Frames {
     }
 
     /// Returns the next frame that satisfies `wanted` and comes within a second.
-    ///
-    /// # Errors
-    /// Fails if none comes.
     pub fn receive(&self, wanted: impl Fn(&[u8]) -> bool) -> Result<Vec<u8>> {
         let deadline = Instant::now() + Duration::from_secs(1);
         let mut bytes = vec![0; 2_048];

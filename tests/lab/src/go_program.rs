@@ -14,9 +14,6 @@ pub(crate) const HELM: &str = "helm";
 pub(crate) const CSI_DRIVER: &str = "csi-driver";
 
 /// The path of a program in the cache. xtask keeps a link to it in the checkout.
-///
-/// # Errors
-/// Fails if it is not built.
 pub(crate) fn find(name: &str) -> Result<PathBuf> {
     resolve(&Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../target")).join(name))
 }

@@ -20,9 +20,6 @@ pub(crate) const RELEASE: &str = "node-failure-detector";
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// A helm command that ignores the caller's configuration.
-///
-/// # Errors
-/// Fails if helm is neither built nor downloaded.
 pub fn command() -> Result<Command> {
     Ok(isolated(&Programs::find(None)?.helm()?))
 }

@@ -71,9 +71,6 @@ pub(crate) fn new_boot_id() -> Result<String> {
 }
 
 /// Starts the first process of a new PID namespace inside a host's network. `adjust` may change the command.
-///
-/// # Errors
-/// Fails if it cannot be started.
 pub fn start(
     launcher: &Launcher,
     namespace: &Namespace,
@@ -101,9 +98,6 @@ pub fn start(
 }
 
 /// Runs a host until the process is killed.
-///
-/// # Errors
-/// Fails if the host cannot start.
 pub(crate) fn run(spec: &Path) -> Result<()> {
     if std::process::id() != 1 {
         bail!("a host's init is the first process of its PID namespace, started by `lab up`");

@@ -45,18 +45,12 @@ fn programs() -> Result<Programs> {
 }
 
 /// The directory with kubeadm, kubelet, kubectl and helm.
-///
-/// # Errors
-/// Fails if the release is not installed.
 pub fn program_folder() -> Result<PathBuf> {
     let (kubeadm, _) = programs()?.command("kubeadm");
     Ok(kubeadm.parent().context("kubeadm is in no directory")?.to_owned())
 }
 
 /// The archives of the sandbox, of kube-proxy and of nginx, under the names of the real images.
-///
-/// # Errors
-/// Fails if a program is missing.
 pub fn node_images(cache: &Cache, progress: &mut Progress) -> Result<Vec<PathBuf>> {
     let [mut pause, mut nginx] = images::USUAL;
     (pause.name, nginx.name) = (PAUSE, NGINX);
@@ -70,9 +64,6 @@ pub fn node_images(cache: &Cache, progress: &mut Progress) -> Result<Vec<PathBuf
 }
 
 /// The same for the control plane.
-///
-/// # Errors
-/// Fails if a program is missing.
 pub fn control_plane_images(cache: &Cache) -> Result<Vec<PathBuf>> {
     let components = [ETCD, API_SERVER, CONTROLLER_MANAGER, SCHEDULER].into_iter();
     components.map(|name| component_image(cache, name)).collect()
@@ -122,9 +113,6 @@ fn copy_proxy_tools(layer: &mut Layer) -> Result<Vec<PathBuf>> {
 
 /// Gives a lab the objects that `kubeadm join` reads, and a kube-proxy for this guest. Returns the archives of the
 /// lab's own images.
-///
-/// # Errors
-/// Fails if kubeadm or kubectl fails.
 pub fn invite(
     lab: &Lab,
     guest: Host,

@@ -19,9 +19,6 @@ pub enum Credential<'a> {
 }
 
 /// Writes a kubeconfig that only its owner can read. The file is JSON, which is valid YAML.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn write(path: &Path, server: &str, authority: &Path, credential: &Credential<'_>) -> Result<()> {
     let user = match credential {
         Credential::Certificate(pair) => {
@@ -42,9 +39,6 @@ pub fn write(path: &Path, server: &str, authority: &Path, credential: &Credentia
 
 /// Writes JSON to a file of mode 0600. Other processes may read the file at any time, so it is replaced in
 /// one step.
-///
-/// # Errors
-/// Fails if the file cannot be written.
 pub fn write_json(path: &Path, value: &Value) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
     let write = || -> std::io::Result<()> {

@@ -50,10 +50,6 @@ pub struct Lab {
 
 impl Lab {
     /// Starts a lab. Before that, it builds what is missing in the cache and reports this.
-    ///
-    /// # Errors
-    /// Fails if a requirement is missing, if a lab of that name runs, or if the lab does not start. The error
-    /// holds the last lines of the log that explains it.
     pub fn up(options: &Options, launcher: &Launcher, progress: &mut Progress) -> Result<Self> {
         options.check()?;
         requirements::check()?;
@@ -93,9 +89,6 @@ impl Lab {
     }
 
     /// Connects to a running lab.
-    ///
-    /// # Errors
-    /// Fails if no lab of that name runs.
     pub fn attach(name: &str) -> Result<Self> {
         let lab = Self {
             layout: Layout::new(name)?,
@@ -106,9 +99,6 @@ impl Lab {
     }
 
     /// Lets the lab run on when this process ends. `lab down` ends it.
-    ///
-    /// # Errors
-    /// Fails if the supervisor has ended.
     pub fn detach(mut self) -> Result<()> {
         self.owned.take().map_or(Ok(()), SupervisorHandle::detach)
     }
@@ -120,33 +110,21 @@ impl Lab {
     }
 
     /// State of the lab and of its hosts.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn state(&self) -> Result<State> {
         send_request(&self.layout, &Request::Status)
     }
 
     /// Cuts a host's power: its link goes down, and no process runs any more.
-    ///
-    /// # Errors
-    /// Fails if there is no such host, or if it is off.
     pub fn cut(&self, host: &str) -> Result<Cut> {
         self.cut_together(&[host.to_owned()])
     }
 
     /// The same for several hosts, within some milliseconds.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Self::cut`].
     pub fn cut_together(&self, hosts: &[String]) -> Result<Cut> {
         send_request(&self.layout, &Request::Cut(hosts.to_vec()))
     }
 
     /// Boots a host after a power cut, with a new boot id, and waits until it is Ready.
-    ///
-    /// # Errors
-    /// Fails if it is not off, or not Ready within 90 seconds.
     pub fn heal(&self, host: &str) -> Result<String> {
         let boot_id = self.switch_on(host)?;
         self.await_ready(host, &boot_id)?;
@@ -167,26 +145,17 @@ impl Lab {
     }
 
     /// Stops all processes of a host. Its kernel still runs. Returns the number of processes.
-    ///
-    /// # Errors
-    /// Fails if the host is not on.
     pub fn pause(&self, host: &str) -> Result<usize> {
         send_request(&self.layout, &Request::Pause(host.to_owned()))
     }
 
     /// Continues the processes of a paused host. Returns their number.
-    ///
-    /// # Errors
-    /// Fails if the host is not paused.
     pub fn resume(&self, host: &str) -> Result<usize> {
         send_request(&self.layout, &Request::Resume(host.to_owned()))
     }
 
     /// Kills only a host's agent, with SIGKILL. The kubelet starts it again. Returns the number of killed
     /// processes.
-    ///
-    /// # Errors
-    /// Fails if the host is not on.
     pub fn kill_agent(&self, host: &str) -> Result<usize> {
         send_request(&self.layout, &Request::KillAgent(host.to_owned()))
     }
@@ -198,9 +167,6 @@ impl Lab {
 
     /// Applies other settings of agents and stewards. Waits until Kubernetes has replaced the pods whose settings
     /// changed, one after the other.
-    ///
-    /// # Errors
-    /// Fails if the lab has none, or if the new pods do not run.
     pub fn reconfigure(&self, options: &DetectorOptions) -> Result<()> {
         let () = send_request(&self.layout, &Request::Detector(options.clone()))?;
         for workload in ["daemonset/agent", "deployment/steward"] {
@@ -217,18 +183,12 @@ impl Lab {
     }
 
     /// Replaces the program of agents and stewards on all hosts. Pods that start later run it.
-    ///
-    /// # Errors
-    /// Fails if its image cannot be made, or if a host refuses it.
     pub fn install(&self, options: &DetectorOptions) -> Result<()> {
         detector::prepare(&self.layout, options)?;
         self.import(&detector::image(&self.layout))
     }
 
     /// Imports the archive of an image on all hosts.
-    ///
-    /// # Errors
-    /// Fails if a host refuses it.
     pub fn import(&self, archive: &Path) -> Result<()> {
         for host in self.state()?.hosts {
             let socket = format!("/proc/{}/root/run/containerd/containerd.sock", host.init);
@@ -242,9 +202,6 @@ impl Lab {
     }
 
     /// Deletes the pods of all stewards. Kubernetes starts new ones.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails.
     pub fn restart_stewards(&self) -> Result<()> {
         let label = "app.kubernetes.io/component=steward";
         self.kubectl(&["-n", detector::NAMESPACE, "delete", "pods", "-l", label])
@@ -252,9 +209,6 @@ impl Lab {
     }
 
     /// Gives every kube-proxy other settings, and restarts it.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended, or if its Kubernetes lacks the mode.
     pub fn set_proxy(&self, options: ProxyOptions) -> Result<()> {
         send_request(&self.layout, &Request::Proxy(options))
     }
@@ -268,25 +222,16 @@ impl Lab {
     }
 
     /// The network namespace of the control plane, or of its load balancer if it is stacked.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn hub(&self) -> Result<Namespace> {
         Namespace::of_process(self.state()?.supervisor)
     }
 
     /// The network namespace of the measuring client.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn client(&self) -> Result<Namespace> {
         Namespace::open(&self.state()?.client)
     }
 
     /// Runs a closure with a client of the lab's API server, on a thread in the hub's network.
-    ///
-    /// # Errors
-    /// Returns the errors of the closure.
     pub fn with_cluster<T: Send>(&self, body: impl FnOnce(&Cluster) -> Result<T> + Send) -> Result<T> {
         let kubeconfig = self.layout.kubeconfig("admin");
         self.hub()?
@@ -295,9 +240,6 @@ impl Lab {
 
     /// Returns a kubectl command with the administrator's rights. It runs in the hub's network. The caller
     /// adds the arguments.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn kubectl_command(&self) -> Result<Command> {
         let mut command = detector::kubectl(&self.state()?.programs, &self.layout);
         self.hub()?.enter_command(&mut command);
@@ -305,9 +247,6 @@ impl Lab {
     }
 
     /// The same for helm.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended, or if helm is not built.
     pub fn helm_command(&self) -> Result<Command> {
         let mut command = helm::administrator(&self.state()?.programs, &self.layout)?;
         self.hub()?.enter_command(&mut command);
@@ -315,9 +254,6 @@ impl Lab {
     }
 
     /// Runs kubectl and returns its standard output.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails. The error holds its output.
     pub fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         let mut command = self.kubectl_command()?;
         command.args(arguments);
@@ -325,9 +261,6 @@ impl Lab {
     }
 
     /// Runs `detector cluster` with the administrator's rights, as on a laptop. Returns its standard output.
-    ///
-    /// # Errors
-    /// Fails if the command fails. The error holds its output.
     pub fn detector_cluster(&self, arguments: &[&str]) -> Result<String> {
         let mut command = detector::cluster(&self.layout);
         self.hub()?.enter_command(&mut command);
@@ -336,9 +269,6 @@ impl Lab {
     }
 
     /// Applies manifests given as text.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails.
     pub fn apply(&self, manifests: &str) -> Result<()> {
         let file = tempfile::NamedTempFile::new()?;
         fs::write(file.path(), manifests)?;
@@ -347,9 +277,6 @@ impl Lab {
     }
 
     /// Applies the manifests of `deploy/`, for a lab that was started without a detector.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails.
     pub fn apply_deploy(&self) -> Result<()> {
         let programs = self.state()?.programs;
         self.hub()?
@@ -357,9 +284,6 @@ impl Lab {
     }
 
     /// Runs a closure with a client that has a service account's token, on a thread in the hub's network.
-    ///
-    /// # Errors
-    /// Returns the errors of the closure.
     pub fn with_token<T: Send>(
         &self,
         token: &str,
@@ -374,9 +298,6 @@ impl Lab {
     }
 
     /// Ends the lab and waits until all its parts are removed.
-    ///
-    /// # Errors
-    /// Fails if a part is left.
     pub fn down(mut self) -> Result<()> {
         self.end()
     }

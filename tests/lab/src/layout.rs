@@ -25,17 +25,11 @@ pub struct Layout {
 impl Layout {
     /// Paths of the lab with this name. A name has 1 to 24 lower-case letters, digits and hyphens, as it
     /// becomes part of paths.
-    ///
-    /// # Errors
-    /// Fails for any other name.
     pub fn new(name: &str) -> Result<Self> {
         Self::under(ROOT, CGROUP_PREFIX, name)
     }
 
     /// Paths of the mesh with this name. The same names are allowed.
-    ///
-    /// # Errors
-    /// Fails for any other name.
     pub fn mesh(name: &str) -> Result<Self> {
         Self::under(MESH_ROOT, MESH_CGROUP_PREFIX, name)
     }

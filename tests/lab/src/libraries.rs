@@ -11,9 +11,6 @@ use crate::process;
 
 /// Returns the files that the dynamic loader would load for a program, including the loader itself. A static
 /// program has none.
-///
-/// # Errors
-/// Fails if one of them is not installed.
 pub fn libraries(program: &Path) -> Result<BTreeSet<String>> {
     let listed = process::output(Command::new("ldd").arg(program), Duration::from_secs(20));
     let listed = match listed {

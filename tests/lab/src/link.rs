@@ -14,9 +14,6 @@ pub struct LinkSwitch {
 
 impl LinkSwitch {
     /// Opens a switch for the calling thread's network namespace.
-    ///
-    /// # Errors
-    /// Fails if there is no descriptor left.
     pub fn open() -> io::Result<Self> {
         Ok(Self {
             socket: socket(AddressFamily::INET, SocketType::DGRAM, None)?,
@@ -24,9 +21,6 @@ impl LinkSwitch {
     }
 
     /// Brings an interface up or down.
-    ///
-    /// # Errors
-    /// Fails if no interface has this name.
     pub(crate) fn set(&self, interface: &str, up: bool) -> io::Result<()> {
         // SAFETY: ifreq is plain data, for which zeros are valid.
         let mut request: libc::ifreq = unsafe { std::mem::zeroed() };

@@ -11,9 +11,6 @@ pub const BPFFS: &str = "/sys/fs/bpf";
 
 /// Runs `body` on a thread with its own mounts and an empty BPF file system at [`BPFFS`]. Threads and
 /// processes that it starts see the same mounts.
-///
-/// # Errors
-/// Returns the errors of `body`. Also fails without the right to create mounts (root is needed).
 pub fn in_own_mounts<T: Send>(body: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     let inside = || {
         unshare_mounts().context("making a mount namespace (needs root)")?;

@@ -54,17 +54,11 @@ impl Namespace {
     }
 
     /// Returns the namespace of a process.
-    ///
-    /// # Errors
-    /// Fails if there is no such process.
     pub fn of_process(pid: u32) -> Result<Self> {
         Self::open(Path::new(&format!("/proc/{pid}/ns/net")))
     }
 
     /// Opens a namespace by a path, such as the [`Namespace::path`] of another process.
-    ///
-    /// # Errors
-    /// Fails if the namespace no longer exists.
     pub fn open(path: &Path) -> Result<Self> {
         let fd = File::open(path).with_context(|| format!("opening network namespace {}", path.display()))?;
         Ok(Self {
@@ -111,9 +105,6 @@ impl Namespace {
     }
 
     /// Starts a command inside. It is killed when the returned value is dropped, or when this thread ends.
-    ///
-    /// # Errors
-    /// Fails if it cannot be started.
     pub fn spawn(&self, argv: &[&str]) -> Result<Running> {
         let (program, arguments) = argv.split_first().context("an empty command")?;
         let mut command = self.command(program);
@@ -123,9 +114,6 @@ impl Namespace {
 
     /// Runs a closure inside, on a thread of its own. Sockets that it opens belong to the namespace,
     /// whichever thread uses them.
-    ///
-    /// # Errors
-    /// Fails if the namespace cannot be entered, or the closure panics.
     pub fn enter<T: Send>(&self, body: impl FnOnce() -> T + Send) -> Result<T> {
         let fd = self.fd.as_fd();
         std::thread::scope(|scope| {
@@ -138,9 +126,6 @@ impl Namespace {
     }
 
     /// Returns the Ethernet address of an interface.
-    ///
-    /// # Errors
-    /// Fails if there is no such interface, or if it has none.
     pub fn hardware_address(&self, interface: &str) -> Result<[u8; 6]> {
         let shown = self.exec(&["ip", "-o", "link", "show", interface])?;
         let text = shown
@@ -156,9 +141,6 @@ impl Namespace {
     }
 
     /// Writes a sysctl under `net`, for example `net.ipv4.ip_forward`.
-    ///
-    /// # Errors
-    /// Fails if there is no such setting or it refuses the value.
     pub fn sysctl(&self, key: &str, value: &str) -> Result<()> {
         let path = format!("/proc/sys/{}", key.replace('.', "/"));
         self.enter(|| std::fs::write(&path, value))?
@@ -180,9 +162,6 @@ pub struct Bridge<'a> {
 
 impl<'a> Bridge<'a> {
     /// Creates `br0` inside `hub`, with the hub's own address (`10.0.0.1/24`).
-    ///
-    /// # Errors
-    /// Fails if `ip` refuses.
     pub fn create(hub: &'a Namespace, address: &str) -> Result<Self> {
         hub.exec(&[
             "ip", "link", "add", "br0", "address", BRIDGE_MAC, "type", "bridge",
@@ -200,9 +179,6 @@ impl<'a> Bridge<'a> {
 
     /// Connects a namespace by a veth pair. The end `eth0` is inside and has this address (`10.0.0.2/24`, or
     /// IPv6). The other end is on the bridge and has the name `port` (15 bytes at most).
-    ///
-    /// # Errors
-    /// Fails if `ip` refuses.
     pub fn connect(&self, namespace: &Namespace, port: &str, address: &str) -> Result<()> {
         let inside = namespace.path().display().to_string();
         let add = [
@@ -217,9 +193,6 @@ impl<'a> Bridge<'a> {
     }
 
     /// Sets the link of a port up or down. The other end sees its carrier come or go.
-    ///
-    /// # Errors
-    /// Fails if there is no such port.
     pub fn set_link(&self, port: &str, up: bool) -> Result<()> {
         self.hub
             .exec(&["ip", "link", "set", port, if up { "up" } else { "down" }])?;
@@ -233,9 +206,6 @@ pub(crate) fn same_thread_name() -> std::thread::Builder {
 }
 
 /// Adds an address to an interface. An IPv6 address can be used at once, without duplicate detection.
-///
-/// # Errors
-/// Fails if `ip` refuses.
 pub fn add_address(namespace: &Namespace, interface: &str, address: &str) -> Result<()> {
     let mut argv = vec!["ip", "addr", "add", address, "dev", interface];
     if address.contains(':') {
@@ -266,9 +236,6 @@ fn new_namespace() -> io::Result<OwnedFd> {
 }
 
 /// Returns a UDP socket in the namespace. Any thread can use it.
-///
-/// # Errors
-/// Fails if the address cannot be bound there.
 pub fn udp_socket(namespace: &Namespace, address: &str) -> Result<UdpSocket> {
     namespace
         .enter(|| UdpSocket::bind(address))?

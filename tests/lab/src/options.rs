@@ -137,9 +137,6 @@ impl DetectorOptions {
 }
 
 /// Returns the detector that `--detector` names.
-///
-/// # Errors
-/// Fails if the flag is missing.
 pub fn required_detector(given: Option<&Path>) -> Result<&Path> {
     given.context("--detector PATH is missing: `cargo xtask` builds the detector and adds this flag")
 }
@@ -224,9 +221,6 @@ impl Options {
     }
 
     /// Checks that these options are allowed.
-    ///
-    /// # Errors
-    /// Fails with the option, its value and the allowed range.
     pub fn check(&self) -> Result<()> {
         if self.real > MAX_REAL {
             bail!("--real {}: 0 to {MAX_REAL} are allowed", self.real);

@@ -45,9 +45,6 @@ fn ask(lab: &Lab, folder: &Path, socket: &str) -> Result<Value> {
 }
 
 /// Returns the status of the agent on a host.
-///
-/// # Errors
-/// Fails if there is no agent, or if it does not answer.
 pub fn agent_status(lab: &Lab, host: &HostState) -> Result<Value> {
     let folder = format!("/proc/{}/root/run/node-failure-detector", host.init);
     ask(lab, Path::new(&folder), "agent.sock")
@@ -65,9 +62,6 @@ pub fn steward_statuses(lab: &Lab, state: &State) -> Vec<Result<Value>> {
 
 /// Returns all incident records of all stewards since a moment, sorted by time. All hosts of a lab share the kernel's
 /// clock.
-///
-/// # Errors
-/// Fails if a record is invalid.
 pub fn incidents(lab: &Lab, state: &State, since: Moment) -> Result<Vec<IncidentRecord>> {
     let mut entries = Vec::new();
     for folder in state

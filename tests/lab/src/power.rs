@@ -39,9 +39,6 @@ pub struct Cut {
 
 /// Cuts the power of a host: the link behind `port` goes down, and all its processes are killed at once. They
 /// die with `first`, the first process of their PID namespace.
-///
-/// # Errors
-/// Fails if there is no such port.
 pub fn cut_power(switch: &LinkSwitch, port: &str, first: Pid) -> Result<Cut> {
     cut(switch, port, || Ok(kill_process(first, Signal::KILL)?))
 }
@@ -62,9 +59,6 @@ fn cut(switch: &LinkSwitch, port: &str, end: impl FnOnce() -> Result<()>) -> Res
 /// Cuts the power of a host with many processes. They only stop, and [`kill`] ends them later. The kernel needs up to a
 /// second of processor time for their end. All hosts of a lab share the processors, and a dead machine takes no time
 /// from others.
-///
-/// # Errors
-/// Fails if there is no such port, or if the processes cannot be listed.
 pub(crate) fn stop_power(switch: &LinkSwitch, port: &str, first: u32) -> Result<Cut> {
     let known = processes::tree(first)?;
     let cut = cut(switch, port, || {
@@ -80,18 +74,12 @@ pub(crate) fn stop_power(switch: &LinkSwitch, port: &str, first: u32) -> Result<
 }
 
 /// Kills all processes of a host, and waits until they are gone.
-///
-/// # Errors
-/// Fails if a process is still there after 20 s.
 pub(crate) fn kill(host: &str, init: &mut Running) -> Result<()> {
     init.child().kill()?;
     await_end(host, init)
 }
 
 /// Waits until all processes of a host are gone after a power cut.
-///
-/// # Errors
-/// Fails if a process is still there after 20 s.
 pub fn await_end(host: &str, init: &mut Running) -> Result<()> {
     // The kernel reports its end only when all other processes of its PID namespace are gone.
     if process::wait_for(init.child(), GONE_LIMIT)?.is_none() {

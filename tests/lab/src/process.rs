@@ -59,9 +59,6 @@ pub fn output(command: &mut Command, limit: Duration) -> Result<String> {
 }
 
 /// Waits for a child's end for at most `limit`. Returns `None` if the child still runs.
-///
-/// # Errors
-/// Fails if the kernel refuses a pidfd.
 pub fn wait_for(child: &mut Child, limit: Duration) -> Result<Option<ExitStatus>> {
     // A child that was waited for has no process id any more.
     if let Some(status) = child.try_wait()? {
@@ -100,9 +97,6 @@ pub struct Running {
 
 impl Running {
     /// Starts a process.
-    ///
-    /// # Errors
-    /// Fails if it cannot be started.
     pub fn start(mut command: Command) -> Result<Self> {
         let child = command
             .spawn()

@@ -49,9 +49,6 @@ pub(crate) fn signal_tree(root: u32, signal: Signal) -> Result<usize> {
 
 /// Finds the processes of a tree that run a program in a role. `program` is the name of its file. `role` is the next
 /// word on the command line. A script's interpreter may stand before both.
-///
-/// # Errors
-/// Fails if the processes cannot be listed.
 pub fn find_role(root: u32, program: &str, role: &str) -> Result<Vec<Pid>> {
     let is_it = |pair: &[String]| match pair {
         [first, second] => Path::new(first).ends_with(program) && second == role,
@@ -81,9 +78,6 @@ fn runs(process: Pid, program: &str) -> bool {
 }
 
 /// Signals the processes that [`find_role`] finds, and returns their number.
-///
-/// # Errors
-/// Fails if the processes cannot be listed, or if one of them ends before its signal.
 pub fn signal_role(root: u32, program: &str, role: &str, signal: Signal) -> Result<usize> {
     let found = find_role(root, program, role)?;
     for pid in &found {

@@ -65,9 +65,6 @@ impl Progress {
     }
 
     /// Runs a stage and reports its duration, unless the stage fails.
-    ///
-    /// # Errors
-    /// Returns the errors of the stage.
     pub fn stage<T>(&mut self, name: &str, body: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let started = Instant::now();
         let value = body(self)?;

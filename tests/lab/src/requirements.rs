@@ -25,9 +25,6 @@ pub const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 
 /// Checks that this machine can run a lab. The error names all missing programs and the command that installs
 /// them.
-///
-/// # Errors
-/// Fails if the user is not root, or if a program is missing.
 pub fn check() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         bail!("a lab creates namespaces and mounts: run it as root");
@@ -53,9 +50,6 @@ pub fn check() -> Result<()> {
 }
 
 /// Returns the folder with the plugins `bridge` and `host-local`.
-///
-/// # Errors
-/// Fails if there is none.
 pub fn cni_folder() -> Result<&'static str> {
     let holds_bridge = |folder: &&&str| Path::new(folder).join("bridge").is_file();
     CNI_FOLDERS
@@ -66,9 +60,6 @@ pub fn cni_folder() -> Result<&'static str> {
 }
 
 /// Returns the path of the static busybox. It is copied into an image, so it may need no library.
-///
-/// # Errors
-/// Fails if it is not installed.
 pub fn busybox() -> Result<PathBuf> {
     find("busybox").context("busybox is not installed: `cargo xtask setup` installs it")
 }

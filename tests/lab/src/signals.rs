@@ -12,9 +12,6 @@ pub(crate) struct Signals {
 
 impl Signals {
     /// Blocks these signals.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses.
     pub(crate) fn block(signals: &[i32]) -> io::Result<Self> {
         let mut set = empty_set();
         for signal in signals {

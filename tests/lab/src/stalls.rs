@@ -28,9 +28,6 @@ pub enum Waiter {
 }
 
 /// Runs `body`. Returns the longest stall of any CPU meanwhile, and its result.
-///
-/// # Errors
-/// Fails if `body` does, or if the kernel refuses the priority.
 pub fn longest_stall<T>(waiter: Waiter, body: impl FnOnce() -> Result<T>) -> Result<(Duration, T)> {
     let allowed = sched_getaffinity(None)?;
     std::thread::scope(|scope| {

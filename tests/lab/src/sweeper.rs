@@ -19,9 +19,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts the sweeper. It begins to work when the returned descriptor is closed. This also happens when this
 /// process ends, for whatever reason.
-///
-/// # Errors
-/// Fails if it cannot be started.
 pub fn start(launcher: &Launcher, arguments: &[&str]) -> Result<OwnedFd> {
     let (read, write) = io::pipe()?;
     let mut command = launcher.command();
@@ -33,9 +30,6 @@ pub fn start(launcher: &Launcher, arguments: &[&str]) -> Result<OwnedFd> {
 }
 
 /// Removes what is left after the end of all processes. It never touches a running lab.
-///
-/// # Errors
-/// Fails if a process of the lab still runs after 20 seconds.
 pub(crate) fn sweep(layout: &Layout) -> Result<()> {
     cgroup::remove(&layout.cgroup_prefix())?;
     let deadline = Instant::now() + WRITE_LIMIT;
@@ -50,9 +44,6 @@ pub(crate) fn sweep(layout: &Layout) -> Result<()> {
 }
 
 /// Waits until the sweeper has finished. If it has not within `limit`, this does its work.
-///
-/// # Errors
-/// Fails in the same cases as [`sweep`].
 pub fn await_swept(layout: &Layout, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     while layout.root().exists() {

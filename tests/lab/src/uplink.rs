@@ -16,9 +16,6 @@ const BUFFER: usize = 32 * 1024;
 
 /// Limits the traffic that leaves by `eth0` to this rate, with a queue of this length. Both are written as
 /// for `tc`.
-///
-/// # Errors
-/// Fails if the kernel has no tbf.
 pub fn limit(namespace: &Namespace, rate: &str, queue: &str) -> Result<()> {
     let words = format!("tc qdisc add dev eth0 root handle 1: tbf rate {rate} burst 4kb limit {queue}");
     namespace.exec(&words.split(' ').collect::<Vec<_>>()).map(|_| ())
@@ -32,9 +29,6 @@ pub struct Bulk {
 
 impl Bulk {
     /// Starts to send to a port on which no process listens. Each sender keeps at most 40 kB in the queue.
-    ///
-    /// # Errors
-    /// Fails if a socket cannot be made.
     pub fn start(from: &Namespace, to: IpAddr, senders: usize) -> Result<Self> {
         let over = Arc::new(AtomicBool::new(false));
         let mut bulk = Self {
@@ -57,9 +51,6 @@ impl Bulk {
     }
 
     /// Ends all senders.
-    ///
-    /// # Errors
-    /// Fails if a sender panicked.
     pub fn end(mut self) -> Result<()> {
         self.over.store(true, Ordering::Relaxed);
         let ended = self.senders.drain(..).try_for_each(JoinHandle::join);

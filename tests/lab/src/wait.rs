@@ -12,9 +12,6 @@ const PACE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Waits until `holds` returns true. `what` describes the condition for the error.
-///
-/// # Errors
-/// Returns the errors of `holds`. Also fails if the condition does not hold within the limit.
 pub fn until(what: &str, limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + limit;
     loop {
@@ -35,9 +32,6 @@ pub(crate) fn pause(interval: Duration, checked: Instant) {
 }
 
 /// A runtime on the calling thread, so that its sockets stay in the namespace of that thread.
-///
-/// # Errors
-/// Fails if the kernel refuses its file descriptors.
 pub fn runtime() -> Result<Runtime> {
     let runtime = Builder::new_current_thread().enable_all().build();
     runtime.context("starting a runtime")

@@ -96,9 +96,6 @@ pub struct Running {
 }
 
 /// Gives all hosts the image of the program `webhook`.
-///
-/// # Errors
-/// Fails if the program is not built, or if a host refuses the image.
 pub fn install(lab: &Lab, program: &Path) -> Result<()> {
     let archive = lab.layout().root().join("webhook.tar");
     images::webhook(program, &archive).context("the image of the webhook")?;
@@ -107,9 +104,6 @@ pub fn install(lab: &Lab, program: &Path) -> Result<()> {
 
 impl Webhook {
     /// Starts its pods, and waits until each of its nodes has a Ready one. API servers do not call it yet.
-    ///
-    /// # Errors
-    /// Fails if this takes longer than the limit. The error shows the pods.
     pub fn start(self, lab: &Lab, limit: Duration) -> Result<Running> {
         self.start_beside(lab, &[], limit)
     }
@@ -145,9 +139,6 @@ impl Webhook {
     }
 
     /// Sends this API server so many objects named [`PROBE`] at once, and returns its answers.
-    ///
-    /// # Errors
-    /// Fails if they take more than ten seconds.
     pub fn probe(self, server: &Cluster, together: usize) -> Result<Vec<String>> {
         let (path, object) = self.rule.probe();
         let probe = api::request("POST", path, "application/json", &object)?;
@@ -158,9 +149,6 @@ impl Webhook {
     }
 
     /// Deletes its configuration and its pods.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails.
     pub fn remove(self, lab: &Lab) -> Result<()> {
         let kind = self.rule.configuration();
         lab.kubectl(&["delete", kind, NAME, "--ignore-not-found", "--wait=false"])?;
@@ -180,9 +168,6 @@ impl Webhook {
 
 impl Running {
     /// Tells the API servers to call the webhook.
-    ///
-    /// # Errors
-    /// Fails if kubectl fails.
     pub fn register(&self, lab: &Lab) -> Result<()> {
         let rule = self.webhook.rule;
         let configuration = json!({
@@ -212,9 +197,6 @@ impl Running {
 
     /// Waits until this API server has called each pod. It then has idle connections to all of them, as in a cluster
     /// that has run for a while.
-    ///
-    /// # Errors
-    /// Fails if this takes longer than the limit. The error holds the last answers.
     pub fn await_calls(&self, server: &Cluster, limit: Duration) -> Result<()> {
         let mut missing = self.webhook.nodes.to_vec();
         let mut answers = Vec::new();

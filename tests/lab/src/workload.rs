@@ -23,9 +23,6 @@ pub const NGINX_PORT: u16 = 30080;
 pub const NGINX_PODS: usize = 6;
 
 /// Deploys nginx. Waits until its six pods are Ready and every running node forwards requests to all of them.
-///
-/// # Errors
-/// Fails if this takes longer than the limit. The error shows the state of the pods.
 pub fn deploy_nginx(lab: &Lab, limit: Duration) -> Result<()> {
     lab.apply(NGINX)?;
     await_rollout(lab, limit)?;
@@ -34,9 +31,6 @@ pub fn deploy_nginx(lab: &Lab, limit: Duration) -> Result<()> {
 
 /// Replaces nginx's pods by six new ones on the running nodes, and waits for them in the same way. After a
 /// failover, the node that came back has no pods.
-///
-/// # Errors
-/// Fails in the same cases as [`deploy_nginx`].
 pub fn spread_nginx(lab: &Lab, limit: Duration) -> Result<()> {
     remove_pods(lab)?;
     scale(lab, NGINX_PODS, limit)?;
@@ -44,9 +38,6 @@ pub fn spread_nginx(lab: &Lab, limit: Duration) -> Result<()> {
 }
 
 /// The same, but this number of pods runs on this node.
-///
-/// # Errors
-/// Fails in the same cases as [`deploy_nginx`].
 pub fn crowd_nginx(lab: &Lab, node: &str, pods: usize, limit: Duration) -> Result<()> {
     let hosts = lab.state()?.hosts;
     let others = hosts
@@ -103,9 +94,6 @@ fn await_nginx(lab: &Lab, limit: Duration) -> Result<()> {
 }
 
 /// Waits until no pod is handed over any more, and the ReplicaSet of nginx has deleted its surplus.
-///
-/// # Errors
-/// Fails if this takes longer than the limit. The error shows the pods.
 pub fn await_returned_pods(lab: &Lab, limit: Duration) -> Result<()> {
     let mut pods = [String::new(), String::new()];
     until("all pods are given back, and none is too many", limit, || {
@@ -118,9 +106,6 @@ pub fn await_returned_pods(lab: &Lab, limit: Duration) -> Result<()> {
 }
 
 /// UIDs of the pods of nginx on this node that are not being deleted.
-///
-/// # Errors
-/// Fails if the pods cannot be listed.
 pub fn nginx_on(lab: &Lab, node: &str) -> Result<BTreeSet<String>> {
     let pods = lab.with_cluster(|cluster| cluster.pods("default"))?;
     let pods = pods

@@ -133,9 +133,6 @@ pub struct GuestRun {
 
 impl Guest<'_> {
     /// Boots the guest, and waits for its end or its deadline.
-    ///
-    /// # Errors
-    /// If QEMU cannot be started.
     pub fn run(&self, deadline: Duration) -> Result<GuestRun> {
         let started = Instant::now();
         let mut machine = self.start(|_| {})?;
@@ -156,9 +153,6 @@ impl Guest<'_> {
     }
 
     /// Boots the guest. `adjust` can change the command that starts QEMU.
-    ///
-    /// # Errors
-    /// If QEMU cannot be started.
     pub fn start(&self, adjust: impl FnOnce(&mut Command)) -> Result<Machine> {
         fs::create_dir_all(self.folder)?;
         let monitor = self.folder.join("qmp");

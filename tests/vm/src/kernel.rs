@@ -124,9 +124,6 @@ impl fmt::Display for Kernel {
 
 impl Kernel {
     /// Returns the newest kernel of a line. It is downloaded once, and then comes from the cache.
-    ///
-    /// # Errors
-    /// If Debian's packages cannot be downloaded.
     pub fn find(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
         Self::find_for(Arch::Amd64, line, cache, progress)
     }
@@ -137,9 +134,6 @@ impl Kernel {
     }
 
     /// The same with the drivers for real hardware.
-    ///
-    /// # Errors
-    /// If Debian's packages cannot be downloaded.
     pub fn find_generic(line: Line, cache: &Cache, progress: &mut Progress) -> Result<Self> {
         Self::among(GENERIC, Arch::Amd64, line, cache, progress)
     }

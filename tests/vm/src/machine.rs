@@ -68,9 +68,6 @@ impl Machine {
     }
 
     /// Returns the next message. None if the guest has ended.
-    ///
-    /// # Errors
-    /// If no message arrives before `until`.
     pub fn next(&mut self, until: Instant) -> Result<Option<GuestLine>> {
         match self
             .messages
@@ -88,17 +85,11 @@ impl Machine {
     }
 
     /// Whether QEMU has ended.
-    ///
-    /// # Errors
-    /// If the kernel refuses to tell.
     pub fn has_ended(&mut self) -> Result<bool> {
         Ok(self.running.child().try_wait()?.is_some())
     }
 
     /// Gives an order to the guest's init. Init reports the result like that of a step.
-    ///
-    /// # Errors
-    /// If the guest has ended.
     pub fn order(&mut self, order: &Order) -> Result<()> {
         let mut line = serde_json::to_vec(order)?;
         line.push(b'\n');
@@ -112,9 +103,6 @@ impl Machine {
     }
 
     /// Stops QEMU's process, or continues it. The guest's clocks do not stop.
-    ///
-    /// # Errors
-    /// If the guest has ended.
     pub fn signal(&self, stop: bool) -> Result<()> {
         Ok(kill_process(
             self.running.pid(),
@@ -123,9 +111,6 @@ impl Machine {
     }
 
     /// Sends a command of the machine protocol to QEMU, on a new connection. Returns the answer.
-    ///
-    /// # Errors
-    /// If QEMU refuses the command, or does not answer within a minute.
     pub fn monitor(&self, command: &str, arguments: &Value) -> Result<Value> {
         let stream = UnixStream::connect(&self.monitor).context("QEMU's monitor")?;
         stream.set_read_timeout(Some(MONITOR_LIMIT))?;

@@ -65,9 +65,6 @@ impl CheckSelection<'_> {
 
 /// Boots the guests of all chosen scenes for each kernel line, two at a time. Returns the table of results.
 /// Consoles are kept below `folder`.
-///
-/// # Errors
-/// If a kernel cannot be fetched, or if QEMU cannot be started.
 pub fn run(
     selection: &CheckSelection<'_>,
     programs: &GuestPrograms,

@@ -57,9 +57,6 @@ pub struct Content {
 
 impl Rootfs {
     /// Reads all shared files once.
-    ///
-    /// # Errors
-    /// If a program or one of its libraries is missing.
     pub fn gather(parts: &Parts<'_>) -> Result<Self> {
         let mut archive = own_files(parts, Arch::HOST)?;
         let find = |tool: &str| requirements::find(tool).with_context(|| format!("{tool} is not installed"));
@@ -101,9 +98,6 @@ impl Rootfs {
 
     /// Writes an initramfs: the shared files, then the files of one guest. (A kernel unpacks archives that
     /// follow each other.) The modules are added to the plan.
-    ///
-    /// # Errors
-    /// If a module cannot be read, or the disk is full.
     pub fn write(
         &self,
         kernel: &Kernel,

@@ -17,9 +17,6 @@ const MEMORY: u32 = 384;
 
 /// Boots a guest with this kernel and these devices. There, `host`, the program `signals_host`, runs with
 /// these arguments. Returns its result.
-///
-/// # Errors
-/// If the guest does not boot, or the program prints no result.
 pub fn measure<T: DeserializeOwned>(
     arguments: [&str; 2],
     kernel: &Kernel,

@@ -41,17 +41,11 @@ pub struct Build<'a> {
 
 impl Build<'_> {
     /// The cargo command that builds all objects.
-    ///
-    /// # Errors
-    /// There are no kernel programs for this architecture.
     pub fn command(&self) -> Result<Command> {
         self.command_for("detector-ebpf")
     }
 
     /// The same for the objects of this package.
-    ///
-    /// # Errors
-    /// There are no kernel programs for this architecture.
     pub fn command_for(&self, package: &str) -> Result<Command> {
         let mut cargo = self.compiler.cargo();
         cargo
@@ -108,9 +102,6 @@ pub fn remap_paths(root: &Path) -> Vec<String> {
 
 /// The folder for builds and downloads that all checkouts share: `$DETECTOR_CACHE`, else
 /// `~/.cache/node-failure-detector`.
-///
-/// # Errors
-/// Neither `DETECTOR_CACHE` nor `HOME` is set.
 pub fn cache_folder() -> Result<PathBuf> {
     if let Some(cache) = env::var_os("DETECTOR_CACHE").filter(|value| !value.is_empty()) {
         // Child processes run in other folders. There, a relative path would name another folder.

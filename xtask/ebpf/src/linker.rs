@@ -27,9 +27,6 @@ pub fn cached(cache: &Path, compiler: &Compiler) -> PathBuf {
 }
 
 /// Finds a linker for this compiler: `$BPF_LINKER`, in the cache, or on PATH.
-///
-/// # Errors
-/// `$BPF_LINKER` does not run.
 pub fn find(cache: &Path, compiler: &Compiler) -> Result<Option<PathBuf>> {
     if let Some(given) = env::var_os("BPF_LINKER")
         .filter(|value| !value.is_empty())

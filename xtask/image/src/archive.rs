@@ -75,9 +75,6 @@ struct Parts {
 }
 
 /// Writes an archive with one image for several architectures. All of them have the same name.
-///
-/// # Errors
-/// The file cannot be written.
 pub fn write(images: Vec<(&Image<'_>, Layer)>, path: &Path) -> Result<()> {
     let name = images.first().context("an archive needs an image")?.0.name;
     let mut entries = Vec::new();
@@ -145,9 +142,6 @@ fn with(mut descriptor: Value, field: &str, value: Value) -> Value {
 
 impl Image<'_> {
     /// Writes an archive with this image alone.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn write(&self, layer: Layer, path: &Path) -> Result<()> {
         write(vec![(self, layer)], path)
     }

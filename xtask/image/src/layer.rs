@@ -23,9 +23,6 @@ impl Default for Layer {
 
 impl Layer {
     /// Adds a file, and the folders above it.
-    ///
-    /// # Errors
-    /// The path is too long, or it is absolute.
     pub fn file(&mut self, path: &str, bytes: &[u8], mode: u32) -> Result<()> {
         self.parents(path)?;
         Ok(self.tar.append_data(
@@ -36,9 +33,6 @@ impl Layer {
     }
 
     /// Adds a symbolic link.
-    ///
-    /// # Errors
-    /// The path is too long, or it is absolute.
     pub fn link(&mut self, path: &str, target: &str) -> Result<()> {
         self.parents(path)?;
         Ok(self
@@ -47,9 +41,6 @@ impl Layer {
     }
 
     /// Adds a folder, unless the layer has it already.
-    ///
-    /// # Errors
-    /// The path is too long, or it is absolute.
     pub fn folder(&mut self, path: &str) -> Result<()> {
         self.parents(path)?;
         if self.folders.insert(path.into()) {

@@ -25,9 +25,6 @@ const NOTES: usize = 10;
 
 /// Runs the jobs that the report lacks, and saves each as a part. After `limit`, no further job starts. Returns
 /// the case and the result of each part whose name starts with `label`, also of earlier ones.
-///
-/// # Errors
-/// A simulation has panicked, as it broke one of its limits. The error names the job.
 pub(crate) fn run_all<C, R>(
     report: &mut Report,
     label: &str,

@@ -33,9 +33,6 @@ pub struct Plan {
 }
 
 /// Repeats the experiments, and prints the published results above ours. Each run is a part of the report.
-///
-/// # Errors
-/// No experiment has the given name, a simulation broke a limit, or the file cannot be written.
 pub fn run(plan: &Plan, json: Option<&Path>) -> Result<()> {
     let papers = [
         (
@@ -60,9 +57,6 @@ pub fn run(plan: &Plan, json: Option<&Path>) -> Result<()> {
 }
 
 /// Does the runs that the report lacks, and adds the series of all that it then has.
-///
-/// # Errors
-/// As [`run`].
 pub fn measure(plan: &Plan, report: &mut Report) -> Result<()> {
     lifeguard::run(plan, report)?;
     rapid::run(plan, report)?;

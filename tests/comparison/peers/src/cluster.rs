@@ -14,9 +14,6 @@ use crate::sample::Sample;
 /// A mesh in which one node after the other dies and returns.
 pub(crate) trait Cluster: Debug {
     /// Waits until all nodes see each other as alive. Returns false if this takes longer than the limit.
-    ///
-    /// # Errors
-    /// Fails if a node has ended.
     fn await_ready(&mut self, limit: Duration) -> Result<bool>;
 
     /// Describes what is missing until the mesh is ready.
@@ -28,56 +25,35 @@ pub(crate) trait Cluster: Debug {
     }
 
     /// Cuts the power of a node.
-    ///
-    /// # Errors
-    /// Fails if the node is off.
     fn cut(&mut self, victim: u8) -> Result<Cut>;
 
     /// Returns the times at which the death became known so far, and whether all know of it that should.
-    ///
-    /// # Errors
-    /// Fails if the statements of the nodes cannot be read.
     fn poll_death(&mut self) -> Result<(Sample, bool)>;
 
     /// Longest time to wait until all know of a death.
     fn limit(&self) -> Duration;
 
     /// Boots the dead node again.
-    ///
-    /// # Errors
-    /// Fails if a process of the node cannot be ended or started.
     fn heal(&mut self) -> Result<()>;
 
     /// Returns the number of living nodes that were declared dead since the last call.
-    ///
-    /// # Errors
-    /// Fails if the statements of the nodes cannot be read.
     fn take_accused(&mut self) -> Result<usize>;
 
     /// The observers of each node.
     fn pairs(&self) -> Pairs;
 
     /// Returns the statements that no other method has read, in any order.
-    ///
-    /// # Errors
-    /// Fails if they cannot be read, or if a node has ended.
     fn take_entries(&mut self) -> Result<Vec<Entry>>;
 
     /// The port of each host at the bridge, in the order of [`Self::hosts`].
     fn ports(&self) -> Vec<String>;
 
     /// The first process of each host. The nodes come first, by their numbers.
-    ///
-    /// # Errors
-    /// Fails if a host is off.
     fn hosts(&self) -> Result<Vec<Process>>;
 
     /// The network of the bridge. Foreign packets come from there.
     fn hub(&self) -> &Namespace;
 
     /// Address of a node.
-    ///
-    /// # Errors
-    /// Fails if there is no such node.
     fn address(&self, node: u8) -> Result<std::net::IpAddr>;
 }

@@ -42,9 +42,6 @@ pub(crate) struct LogReader {
 
 impl LogReader {
     /// Creates a pipe at each path, and starts to read them.
-    ///
-    /// # Errors
-    /// Fails if a pipe or the thread cannot be created.
     pub(crate) fn start<'a>(paths: impl IntoIterator<Item = (u8, &'a Path)>) -> Result<Self> {
         let mut logs = Vec::new();
         for (node, path) in paths {

@@ -64,9 +64,6 @@ pub(crate) struct PeerMesh {
 
 impl PeerMesh {
     /// Starts all nodes. `label` is unique among the meshes of this process, and short.
-    ///
-    /// # Errors
-    /// Fails if something is missing.
     pub(crate) fn start(peer: &'static dyn Peer, size: MeshSize, label: &str) -> Result<Self> {
         let launcher = Launcher::this();
         let layout = Layout::mesh(&format!("{label}-{}", std::process::id()))?;

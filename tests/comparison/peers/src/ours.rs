@@ -78,9 +78,6 @@ pub(crate) struct OwnMesh {
 
 impl OwnMesh {
     /// Starts the mesh and waits until it is ready.
-    ///
-    /// # Errors
-    /// Fails if something is missing or takes too long.
     pub(crate) fn start(options: &MeshOptions) -> Result<Self> {
         let mesh = Mesh::up(options, &mut Progress::silent())?;
         for node in mesh.nodes() {

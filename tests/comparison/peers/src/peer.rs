@@ -30,9 +30,6 @@ pub(crate) trait Peer: Debug + Sync {
     fn settings(&self, mesh: MeshSize) -> String;
 
     /// Returns the command line of a node. Writes its configuration first, if it needs a file.
-    ///
-    /// # Errors
-    /// Fails if a program is missing, or if a file cannot be written.
     fn command(&self, node: &Node<'_>) -> Result<Vec<String>>;
 
     /// Reads a line of a node's log.

@@ -94,9 +94,6 @@ impl<'a> Rounds<'a> {
     }
 
     /// Measures those cells of a phase that have a report in `parts`.
-    ///
-    /// # Errors
-    /// Fails if a mesh cannot be started, or if one of its processes ends.
     pub(crate) fn run_phase(&mut self, phase: &Phase, parts: &mut [(CellKey, Report)]) -> Result<()> {
         for cell in phase {
             if report_of(cell.key, parts).is_some() {

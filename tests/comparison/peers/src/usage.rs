@@ -32,9 +32,6 @@ pub(crate) struct Reading {
 
 impl Reading {
     /// Reads the counters of the hosts with these first processes.
-    ///
-    /// # Errors
-    /// Fails if a host has ended.
     pub(crate) fn new(hosts: &[Process]) -> Result<Self> {
         let mut tx_bytes = 0;
         for host in hosts {

@@ -24,9 +24,6 @@ pub(super) fn install(lab: &Lab) -> Result<()> {
 }
 
 /// Gives a LoadBalancer Service in `default` an address from 10.99.0.100 to 10.99.0.149.
-///
-/// # Errors
-/// Fails if there is no such Service.
 pub fn assign(lab: &Lab, service: &str, address: Ipv4Addr) -> Result<()> {
     let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
     lab.kubectl(&["patch", "service", service, "--subresource=status", "-p", &status])

@@ -131,9 +131,6 @@ impl Part {
     }
 
     /// Measures a part that needs no guest.
-    ///
-    /// # Errors
-    /// Fails if the lab or a round does.
     pub fn measure(&self, launcher: &Launcher, report: &mut Report) -> Result<()> {
         let mut options = Options::unique("connections").with_detector(self.detector.clone());
         let gaps = |workload| Scene {
@@ -225,9 +222,6 @@ impl Part {
     }
 
     /// Plays all rounds in a lab that has the scene's workload.
-    ///
-    /// # Errors
-    /// Fails if a round does.
     pub fn play(
         &self,
         mut scene: Scene,
@@ -277,9 +271,6 @@ impl Part {
     }
 
     /// Prints a round, and adds it to the series.
-    ///
-    /// # Errors
-    /// Fails if a death lacks one of its steps.
     pub fn add(&self, round: usize, results: &Results, scene: &Scene, report: &mut Report) -> Result<()> {
         let fault = scene.fault;
         eprintln!("{} {}: {results}", self.name, round + 1);

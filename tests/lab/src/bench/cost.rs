@@ -106,9 +106,6 @@ pub struct Cost {
 }
 
 /// Runs every load `pairs` times without the programs and `pairs` times with them, in turn.
-///
-/// # Errors
-/// Fails if a load cannot be run.
 pub fn sample(pairs: usize) -> Result<Cost> {
     let refused = KernelSignals::open(&[WATCHED]);
     let missing = refused.missing().iter().map(|missing| missing.signal.to_owned());
@@ -189,9 +186,6 @@ impl Drop for Programs {
 
 /// Attaches all programs that this kernel accepts for each line `true`, and removes them for each line
 /// `false`.
-///
-/// # Errors
-/// Fails if standard input cannot be read, or if standard output cannot be written.
 pub fn serve() -> Result<()> {
     let mut programs = None;
     for line in std::io::stdin().lines() {

@@ -20,9 +20,6 @@ const NODE: &str = "node-1";
 
 /// Measures the time from SIGTERM to an agent until the last of three stewards has the verdict `Away`, in ms.
 /// Repeats this `rounds` times.
-///
-/// # Errors
-/// Fails if a mesh of five nodes does not start, or if a steward gets no goodbye.
 pub fn measure(
     detector: &Path,
     launcher: Launcher,

@@ -34,9 +34,6 @@ use crate::mesh::AgentView;
 use crate::options::required_detector;
 
 /// Runs a bench that needs no guests.
-///
-/// # Errors
-/// Fails with a text for the user.
 pub fn run(options: &BenchOptions) -> Result<ExitCode> {
     let detector = || required_detector(options.detector.as_deref());
     match &options.bench {

@@ -26,9 +26,6 @@ pub(super) const WATCHED: &str = "kubelet";
 /// Measures the time from each fault until a process of the same host knows it, by kind, in ms. It also
 /// measures round trips over the loopback interface, which show how fast the host is. The faults are real: do
 /// not run this on a machine that you need.
-///
-/// # Errors
-/// Fails if a fault cannot be caused, or if its signal does not arrive.
 pub fn sample(faults: usize) -> Result<BTreeMap<String, Vec<f64>>> {
     let round_trips = round_trips()?;
     let timer = SignalTimer::open()?;

@@ -58,9 +58,6 @@ pub struct Audit {
 
 impl<'a> Database<'a> {
     /// Deploys a database on [`FIRST_NODE`] with a new volume, and waits for the client's first commit.
-    ///
-    /// # Errors
-    /// Fails if its image cannot be made, or if it does not start. The error shows its pod and its log.
     pub fn deploy(lab: &'a Lab, storage: &mut Storage, engine: Engine, driver: Driver) -> Result<Self> {
         let archive = engine
             .image()
@@ -97,9 +94,6 @@ impl<'a> Database<'a> {
     }
 
     /// Its pod.
-    ///
-    /// # Errors
-    /// Fails unless it has exactly one.
     pub fn pod(&self) -> Result<PodState> {
         let mut pods = self.lab.with_cluster(|cluster| cluster.pods("default"))?;
         pods.retain(|pod| pod.name.starts_with(self.engine.name()));
@@ -108,9 +102,6 @@ impl<'a> Database<'a> {
     }
 
     /// The node of its pod.
-    ///
-    /// # Errors
-    /// Fails unless it has exactly one pod, which is scheduled.
     pub fn node(&self) -> Result<String> {
         self.pod()?.node.context("the pod is not scheduled")
     }
@@ -124,9 +115,6 @@ impl<'a> Database<'a> {
     }
 
     /// Waits for [`Self::first_commit`].
-    ///
-    /// # Errors
-    /// Fails if there is none within the limit. The error shows the pod and its log.
     pub fn await_commit(&self, since: Moment, limit: Duration) -> Result<Moment> {
         until("the database commits", limit, || {
             Ok(self.first_commit(since).is_some())
@@ -145,9 +133,6 @@ impl<'a> Database<'a> {
     }
 
     /// Compares the rows with the client's, stops the database, and checks its volume.
-    ///
-    /// # Errors
-    /// Fails if the database does not answer, or does not stop.
     pub fn audit(mut self) -> Result<Audit> {
         self.writer.stop()?;
         let lost_rows = self.lost_rows()?;

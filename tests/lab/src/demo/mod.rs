@@ -16,9 +16,6 @@ use xtask_options::DemoOptions;
 use crate::options::required_detector;
 
 /// Starts a lab, cuts the power of a node, and shows the time of each step.
-///
-/// # Errors
-/// Fails with a text for the user.
 pub fn run(options: &DemoOptions) -> Result<ExitCode> {
     let detector = required_detector(options.detector.as_deref())?;
     if options.needs_cluster() {

@@ -13,9 +13,6 @@ pub(super) struct Stock(Report);
 
 impl Stock {
     /// Reads the committed results.
-    ///
-    /// # Errors
-    /// Fails if the document is invalid.
     pub(super) fn committed() -> Result<Self> {
         let report = serde_json::from_str(MEASURED).context("tests/lab/measured/failover.json")?;
         Ok(Self(report))

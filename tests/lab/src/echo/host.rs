@@ -88,10 +88,6 @@ impl DerefMut for HostDatapath {
 
 impl EchoHost {
     /// Opens the datapath as an agent does, in the calling thread's network namespace.
-    ///
-    /// # Errors
-    /// Fails if the echo mode does not exist, if the maps cannot be written, or if the binary holds no kernel
-    /// programs.
     pub fn open(&self) -> Result<HostDatapath> {
         let echo = match self.echo.as_str() {
             "auto" => EchoChoice::Auto,
@@ -121,9 +117,6 @@ impl EchoHost {
 
     /// Starts this host as a process of its own in a namespace, and waits until it sends echoes. Also returns
     /// its first line of output, which describes its echo mode.
-    ///
-    /// # Errors
-    /// Fails if it does not start.
     pub fn start(&self, program: &Path, namespace: &Namespace) -> Result<(Running, String)> {
         let (running, mut lines) = self.start_and_listen(program, namespace)?;
         let first = lines.next().context("the host printed no echo mode")??;
@@ -131,9 +124,6 @@ impl EchoHost {
     }
 
     /// Starts the host like [`Self::start`], but returns all lines that it prints about its echo mode.
-    ///
-    /// # Errors
-    /// Fails if it does not start.
     pub fn start_and_listen(
         &self,
         program: &Path,
@@ -145,9 +135,6 @@ impl EchoHost {
     }
 
     /// Starts this host and does not wait.
-    ///
-    /// # Errors
-    /// Fails if it does not start.
     pub fn spawn(&self, program: &Path, namespace: &Namespace) -> Result<Running> {
         let mut command = namespace.command(program);
         command.arg(serde_json::to_string(self)?).stdout(Stdio::piped());

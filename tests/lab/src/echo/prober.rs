@@ -31,9 +31,6 @@ pub struct Prober {
 
 impl Prober {
     /// Creates a prober on the agents' port of an address in a namespace.
-    ///
-    /// # Errors
-    /// Fails if the port is in use.
     pub fn bind(
         namespace: &Namespace,
         (observer, from): (u64, IpAddr),
@@ -69,9 +66,6 @@ impl Prober {
     }
 
     /// Sends bytes to the subject's port.
-    ///
-    /// # Errors
-    /// Fails if the socket refuses.
     pub fn send(&self, bytes: &[u8]) -> Result<()> {
         // An ICMP error of an earlier datagram is reported by the next call, which then sends nothing. So
         // this calls it again.
@@ -83,9 +77,6 @@ impl Prober {
 
     /// Returns the next datagram that comes within 5 s. The sender may be an ordinary process on a busy
     /// machine.
-    ///
-    /// # Errors
-    /// Fails if the socket fails, or nothing comes.
     pub fn await_datagram(&self) -> Result<Vec<u8>> {
         self.socket.set_read_timeout(Some(PATIENCE))?;
         let received = self.receive();
@@ -94,9 +85,6 @@ impl Prober {
     }
 
     /// Returns the next datagram that comes within 200 ms. This is for datagrams that should not come.
-    ///
-    /// # Errors
-    /// Fails if the socket fails.
     pub fn receive(&self) -> Result<Option<Vec<u8>>> {
         let mut bytes = vec![0; 65_536];
         match self.socket.recv_from(&mut bytes) {
@@ -122,9 +110,6 @@ impl Prober {
 
     /// Sends a probe and returns its echo, which must come within 5 s. The echo is authentic and belongs to
     /// this probe.
-    ///
-    /// # Errors
-    /// Fails if something else comes back, or if nothing comes.
     pub fn get_echo(&mut self) -> Result<Packet> {
         self.socket.set_read_timeout(Some(PATIENCE))?;
         let echo = self.try_get_echo();
@@ -134,9 +119,6 @@ impl Prober {
 
     /// Sends a probe and returns its echo, if it comes within 200 ms. This is for probes that may get no
     /// echo. Late echoes of earlier probes are skipped.
-    ///
-    /// # Errors
-    /// Fails if something else comes back.
     pub fn try_get_echo(&mut self) -> Result<Option<Packet>> {
         let packet = self.next_probe();
         self.send(packet.as_bytes())?;
@@ -176,9 +158,6 @@ impl Prober {
 
     /// Sends probes until an echo comes, for 10 seconds at most. The kernels must first find the addresses of
     /// their neighbours.
-    ///
-    /// # Errors
-    /// Fails if nothing comes.
     pub fn warm_up(&mut self) -> Result<Packet> {
         for _ in 0..50 {
             if let Some(echo) = self.try_get_echo()? {

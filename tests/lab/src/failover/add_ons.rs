@@ -110,9 +110,6 @@ pub fn options(detector: &Path, profile: &str) -> Options {
 }
 
 /// Starts nginx, and the add-ons on the nodes that live.
-///
-/// # Errors
-/// Fails if one of them does not start.
 pub fn install(lab: &Lab) -> Result<()> {
     while_cordoned(lab, &[&VICTIM.name()], || {
         ADD_ONS.iter().try_for_each(|one| add_on::install(lab, *one))
@@ -232,9 +229,6 @@ fn time_gangs(
 }
 
 /// Lets one pod of each gang fail on its living node.
-///
-/// # Errors
-/// Fails if the gangs do not start.
 pub fn fail_pods(lab: &Lab) -> Result<BTreeMap<&'static str, GangTimes>> {
     let lost = start_gangs(lab)?;
     let fault = Moment::now();
@@ -266,9 +260,6 @@ fn place_dns(lab: &Lab) -> Result<()> {
 }
 
 /// Cuts the power of the victim after `phase`, and follows the gangs for at most `limit`. The victim stays off.
-///
-/// # Errors
-/// Fails if the lab is not healthy before the cut.
 pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
     let victim = VICTIM.name();
     crowd_nginx(lab, &victim, 2, LIMIT)?;
@@ -314,9 +305,6 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
 }
 
 /// Boots the victim, and waits until it gets pods again.
-///
-/// # Errors
-/// Fails if it does not recover.
 pub fn heal(lab: &Lab) -> Result<()> {
     lab.heal(&VICTIM.name())?;
     await_recovery(lab, &VICTIM.name(), LIMIT).context("after its boot")

@@ -131,9 +131,6 @@ impl Callers {
     /// Starts clients in the pods of nginx on each other node, one for each task. They call the pods of nginx on this node:
     /// by their addresses, through the Service, and through the NodePort of a third node. Returns when all connections are
     /// open.
-    ///
-    /// # Errors
-    /// Fails if a node has no such pod, or if a server does not answer.
     pub fn start(lab: &Lab, server: &str, tasks: &[Task]) -> Result<Self> {
         let path = "jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name} {.status.podIPs[*].ip}{\"\\n\"}{end}";
         let pods = lab.kubectl(&["get", "pods", "-l", "app=nginx", "-o", path])?;
@@ -204,9 +201,6 @@ impl Callers {
     }
 
     /// Stops the clients. Returns what those with connections have seen, and those with UDP.
-    ///
-    /// # Errors
-    /// Fails if a server did not answer at the start.
     pub fn stop(self) -> Result<(Vec<Calls>, Vec<Calls>)> {
         self.stop.store(true, Ordering::Relaxed);
         let (mut tcp, mut udp) = (Vec::new(), Vec::new());
@@ -225,9 +219,6 @@ impl Callers {
 }
 
 /// The network namespace and the address of a pod of nginx on this node.
-///
-/// # Errors
-/// Fails if the node has no such pod.
 pub fn network_of_nginx_on(lab: &Lab, node: &str) -> Result<(Namespace, IpAddr)> {
     let on_node = format!("--field-selector=spec.nodeName={node}");
     let path = "jsonpath={.items[0].status.podIP}";

@@ -93,9 +93,6 @@ impl Gap {
     }
 
     /// Waits until all these Services have their endpoints again, and long enough for late effects.
-    ///
-    /// # Errors
-    /// Fails if an endpoint is not back within the limit.
     pub fn settle(&self, watches: &[ServiceWatch], limit: Duration) -> Result<()> {
         until("all endpoints are ready again, and stay so", limit, || {
             let now = Moment::now();
@@ -109,9 +106,6 @@ impl Gap {
     }
 
     /// Reads the stewards' records.
-    ///
-    /// # Errors
-    /// Fails if a record is invalid.
     pub fn reaction(&self, lab: &Lab) -> Result<Reaction> {
         Reaction::since(lab, &self.victim, self.began)
     }
@@ -119,9 +113,6 @@ impl Gap {
 
 impl Reaction {
     /// Reads the stewards' records of a gap that may still last.
-    ///
-    /// # Errors
-    /// Fails if a record is invalid.
     pub fn since(lab: &Lab, victim: &str, began: Moment) -> Result<Self> {
         let records = incidents(lab, &lab.state()?, began)?;
         let timeline = Timeline::new(victim, began, &records, &[], &[]);
@@ -152,9 +143,6 @@ impl Reaction {
 
 impl ServiceWatch {
     /// Starts the watch, and waits until the Service has a ready endpoint on the victim.
-    ///
-    /// # Errors
-    /// Fails if it has none within the limit.
     pub fn start(
         lab: &Lab,
         namespace: &'static str,
@@ -186,9 +174,6 @@ impl ServiceWatch {
     }
 
     /// Stops the watch.
-    ///
-    /// # Errors
-    /// Fails if it could not watch, or if an endpoint is still not ready.
     pub fn stop(self, gap: &Gap) -> Result<Cost> {
         Cost::of(gap, &self.watcher.stop()?)
     }

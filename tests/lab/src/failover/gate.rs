@@ -23,18 +23,12 @@ use crate::wait::until;
 const KNOCK: Duration = Duration::from_millis(50);
 
 /// Gives all Nodes the label. The machine may be virtual, but all hosts share its clock.
-///
-/// # Errors
-/// Fails if kubectl does.
 pub fn opt_in(lab: &Lab) -> Result<()> {
     lab.kubectl(&["label", "nodes", "--all", "--overwrite", &format!("{GATE}=0s")])
         .map(drop)
 }
 
 /// The state of a host.
-///
-/// # Errors
-/// Fails if there is no such host.
 pub fn host(lab: &Lab, node: &str) -> Result<HostState> {
     let mut hosts = lab.state()?.hosts.into_iter();
     hosts
@@ -43,9 +37,6 @@ pub fn host(lab: &Lab, node: &str) -> Result<HostState> {
 }
 
 /// Waits until the agent of a node reports such a gate.
-///
-/// # Errors
-/// Fails if it does not within the limit. The error shows its last report.
 pub fn await_status(lab: &Lab, node: &str, holds: impl Fn(&GateStatus) -> bool) -> Result<GateStatus> {
     let mut last = Err(anyhow!("not asked"));
     let waited = until(&format!("the gate of {node} is as expected"), LIMIT, || {
@@ -61,17 +52,11 @@ pub fn await_status(lab: &Lab, node: &str, holds: impl Fn(&GateStatus) -> bool) 
 }
 
 /// Waits until the gate of a node is in this state, and has no reason to leave it.
-///
-/// # Errors
-/// As for [`await_status`].
 pub fn await_state(lab: &Lab, node: &str, state: GateState) -> Result<GateStatus> {
     await_status(lab, node, |gate| gate.state == state && gate.obstacle.is_none())
 }
 
 /// Waits until the record on a Node says that its gate is on.
-///
-/// # Errors
-/// Fails if it does not within the limit.
 pub fn await_record(lab: &Lab, node: &str) -> Result<()> {
     let boot = BootId::of(&host(lab, node)?.boot_id);
     lab.with_cluster(|cluster| {
@@ -87,9 +72,6 @@ pub fn await_record(lab: &Lab, node: &str) -> Result<()> {
 }
 
 /// Number of hosts that have rebooted themselves, or whose power was cut.
-///
-/// # Errors
-/// Fails if the lab has ended.
 pub fn hosts_off(lab: &Lab) -> Result<usize> {
     Ok(lab
         .state()?
@@ -119,9 +101,6 @@ pub fn while_dropping<T>(
 }
 
 /// Lets a node reach only its storage and the client, while `meanwhile` runs. Nothing but its gate then stops its pods.
-///
-/// # Errors
-/// As for [`while_dropping`].
 pub fn while_cut_off_from_cluster<T>(
     lab: &Lab,
     node: &str,
@@ -137,9 +116,6 @@ pub fn while_cut_off_from_cluster<T>(
 }
 
 /// Takes the links of all nodes away for this time, as the reboot of a central switch does.
-///
-/// # Errors
-/// Fails if a link cannot be changed.
 pub fn reboot_switch(lab: &Lab, time: Duration) -> Result<()> {
     let (hub, hosts) = (lab.hub()?, lab.state()?.hosts);
     let set = |state| {

@@ -25,9 +25,6 @@ pub struct Group {
 }
 
 /// Cuts a group after this pause, and heals it. Each `number` starts the choice at another zone. At least one steward survives.
-///
-/// # Errors
-/// Fails if the lab does, or if a node does not recover.
 pub fn cut_group(lab: &Lab, group: Group, number: usize, pause: Duration) -> Result<RoundResults> {
     let names: Vec<String> = lab.state()?.hosts.into_iter().map(|host| host.name).collect();
     let in_zone = |zone| names.iter().skip(zone).step_by(group.zones).map(String::as_str);

@@ -45,9 +45,6 @@ pub struct Death {
 
 /// Opens busy and idle connections to the victim's pods of nginx, and cuts its power after `delay`. Returns when each connection
 /// has ended, or its client has given up. The victim stays off.
-///
-/// # Errors
-/// Fails if the victim has no such pod, if one does not answer before the cut, or if there is no verdict.
 pub fn cut_under_calls(lab: &Lab, victim: &str, delay: Duration) -> Result<Death> {
     let callers = Callers::start(lab, victim, &[Task::Connect, Task::Idle])?;
     std::thread::sleep(delay);

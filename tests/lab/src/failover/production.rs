@@ -151,9 +151,6 @@ pub struct Programs<'a> {
 }
 
 /// Starts a lab of three nodes with nginx. The chart installs the detector, in mode `enforce`.
-///
-/// # Errors
-/// Fails if the lab does not start.
 pub fn up(control_plane: ControlPlane, programs: &Programs<'_>, profile: &str) -> Result<Lab> {
     let mut values = vec!["mode=enforce".to_owned(), format!("options.profile={profile}")];
     if control_plane == ControlPlane::StackedWithRelease {
@@ -201,9 +198,6 @@ pub struct Outcome {
 
 impl<'a> Trial<'a> {
     /// Sets the scenario up in a lab with its control plane, and waits until the cluster is idle.
-    ///
-    /// # Errors
-    /// Fails if a part of the scenario does not start.
     pub fn prepare(lab: &'a Lab, scenario: Scenario) -> Result<Self> {
         scenario.place_leaders(lab)?;
         let start = |webhook: Webhook| webhook.start(lab, LIMIT);
@@ -267,9 +261,6 @@ impl<'a> Trial<'a> {
 
     /// Boots the victim, and leaves the lab ready for the next trial. The delay, the webhook and the pods of nginx are
     /// removed, so that the recovery waits for none of them.
-    ///
-    /// # Errors
-    /// Fails if the victim does not recover.
     pub fn reset(self) -> Result<()> {
         let lab = self.lab;
         if self.scenario.control_plane == ControlPlane::Distant {

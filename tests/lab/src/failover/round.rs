@@ -75,17 +75,11 @@ pub struct RoundResults {
 impl<'a> Round<'a> {
     /// Starts a watcher, and a client that sends requests to the nodes that will live. Waits until no
     /// endpoint changes, so that idle proxies apply the next change at once.
-    ///
-    /// # Errors
-    /// Fails if the victim has no pod, or if the watcher sees nothing.
     pub fn begin(lab: &'a Lab, victim: &str) -> Result<Self> {
         Self::begin_with(lab, &[victim])
     }
 
     /// The same for several victims, which are cut together.
-    ///
-    /// # Errors
-    /// Fails if no victim has a pod, or if the watcher sees nothing.
     pub fn begin_with(lab: &'a Lab, victims: &[&str]) -> Result<Self> {
         Self::asking(lab, victims, Query::Get)
     }
@@ -118,9 +112,6 @@ impl<'a> Round<'a> {
 
     /// Cuts the victim, waits for the goal, and returns the results. If the goal is not reached in time, its
     /// time is missing.
-    ///
-    /// # Errors
-    /// Fails if the lab, the client or the watcher failed.
     pub fn cut(self, goal: Goal, limit: Duration) -> Result<RoundResults> {
         let cut = self.lab.cut_together(&self.victims)?;
         let state = self.lab.state()?;
@@ -207,9 +198,6 @@ pub(super) fn knows_all(changes: &[Change], victim: &str) -> bool {
 
 /// Boots the victim and waits until the stewards have undone their writes. Returns the time from the boot to
 /// this, in ms.
-///
-/// # Errors
-/// Fails if the victim is not Ready within the limit, or if its recovery takes longer.
 pub fn heal(lab: &Lab, victim: &str, limit: Duration) -> Result<f64> {
     let booted = Moment::now();
     lab.heal(victim)?;
@@ -227,9 +215,6 @@ pub fn heal(lab: &Lab, victim: &str, limit: Duration) -> Result<f64> {
 }
 
 /// Waits until a node has neither a taint nor an entry in the ledger. The taint of a control plane may stay.
-///
-/// # Errors
-/// Fails if this takes longer than the limit. The error shows both.
 pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
     // A list, because there is no ledger before the first write.
     let ledger = format!("/api/v1/namespaces/{NAMESPACE}/configmaps?fieldSelector=metadata.name={LEDGER}");
@@ -252,9 +237,6 @@ pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
 
 /// Waits until every steward sees every node as alive and heard by all its observers, and is connected to the other
 /// stewards. All nodes must be on.
-///
-/// # Errors
-/// Fails if this takes longer. The error holds the last answers of the stewards.
 pub fn await_alive(lab: &Lab, limit: Duration) -> Result<()> {
     let state = lab.state()?;
     let nodes = state.hosts.len();

@@ -122,9 +122,6 @@ impl Sickness {
     }
 
     /// Gives the node the disk or the interface that this fault needs, and lets its agent find it.
-    ///
-    /// # Errors
-    /// Fails if the machine has no loop devices.
     pub fn prepare(self, lab: &Lab, node: &str) -> Result<()> {
         match self {
             Self::ReadOnly | Self::HungDisk => {
@@ -143,9 +140,6 @@ impl Sickness {
     }
 
     /// Runs an action while the node has this fault.
-    ///
-    /// # Errors
-    /// Fails if the action fails, or if the fault cannot be caused or ended.
     pub fn during<T>(self, lab: &Lab, node: &str, action: impl FnOnce() -> Result<T>) -> Result<T> {
         let mut command = match self {
             Self::Runtime => return without_program(lab, node, "containerd", action),
@@ -240,9 +234,6 @@ fn restart_agent(lab: &Lab, node: &str) -> Result<()> {
 }
 
 /// Ends a service of the node, and runs an action. Its file is covered meanwhile, so that init cannot start it again.
-///
-/// # Errors
-/// Fails if the program does not run, or if the action fails.
 pub fn without_program<T>(
     lab: &Lab,
     node: &str,
@@ -273,17 +264,11 @@ fn script(lab: &Lab, node: &str, more: &[&str], text: &str) -> Result<Command> {
 }
 
 /// Runs a script on the node.
-///
-/// # Errors
-/// Fails if the script fails.
 pub fn run(lab: &Lab, node: &str, text: &str) -> Result<()> {
     process::output(&mut script(lab, node, &["--pid", "--net"], text)?, SCRIPT_LIMIT).map(drop)
 }
 
 /// The nodes of the pods with this prefix that are Ready and not terminating.
-///
-/// # Errors
-/// Fails if the pods cannot be listed.
 pub fn serving(lab: &Lab, prefix: &str) -> Result<Vec<String>> {
     let pods = lab.with_cluster(|cluster| cluster.pods("default"))?.into_iter();
     let serving = pods.filter(|pod| pod.name.starts_with(prefix) && pod.ready && !pod.leaving);
@@ -291,9 +276,6 @@ pub fn serving(lab: &Lab, prefix: &str) -> Result<Vec<String>> {
 }
 
 /// The cause and the evidence of each sickness that a steward has recorded since this moment.
-///
-/// # Errors
-/// Fails if a record is invalid.
 pub fn diagnoses(lab: &Lab, since: Moment) -> Result<Vec<(&'static str, String)>> {
     let records = incidents(lab, &lab.state()?, since)?.into_iter();
     let sick = records.filter_map(|record| match record.step {

@@ -5,9 +5,6 @@ use anyhow::Result;
 use crate::lab::Lab;
 
 /// Stops a host and its link while `meanwhile` runs. The host continues in any case.
-///
-/// # Errors
-/// Fails if the host cannot be stopped or continued, or if `meanwhile` fails.
 pub fn stand_still<T>(lab: &Lab, host: &str, meanwhile: impl FnOnce() -> Result<T>) -> Result<T> {
     let link = |state: &str| lab.hub()?.exec(&["ip", "link", "set", host, state]);
     link("down")?;

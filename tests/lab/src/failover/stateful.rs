@@ -47,9 +47,6 @@ pub fn options(detector: Option<&Path>) -> Options {
 }
 
 /// Power-cycles a host while the API server is down. The server starts again after `meanwhile`.
-///
-/// # Errors
-/// Fails if the lab or `meanwhile` does.
 pub fn reboot_without_api_server(
     lab: &Lab,
     node: &str,
@@ -64,9 +61,6 @@ pub fn reboot_without_api_server(
 }
 
 /// Starts a lab, and waits until its stewards hear all nodes.
-///
-/// # Errors
-/// Fails if the lab does not start.
 pub fn up(options: &Options, launcher: &Launcher) -> Result<Lab> {
     let lab = Lab::up(options, launcher, &mut Progress::terminal())?;
     if options.detector.is_some() {
@@ -90,17 +84,11 @@ pub struct Fence {
 
 impl Fence {
     /// Reads a Node.
-    ///
-    /// # Errors
-    /// Fails if there is no such Node.
     pub fn read(lab: &Lab, name: &str) -> Result<Self> {
         Self::wait(lab, name, "the Node exists", |_| true)
     }
 
     /// Waits until a Node is in a state, which `what` describes.
-    ///
-    /// # Errors
-    /// Fails if it is not within the limit. The error shows the last state.
     pub fn wait(lab: &Lab, name: &str, what: &str, holds: impl Fn(&Self) -> bool + Sync) -> Result<Self> {
         let mut last = None;
         let waited = lab.with_cluster(|cluster| {
@@ -168,9 +156,6 @@ pub struct Moved {
 
 impl<'a> Move<'a> {
     /// Starts to watch the database's pod, and waits until it commits.
-    ///
-    /// # Errors
-    /// Fails if the database does not run.
     pub fn watch(lab: &'a Lab, database: &'a Database<'a>) -> Result<Self> {
         let this = Self {
             lab,
@@ -187,18 +172,12 @@ impl<'a> Move<'a> {
     }
 
     /// Whether the old pod is still the only one, and nobody has deleted it.
-    ///
-    /// # Errors
-    /// Fails if the database has several pods.
     pub fn is_waiting(&self) -> Result<bool> {
         let pod = self.database.pod()?;
         Ok(pod.uid == self.old.uid && !pod.leaving)
     }
 
     /// Waits until the database commits on another node. The victim has been unreachable since `failed`.
-    ///
-    /// # Errors
-    /// Fails if it does not within the limit.
     pub fn finish(&self, failed: Moment) -> Result<Moved> {
         let answers = self.database.await_commit(failed, LIMIT)?;
         ensure!(
@@ -235,9 +214,6 @@ impl<'a> Move<'a> {
     }
 
     /// The control: pulls the cable, and forces the pod without any proof, as an impatient operator does.
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Self::pull_cable`].
     pub fn force_without_proof(&self) -> Result<()> {
         let taint = format!("{OUT_OF_SERVICE}=guess:NoSchedule");
         let force = || {
@@ -278,17 +254,11 @@ impl<'a> Move<'a> {
 }
 
 /// Says that a node is off, as an operator does.
-///
-/// # Errors
-/// Fails if the command refuses. The error holds its output.
 pub fn declare_off(lab: &Lab, node: &str) -> Result<String> {
     lab.kubectl(&["detector", "fence", node, "--yes"])
 }
 
 /// Boots a fenced node after a power cut, and waits until the stewards have undone all their writes.
-///
-/// # Errors
-/// Fails if a taint, the record or the condition stays.
 pub fn boot(lab: &Lab, node: &str) -> Result<()> {
     lab.heal(node)?;
     Fence::wait(lab, node, "the fence is lifted", |fence| {

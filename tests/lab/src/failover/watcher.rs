@@ -78,17 +78,11 @@ pub struct Watcher {
 impl Watcher {
     /// Starts to watch all Nodes, and in `default` the pods with the label `app=…` and the slices of the
     /// Service of that name.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn start(lab: &Lab, app: &str) -> Result<Self> {
         Self::in_namespace(lab, "default", app)
     }
 
     /// The same for the pods and slices of another namespace.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended.
     pub fn in_namespace(lab: &Lab, namespace: &'static str, app: &str) -> Result<Self> {
         Self::selecting(lab, namespace, Subject::Apps(format!("={app}")))
     }
@@ -127,9 +121,6 @@ impl Watcher {
     }
 
     /// Stops the watcher and returns all changes.
-    ///
-    /// # Errors
-    /// Fails if the watcher could not watch.
     pub fn stop(self) -> Result<Vec<Change>> {
         drop(self.stop);
         self.thread

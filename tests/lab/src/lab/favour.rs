@@ -15,9 +15,6 @@ use crate::processes;
 impl Lab {
     /// Runs `work` while etcd, the API servers and all pods, including agents and stewards, have a large share of the
     /// CPUs. Without cgroups of version 1, it only runs `work`.
-    ///
-    /// # Errors
-    /// Fails if `work` fails, if the control plane does not run in the hub, or if the kernel refuses.
     pub fn favouring_remediation<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         if !CpuGroup::is_available() {
             return work();

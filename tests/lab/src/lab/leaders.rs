@@ -47,9 +47,6 @@ impl Leaders {
 
 impl Lab {
     /// The leaders of a stacked control plane.
-    ///
-    /// # Errors
-    /// Fails if the lab is not stacked, or if the API server does not answer.
     pub fn leaders(&self) -> Result<Leaders> {
         let hosts = self.control_plane()?;
         self.with_cluster(|cluster| {

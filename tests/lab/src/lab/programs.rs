@@ -67,9 +67,6 @@ impl Programs {
     }
 
     /// Signals the processes that run a component below the process `root`, and returns their number.
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be listed, or if one of them ends before its signal.
     pub fn signal(&self, root: u32, name: &str, signal: Signal) -> Result<usize> {
         let (program, subcommand) = self.command(name);
         let mut words = vec![program.display().to_string()];

@@ -30,9 +30,6 @@ pub struct Finding {
 
 impl DoctorReport {
     /// Reads the findings from the JSON output.
-    ///
-    /// # Errors
-    /// Fails if the output holds no findings.
     pub fn of(output: &Output) -> Result<Self> {
         let findings: Vec<Finding> =
             serde_json::from_slice(&output.stdout).with_context(|| format!("the doctor: {output:?}"))?;
@@ -48,9 +45,6 @@ impl DoctorReport {
 
 impl Mesh {
     /// Runs `detector doctor` in the namespaces of a host, with the same capabilities and flags as its agent.
-    ///
-    /// # Errors
-    /// Fails if the program does not start, or if its output holds no findings.
     pub fn run_doctor(&self, name: &str) -> Result<DoctorReport> {
         let host = self.host(name)?;
         let process = host.process()?.with_context(|| format!("{name} runs no agent"))?;
@@ -75,9 +69,6 @@ impl Mesh {
     }
 
     /// Returns everything that an agent or steward has logged so far.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
     pub fn log(&self, name: &str) -> Result<String> {
         let path = self.files.log(name);
         std::fs::read_to_string(&path).with_context(|| path.display().to_string())

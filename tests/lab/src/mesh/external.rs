@@ -20,9 +20,6 @@ impl Mesh {
     }
 
     /// Returns the roster, and a member's state directory with its key. The member's agent needs both.
-    ///
-    /// # Errors
-    /// Fails if it is a host of this mesh, or not a member.
     pub fn files_of(&self, name: &str) -> Result<(PathBuf, PathBuf)> {
         let identity = self.external(name)?;
         Ok((self.files.roster(), self.files.state(&identity.name)))
@@ -30,9 +27,6 @@ impl Mesh {
 
     /// Creates a tap device on the bridge with the member's name. Returns the member's address, as `ip addr
     /// add` takes it.
-    ///
-    /// # Errors
-    /// Fails if it is a host of this mesh, or if `ip` refuses.
     pub fn create_tap(&self, name: &str) -> Result<String> {
         let identity = self.external(name)?;
         for argv in [
@@ -45,18 +39,12 @@ impl Mesh {
     }
 
     /// Cuts the power of a member that runs in `process`: its link goes down, and the process is killed.
-    ///
-    /// # Errors
-    /// Fails if it is a host of this mesh, or if its port or process does not exist.
     pub fn cut_external(&mut self, name: &str, boot: BootId, process: Pid) -> Result<Death> {
         self.external(name)?;
         self.cut_now(name, boot, process)
     }
 
     /// Returns a prober that uses the key and the address of a member.
-    ///
-    /// # Errors
-    /// Fails if it is a host of this mesh, or if its network cannot be created.
     pub fn prober(&self, name: &str, subject: &str) -> Result<MemberProber> {
         let identity = self.external(name)?;
         let namespace = Namespace::create(name)?;

@@ -43,9 +43,6 @@ pub struct LinkFaults {
 
 impl LinkFaults {
     /// Attaches to these ports of the bridge in `hub`. At first, all packets pass.
-    ///
-    /// # Errors
-    /// Fails if a port is missing, or if the kernel has no tcx.
     pub fn attach(hub: &Namespace, ports: &[String]) -> Result<Self> {
         let tap = tap(hub, HOLD)?;
         hub.exec(&["ip", "link", "set", HOLD, "master", "br0", "txqueuelen", HELD])?;
@@ -75,9 +72,6 @@ impl LinkFaults {
     }
 
     /// Sets the fault of each direction that `selects` accepts. It gets the positions of two ports: from, and to.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses.
     pub fn set(&self, fault: LinkFault, selects: impl Fn(usize, usize) -> bool) -> Result<()> {
         let rule = match fault {
             LinkFault::Loss(percent) => LinkRule {
@@ -100,9 +94,6 @@ impl LinkFaults {
     }
 
     /// Delivers all packets that are held, in their order.
-    ///
-    /// # Errors
-    /// Fails if the tap is gone.
     pub fn release(&self) -> Result<()> {
         let mut frame = [0; MAX_FRAME];
         loop {

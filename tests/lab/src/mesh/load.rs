@@ -72,9 +72,6 @@ pub struct Load {
 
 impl Load {
     /// Prepares a load. It is off at first.
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be started.
     pub fn new(kind: Kind, mesh: &Mesh) -> Result<Self> {
         let mut load = Self::default();
         match kind {
@@ -100,9 +97,6 @@ impl Load {
     }
 
     /// Prepares the load [`Kind::Busy`]. The foreign packets come from this bridge.
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be started.
     pub fn busy(hub: &Namespace) -> Result<Self> {
         Ok(Self {
             flood: Some(Flood::start(hub, FOREIGN)?),
@@ -112,9 +106,6 @@ impl Load {
 
     /// Prepares the load [`Kind::Busy`] for a node of a lab. While it is on, the pods of that node have the smallest share of the
     /// CPUs, as the agents of [`Kind::Starved`] do.
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be started.
     pub fn starving(lab: &Lab, node: &str) -> Result<Self> {
         Ok(Self {
             starved: Some(CpuGroup::named(lab.layout(), node)).filter(CpuGroup::exists),
@@ -123,9 +114,6 @@ impl Load {
     }
 
     /// Prepares only the busy loops of [`Kind::Busy`].
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be started.
     pub fn loops() -> Result<Self> {
         let mut load = Self::default();
         (0..LOOPS).try_for_each(|_| load.add_loop(None))?;
@@ -133,9 +121,6 @@ impl Load {
     }
 
     /// Switches the load on. Foreign packets go to the subject.
-    ///
-    /// # Errors
-    /// Fails if a process has ended.
     pub fn on(&self, subject: IpAddr) -> Result<()> {
         if let Some(agents) = &self.starved {
             agents.set_shares(MIN_SHARES)?;
@@ -147,9 +132,6 @@ impl Load {
     }
 
     /// Switches the load off.
-    ///
-    /// # Errors
-    /// Fails if a process has ended.
     pub fn off(&self) -> Result<()> {
         self.signal_loops(Signal::STOP)?;
         if let Some(flood) = &self.flood {
@@ -206,9 +188,6 @@ struct Shared {
 
 impl Flood {
     /// Starts the thread without a target. `rate` is in packets a second and a multiple of 1,000.
-    ///
-    /// # Errors
-    /// Fails if the socket or the thread cannot be created.
     pub fn start(hub: &Namespace, rate: u64) -> Result<Self> {
         let socket = hub.enter(|| UdpSocket::bind(("::", 0)))??;
         socket.set_nonblocking(true)?;

@@ -87,9 +87,6 @@ pub struct Mesh {
 impl Mesh {
     /// Starts a mesh and waits until every steward sees all members as Alive. It does not wait if some
     /// members are elsewhere.
-    ///
-    /// # Errors
-    /// Fails if something is missing or takes too long. The error says what, with the last lines of a log.
     pub fn up(options: &MeshOptions, progress: &mut Progress) -> Result<Self> {
         options.check()?;
         ensure!(
@@ -172,9 +169,6 @@ impl Mesh {
     }
 
     /// The address of a host, or of a member that another program boots.
-    ///
-    /// # Errors
-    /// Fails if there is no such host.
     pub fn address(&self, name: &str) -> Result<IpAddr> {
         Ok(self.identity(name)?.address)
     }
@@ -185,42 +179,27 @@ impl Mesh {
     }
 
     /// Id of a host's present boot.
-    ///
-    /// # Errors
-    /// Fails if there is no such host.
     pub fn boot_id(&self, name: &str) -> Result<BootId> {
         Ok(self.host(name)?.boot)
     }
 
     /// A host's network namespace.
-    ///
-    /// # Errors
-    /// Fails if there is no such host.
     pub fn network(&self, name: &str) -> Result<&Namespace> {
         Ok(&self.host(name)?.namespace)
     }
 
     /// Root directory of a host, as seen from outside.
-    ///
-    /// # Errors
-    /// Fails if there is no such host.
     pub fn root(&self, name: &str) -> Result<PathBuf> {
         Ok(self.init(name)?.root())
     }
 
     /// First process of a host.
-    ///
-    /// # Errors
-    /// Fails if there is no such host.
     pub fn init(&self, name: &str) -> Result<Process> {
         Ok(Process::new(self.host(name)?.init.pid()))
     }
 
     /// Cuts a host's power: its link goes down, and all its processes are killed at once. The two steps
     /// follow each other within microseconds, whatever else the machine does.
-    ///
-    /// # Errors
-    /// Fails if there is no such host, or if it is off.
     pub fn cut(&mut self, name: &str) -> Result<Death> {
         let host = of_name(&mut self.hosts, name)?;
         ensure!(host.power != Power::Off, "{name} is cut already");
@@ -249,9 +228,6 @@ impl Mesh {
 
     /// Boots a host after a power cut, with a new boot id. [`Self::await_ready`] waits until the stewards see
     /// it as Alive.
-    ///
-    /// # Errors
-    /// Fails if it is not off.
     pub fn heal(&mut self, name: &str) -> Result<BootId> {
         let host = of_name(&mut self.hosts, name)?;
         ensure!(host.power == Power::Off, "{name} is {:?}", host.power);
@@ -266,9 +242,6 @@ impl Mesh {
     }
 
     /// Stops all processes of a host, or continues them. Its kernel answers all the time.
-    ///
-    /// # Errors
-    /// Fails if there is no such host, or if it is off.
     pub fn pause(&mut self, name: &str, stop: bool) -> Result<()> {
         let host = of_name(&mut self.hosts, name)?;
         ensure!(host.power != Power::Off, "{name} is off");
@@ -276,9 +249,6 @@ impl Mesh {
     }
 
     /// Returns the process of each agent that runs, by the name of its host.
-    ///
-    /// # Errors
-    /// Fails if the processes cannot be listed.
     pub fn agent_processes(&self) -> Result<BTreeMap<String, Pid>> {
         let mut agents = BTreeMap::new();
         for host in &self.hosts {
@@ -292,51 +262,33 @@ impl Mesh {
     }
 
     /// Signals only a host's agent or steward.
-    ///
-    /// # Errors
-    /// Fails if it does not run.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         self.host(name)?.signal(signal)
     }
 
     /// Ends a host's agent or steward by a signal and waits for its end. It does not run again until
     /// [`Self::start`].
-    ///
-    /// # Errors
-    /// Fails if it does not run, or if it does not end within 60 s.
     pub fn end(&self, name: &str, signal: Signal) -> Result<()> {
         self.host(name)?.end(signal)
     }
 
     /// Waits until a host's agent or steward has ended. It must have been told to end before.
-    ///
-    /// # Errors
-    /// Fails if it does not end within 60 s.
     pub fn await_end(&self, name: &str) -> Result<()> {
         self.host(name)?.await_no_process()
     }
 
     /// Starts a host's agent or steward again.
-    ///
-    /// # Errors
-    /// Fails if it runs already, or if it does not start within 60 s.
     pub fn start(&self, name: &str) -> Result<()> {
         self.host(name)?.start()
     }
 
     /// Replaces the detector's binary by a new copy. Running processes keep the old file.
-    ///
-    /// # Errors
-    /// Fails if it cannot be copied.
     pub fn reinstall(&self) -> Result<()> {
         install(&self.options, &self.files)
     }
 
     /// Runs `detector cleanup` on a host, whose agent says goodbye and ends. Returns the list of what was
     /// removed.
-    ///
-    /// # Errors
-    /// Fails if the command fails.
     pub fn cleanup(&self, name: &str) -> Result<String> {
         let detector = self.files.detector().display().to_string();
         let socket = format!("--status-socket={}", self.files.socket(name).display());
@@ -348,25 +300,16 @@ impl Mesh {
 
     /// Creates a key for each host that has none, and writes the roster again. All members read it within a
     /// second.
-    ///
-    /// # Errors
-    /// Fails if a key cannot be created, or if a file cannot be written.
     pub fn renew_roster(&self) -> Result<()> {
         roster::write(&self.files, &self.identities)
     }
 
     /// Returns the status of a steward.
-    ///
-    /// # Errors
-    /// Fails if it does not answer.
     pub fn steward(&self, name: &str) -> Result<StewardView> {
         self.status(name)
     }
 
     /// Returns the status of an agent.
-    ///
-    /// # Errors
-    /// Fails if it does not answer.
     pub fn agent(&self, name: &str) -> Result<AgentView> {
         self.status(name)
     }
@@ -378,17 +321,11 @@ impl Mesh {
     }
 
     /// Returns all records of the stewards so far, sorted by file and then by time.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be read.
     pub fn entries(&mut self) -> Result<&[IncidentRecord]> {
         self.incident_log.read()
     }
 
     /// Returns the verdicts `Dead` about hosts that were not cut before.
-    ///
-    /// # Errors
-    /// Fails if the incidents cannot be read.
     pub fn false_verdicts(&mut self) -> Result<Vec<IncidentRecord>> {
         self.incident_log.false_verdicts()
     }
@@ -400,9 +337,6 @@ impl Mesh {
     }
 
     /// Ends the mesh and waits until all its parts are removed.
-    ///
-    /// # Errors
-    /// Fails if a part is left.
     pub fn down(mut self) -> Result<()> {
         self.end_all()
     }

@@ -113,9 +113,6 @@ impl MeshOptions {
 
     /// A mesh for a test. `lab` is the path of the program `lab`. `cargo xtask test` builds the detector
     /// beside it.
-    ///
-    /// # Errors
-    /// Fails if the detector is not built.
     pub fn for_test(nodes: u8, lab: &str) -> Result<Self> {
         let detector = std::env::var_os("DETECTOR_BIN")
             .map(PathBuf::from)

@@ -87,9 +87,6 @@ impl MemberProber {
     }
 
     /// Sends probes for this time, on a real-time thread.
-    ///
-    /// # Errors
-    /// Fails if the socket fails.
     pub fn probe_for(mut self, time: Duration) -> Result<(Self, Echoes)> {
         let probing = thread::start("prober", true, move |_| {
             let echoes = self.run(time);

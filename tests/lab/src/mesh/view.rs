@@ -139,9 +139,6 @@ impl StewardView {
 }
 
 /// Asks the process behind a status socket for its status.
-///
-/// # Errors
-/// Fails if no process answers, or if the answer is not the expected status.
 pub fn read_status<T: DeserializeOwned>(socket: &Path) -> Result<T> {
     let answer = runtime()?
         .block_on(status::ask(socket, StatusRequest::Status))

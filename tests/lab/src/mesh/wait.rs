@@ -25,10 +25,6 @@ const READ_INTERVAL: Duration = Duration::from_millis(10);
 impl Mesh {
     /// Waits until every steward reports that all running members are Alive in their present boot and heard
     /// by all their observers, and until each agent listens on its status socket.
-    ///
-    /// # Errors
-    /// Fails if this takes longer than the limit. The error says what is missing, with the last
-    /// lines of the log that may explain it.
     pub fn await_ready(&mut self, limit: Duration) -> Result<()> {
         let deadline = Instant::now() + limit;
         loop {
@@ -48,9 +44,6 @@ impl Mesh {
     }
 
     /// Waits until `is_so` holds for the status of a member at every steward.
-    ///
-    /// # Errors
-    /// Fails if this takes longer than the limit. The error holds the last status of each steward.
     pub fn await_each(
         &mut self,
         node: &str,
@@ -80,9 +73,6 @@ impl Mesh {
 
     /// Waits until every steward has declared this death, or until the limit. Returns the verdicts by
     /// steward.
-    ///
-    /// # Errors
-    /// Fails if the incidents cannot be read.
     pub fn await_verdicts(
         &mut self,
         death: &Death,
@@ -100,10 +90,6 @@ impl Mesh {
     }
 
     /// Cuts a node and waits until every steward has declared its death.
-    ///
-    /// # Errors
-    /// Fails if this takes longer than the limit. The error holds the status of the node at all observers and
-    /// stewards.
     pub fn cut_for_all(&mut self, node: &str, limit: Duration) -> Result<Death> {
         let death = self.cut(node)?;
         let verdicts = self.await_verdicts(&death, limit)?;

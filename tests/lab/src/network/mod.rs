@@ -25,9 +25,6 @@ pub const VXLAN_PORT: u16 = 8472;
 const VXLAN_MTU: u16 = 1_450;
 
 /// The file that xtask builds for a network: flannel, or the eBPF object of the double. Plain routes need none.
-///
-/// # Errors
-/// Fails if it is not built, or if the kernel is too old for it.
 pub fn program(network: Network) -> Result<Option<PathBuf>> {
     let name = match network {
         Network::Routes => return Ok(None),

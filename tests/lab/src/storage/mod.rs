@@ -88,9 +88,6 @@ pub struct Volume {
 
 impl Storage {
     /// Connects the server, and starts to answer VolumeAttachments.
-    ///
-    /// # Errors
-    /// Fails if the lab has ended, or has a storage server already.
     pub fn start(lab: &Lab) -> Result<Self> {
         let network = Arc::new(Namespace::create("storage")?);
         Bridge::existing(&lab.hub()?).connect(&network, "storage", &on_lan(STORAGE))?;
@@ -108,9 +105,6 @@ impl Storage {
     }
 
     /// Creates a volume, and its PersistentVolume and claim with the same name.
-    ///
-    /// # Errors
-    /// Fails if a program is missing, or if the server does not start.
     pub fn create_volume(&mut self, lab: &Lab, name: &str, driver: Driver) -> Result<Volume> {
         let address = SocketAddrV4::new(STORAGE, self.next_port);
         self.next_port += 1;
@@ -166,9 +160,6 @@ impl Volume {
     }
 
     /// Who has used the volume so far, by the server's log.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
     pub fn writers(&self) -> Result<Writers> {
         Writers::of(&fs::read_to_string(&self.log)?).with_context(|| self.log.display().to_string())
     }
@@ -182,9 +173,6 @@ impl Volume {
     }
 
     /// Waits until a node has no connection to the volume. Nothing in its caches can reach the volume after that.
-    ///
-    /// # Errors
-    /// Fails if it still has one after the limit.
     pub fn await_disconnect(&self, lab: &Lab, node: &str, limit: Duration) -> Result<()> {
         let host = lab.state()?.hosts.into_iter().find(|host| host.name == node);
         let network = Namespace::open(&host.with_context(|| format!("no host {node:?}"))?.network)?;
@@ -196,9 +184,6 @@ impl Volume {
     }
 
     /// Checks the file system, which no node may have mounted.
-    ///
-    /// # Errors
-    /// Fails with the findings of e2fsck.
     pub fn check_file_system(&self) -> Result<()> {
         process::output(Command::new("e2fsck").arg("-fn").arg(&self.file), LIMIT).map(drop)
     }

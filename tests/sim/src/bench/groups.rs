@@ -115,9 +115,6 @@ pub fn measure(seed: u64, nodes: u32) -> (Loss, Loss) {
 }
 
 /// Measures each size.
-///
-/// # Errors
-/// A loss got no verdict, or the file cannot be written.
 pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
     let config = json!({"seed": options.seed});
     detector_bench::run("scale-groups", config, options.json.as_deref(), |report| {

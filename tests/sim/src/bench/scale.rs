@@ -56,9 +56,6 @@ pub struct Spread {
 }
 
 /// Measures each size.
-///
-/// # Errors
-/// A death was not found, or the file cannot be written.
 pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
     let config = json!({"kills": options.kills, "seed": options.seed});
     detector_bench::run("scale", config, options.json.as_deref(), |report| {
@@ -88,9 +85,6 @@ pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
 }
 
 /// Measures one size: first without faults, then with this number of deaths.
-///
-/// # Errors
-/// A death was not found within 0.4 s.
 pub fn measure(nodes: u32, kills: usize, seed: u64) -> Result<Point> {
     let setup = Setup {
         replicas: Some(nodes as usize),

@@ -56,9 +56,6 @@ const TAINTS: &str = "taints";
 const PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts the cluster, switches a worker off, and starts it again. libvirt's log is kept in `folder`.
-///
-/// # Errors
-/// If one of the steps fails, or does not end in time.
 pub fn run(programs: &Programs, folder: &Path, progress: &mut Progress) -> Result<()> {
     fs::create_dir_all(folder)?;
     let scratch = tempfile::tempdir_in(folder)?;

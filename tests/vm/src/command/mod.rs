@@ -28,9 +28,6 @@ use crate::cluster;
 use crate::kernel::{Kernel, Line};
 
 /// Runs a bench that needs guests. Consoles are kept below `folder`.
-///
-/// # Errors
-/// The message is written for the user.
 pub fn bench(options: &BenchOptions, folder: &Path) -> Result<ExitCode> {
     let programs = BuiltPrograms::beside_this(options.detector.as_deref())?;
     let folder = create_folder(folder)?;

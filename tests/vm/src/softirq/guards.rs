@@ -26,9 +26,6 @@ const REPORTED: Duration = Duration::from_secs(20);
 
 impl StallTest<'_> {
     /// Runs the checks.
-    ///
-    /// # Errors
-    /// If a check fails. The error names it.
     pub fn check_guards(&self, progress: &mut Progress) -> Result<()> {
         let mut rig = self.start(Loaded::Subject, &[Device::SecondCpu], progress)?;
         let window_ms = self.window_ms()?;

@@ -72,9 +72,6 @@ impl Load {
 impl StallTest<'_> {
     /// Measures each load for `time`. Under the last one, a power cut hits the loaded guest, or the host that both guests
     /// observe.
-    ///
-    /// # Errors
-    /// If a guest or the mesh does not start.
     pub fn measure(
         &self,
         loaded: Loaded,

@@ -68,9 +68,6 @@ impl Contender {
     }
 
     /// Starts a mesh. All its processes have nice -20, and none has real-time priority.
-    ///
-    /// # Errors
-    /// Fails if something is missing.
     pub(super) fn start(&self, setting: u8, detector: &Path) -> Result<Box<dyn Cluster>> {
         let value = self.value(setting).context("no such setting")?;
         let label = format!("tradeoff{}-{setting}", self.peer as u8);

@@ -42,9 +42,6 @@ const WARM_UP: Duration = Duration::from_secs(3);
 const STAGGER: Duration = Duration::from_millis(330);
 
 /// Runs the bench.
-///
-/// # Errors
-/// Fails if a mesh cannot be started, if one of its processes ends, or if a file cannot be written.
 pub(crate) fn run(options: &TradeoffOptions, detector: &Path) -> Result<ExitCode> {
     let trace: Arc<[Slot]> = trace::generate(options.seed, options.rounds).into();
     results::run(options, &trace, |setting| {

@@ -22,9 +22,6 @@ pub(super) struct Replay {
 
 impl Replay {
     /// Prepares a mesh whose nodes have met.
-    ///
-    /// # Errors
-    /// Fails if the kernel has no tcx, or if a host has ended.
     pub(super) fn new(mesh: &dyn Cluster) -> Result<Self> {
         Ok(Self {
             links: LinkFaults::attach(mesh.hub(), &mesh.ports())?,
@@ -33,9 +30,6 @@ impl Replay {
     }
 
     /// Replays the trace. Returns the start of each slot and the end of the last one, on `CLOCK_MONOTONIC`.
-    ///
-    /// # Errors
-    /// Fails if a process has ended.
     pub(super) fn run(&self, trace: &[Slot]) -> Result<Vec<u64>> {
         let mut bounds = Vec::new();
         let mut due = Instant::now();

@@ -27,9 +27,6 @@ pub(super) struct StallWatch {
 
 impl StallWatch {
     /// Starts to watch.
-    ///
-    /// # Errors
-    /// Fails if a thread cannot be started.
     pub(super) fn start() -> Result<Self> {
         let (sender, stalls) = mpsc::channel();
         let lifeline = Arc::new(());
@@ -47,9 +44,6 @@ impl StallWatch {
     }
 
     /// Returns the stalls since the last call, on `CLOCK_MONOTONIC`.
-    ///
-    /// # Errors
-    /// Fails if a thread did not get its processor or its priority.
     pub(super) fn take(&self) -> io::Result<Vec<Range<u64>>> {
         self.stalls.try_iter().collect()
     }

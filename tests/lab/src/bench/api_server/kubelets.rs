@@ -45,9 +45,6 @@ pub(super) struct Kubelets {
 
 impl Kubelets {
     /// Creates all objects, and starts to send.
-    ///
-    /// # Errors
-    /// Fails if the API server refuses an object.
     pub(super) fn start(lab: &Lab, options: &ApiServerOptions, progress: &mut Progress) -> Result<Self> {
         let nodes = options.nodes;
         let lease_interval = Duration::from_secs(options.lease_seconds);
@@ -84,9 +81,6 @@ impl Kubelets {
     }
 
     /// Stops to send.
-    ///
-    /// # Errors
-    /// Fails if the API server refused a request, or if requests were late.
     pub(super) fn stop(mut self) -> Result<()> {
         self.end()
     }

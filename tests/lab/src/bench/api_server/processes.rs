@@ -20,9 +20,6 @@ pub(super) struct CpuMeter {
 
 impl CpuMeter {
     /// Starts to measure the API server.
-    ///
-    /// # Errors
-    /// Fails if it does not run.
     pub(super) fn of_api_server(state: &State) -> Result<Self> {
         let process = Process::new(find_child(state.supervisor, API_SERVER)?.context("no API server runs")?);
         Ok(Self {
@@ -33,9 +30,6 @@ impl CpuMeter {
     }
 
     /// Share of one processor that it has used since then.
-    ///
-    /// # Errors
-    /// Fails if it has ended.
     pub(super) fn share(&self) -> Result<f64> {
         let used = self.process.stat()?.cpu - self.cpu;
         Ok(used.div_duration_f64(self.started.elapsed()))

@@ -27,9 +27,6 @@ pub(super) struct SyscallCounter {
 
 impl SyscallCounter {
     /// Starts to count the system calls of these processes, and of each thread that they start later.
-    ///
-    /// # Errors
-    /// A process has ended, or the kernel refuses a counter.
     pub(super) fn start(processes: impl IntoIterator<Item = Pid>) -> Result<Self> {
         let event = tracepoint().context("finding the tracepoint of system calls")?;
         let mut threads = HashMap::new();
@@ -42,9 +39,6 @@ impl SyscallCounter {
     }
 
     /// Number of system calls of a process since the start.
-    ///
-    /// # Errors
-    /// The process is not counted.
     pub(super) fn of(&mut self, process: Pid) -> Result<u64> {
         let counters = self.threads.get_mut(&process);
         let counters = counters.with_context(|| format!("process {process} is not counted"))?;

@@ -40,9 +40,6 @@ pub(super) struct Spent {
 
 impl Usage {
     /// Reads the counters of a process, and of the interface `eth0` in its network.
-    ///
-    /// # Errors
-    /// The process has ended.
     pub(super) fn read(process: Pid) -> Result<Self> {
         let process = Process::new(process);
         // A thread may have ended meanwhile.

@@ -61,9 +61,6 @@ pub(super) struct Comparison {
 
 impl Comparison {
     /// Compares two parts of the run, for each of these hosts.
-    ///
-    /// # Errors
-    /// Fails if a host has no sample in one of them.
     pub(super) fn all<'a>(
         samples: &Samples,
         hosts: impl IntoIterator<Item = &'a String>,

@@ -65,9 +65,6 @@ impl Sampler {
     }
 
     /// Stops the thread and returns all samples.
-    ///
-    /// # Errors
-    /// Fails if the thread could not sample.
     pub(super) fn stop(mut self) -> Result<Samples> {
         self.end()?;
         let mut samples = self.shared.samples.lock().unwrap_or_else(PoisonError::into_inner);

@@ -33,9 +33,6 @@ pub(super) struct Usage {
 
 impl Usage {
     /// Reads the usage of a process.
-    ///
-    /// # Errors
-    /// Fails if the process has ended.
     pub(super) fn read(process: Pid) -> Result<Self> {
         let process = Process::new(process);
         // This path starts with a slash, which `join` would take for the root of this host.

@@ -325,9 +325,6 @@ impl Scene {
 
     /// Causes the fault after this pause, while the clients send. They go on until all pods are replaced or have returned, and
     /// kube-proxy has caught up.
-    ///
-    /// # Errors
-    /// Fails if the lab does, or if that does not happen.
     pub fn play(&self, lab: &Lab, pause: Duration) -> Result<Results> {
         let observe = || self.observe(lab, pause, |watcher| self.cause_fault(lab, watcher));
         if self.is_busy {
@@ -338,9 +335,6 @@ impl Scene {
     }
 
     /// The same for a gap that the caller makes, for example as the victim's hypervisor.
-    ///
-    /// # Errors
-    /// Fails as [`Self::play`] does, or if `make` fails.
     pub fn play_gap(
         &self,
         lab: &Lab,
@@ -351,9 +345,6 @@ impl Scene {
     }
 
     /// Boots the victims, waits until their pods have returned, and starts new stewards.
-    ///
-    /// # Errors
-    /// Fails if a node does not recover.
     pub fn restore(&self, lab: &Lab) -> Result<()> {
         if self.is_cordoned {
             // The new pods stay Pending, so their ReplicaSets delete them as the surplus.
@@ -578,9 +569,6 @@ impl Scene {
 }
 
 /// Runs `work` while another Service changes all the time. kube-proxy then waits for its `minSyncPeriod` before it removes a pod.
-///
-/// # Errors
-/// Fails if `work` does, or a change.
 pub fn beside_changing_service<T>(lab: &Lab, work: impl FnOnce() -> Result<T>) -> Result<T> {
     const PATH: &str = "/api/v1/namespaces/kube-public/services/other";
     lab.kubectl(&[

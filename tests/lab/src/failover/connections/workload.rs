@@ -74,9 +74,6 @@ impl Workload {
 
 impl Scene {
     /// Starts the workload.
-    ///
-    /// # Errors
-    /// Fails if its pods do not become Ready.
     pub fn deploy(&self, lab: &Lab) -> Result<()> {
         let servers = if self.has(RealClient::Pools) {
             go_clients::import_server(lab)?
