@@ -40,9 +40,6 @@ pub mod netlink;
 pub mod realtime;
 pub mod refusals;
 pub mod signals;
-#[cfg(test)]
-#[path = "../../tests/lab/src/skip.rs"]
-pub mod skip;
 pub mod softirq;
 pub mod status;
 pub mod thread;

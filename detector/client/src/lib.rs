@@ -10,7 +10,3 @@
 mod access;
 pub mod cluster;
 pub mod kube;
-
-#[cfg(test)]
-#[path = "../../tests/contract/openapi/shape.rs"]
-mod shape;

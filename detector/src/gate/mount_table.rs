@@ -96,7 +96,7 @@ mod tests {
             writeln!(go)?;
         }
         if !host.wait()?.success() {
-            return crate::skip::skipped("mount namespaces", "they need root");
+            return detector_test_support::skip::skipped("mount namespaces", "they need root");
         }
         assert_eq!(seen, [false, true, false]);
         Ok(())

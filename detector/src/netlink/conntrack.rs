@@ -273,7 +273,7 @@ mod tests {
         let has_namespace = unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.is_ok();
         if !(has_namespace && run("ip", "link set lo up") && run("nft", track)) {
             let reason = "it cannot track connections in a network namespace of its own";
-            return crate::skip::skipped("root, ip and nft", reason).unwrap();
+            return detector_test_support::skip::skipped("root, ip and nft", reason).unwrap();
         }
         let servers = [2, 3].map(|last| IpAddr::from([127, 0, 0, last]));
         let client = UdpSocket::bind("127.0.0.1:0").unwrap();

@@ -156,7 +156,7 @@ mod tests {
     fn work_that_the_cpu_clock_lacks_gets_half_of_a_cpu() -> anyhow::Result<()> {
         let (began, mut priority) = (clock::now(), Priority::raised(true));
         if !is_fifo() {
-            return crate::skip::skipped("SCHED_FIFO", "the kernel refuses it");
+            return detector_test_support::skip::skipped("SCHED_FIFO", "the kernel refuses it");
         }
         for _ in 0..50 {
             let work = priority.begin();
@@ -172,7 +172,7 @@ mod tests {
     fn work_that_cannot_rest_takes_turns_until_it_is_lowered() -> anyhow::Result<()> {
         let (began, mut priority) = (clock::now(), Priority::raised(true));
         if !is_fifo() {
-            return crate::skip::skipped("SCHED_FIFO", "the kernel refuses it");
+            return detector_test_support::skip::skipped("SCHED_FIFO", "the kernel refuses it");
         }
         let work = priority.begin();
         for wanted in [false, true, false] {
@@ -196,7 +196,7 @@ mod tests {
     fn endless_work_gets_half_of_a_cpu() -> anyhow::Result<()> {
         let (began, mut priority) = (clock::now(), Priority::raised(true));
         if !is_fifo() {
-            return crate::skip::skipped("SCHED_FIFO", "the kernel refuses it");
+            return detector_test_support::skip::skipped("SCHED_FIFO", "the kernel refuses it");
         }
         let until = cpu_time() + SLICE * 50;
         while cpu_time() < until {

@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn running_kernel_has_the_expected_socket_offsets() {
         let Ok(bytes) = std::fs::read(KERNEL) else {
-            return crate::skip::skipped("BTF", &format!("{KERNEL} cannot be read")).unwrap();
+            return detector_test_support::skip::skipped("BTF", &format!("{KERNEL} cannot be read")).unwrap();
         };
         let btf = Btf::parse(&bytes).unwrap();
         assert_eq!(btf.offset_of("sock_common", "skc_daddr"), Some(0));

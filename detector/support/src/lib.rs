@@ -17,7 +17,3 @@ pub mod yaml;
 // Findings and notes that hosts and commands both know.
 pub mod crash;
 pub mod diagnosis;
-
-#[cfg(test)]
-#[path = "../../../tests/lab/src/skip.rs"]
-pub mod skip;

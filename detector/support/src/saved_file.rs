@@ -202,7 +202,7 @@ mod tests {
     fn lacks_xz() -> bool {
         let is_missing = Command::new("xz").arg("--version").output().is_err();
         if is_missing {
-            crate::skip::skipped("xz", "it is not installed").unwrap();
+            detector_test_support::skip::skipped("xz", "it is not installed").unwrap();
         }
         is_missing
     }

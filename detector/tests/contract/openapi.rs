@@ -2,5 +2,4 @@
 //! default, and the API server drops it.
 
 mod decoders;
-mod shape;
 pub(crate) mod writes;

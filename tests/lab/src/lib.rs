@@ -32,7 +32,6 @@ pub mod progress;
 pub mod requirements;
 pub mod service;
 mod signals;
-pub mod skip;
 pub mod sweeper;
 pub mod uplink;
 pub mod wait;
@@ -85,3 +84,5 @@ pub mod storage;
 mod supervisor;
 pub mod webhook;
 pub mod workload;
+
+pub use detector_test_support::skip;

@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn status_has_only_fields_of_daemon_sets_and_deployments() {
-        use crate::shape::decoder_faults;
+        use detector_test_support::shape::decoder_faults;
         use k8s_openapi::api::apps::v1::{DaemonSetStatus, DeploymentStatus};
 
         let missing = decoder_faults::<WorkloadStatus, DaemonSetStatus>();

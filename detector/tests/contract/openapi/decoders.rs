@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use detector_k8s::view;
+use detector_test_support::shape::{Shape, decoder_faults, shape};
 use k8s_openapi::List;
 use k8s_openapi::api::admissionregistration::v1::{
     MutatingWebhookConfiguration, ValidatingAdmissionPolicy, ValidatingWebhookConfiguration,
@@ -21,7 +22,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::shape::{Shape, decoder_faults, shape};
 
 #[track_caller]
 fn check<Ours: DeserializeOwned, Theirs: DeserializeOwned>(differences: &[&str]) {

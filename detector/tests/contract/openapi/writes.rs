@@ -12,6 +12,7 @@ use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::objects::ledger::Ledger;
 use detector_k8s::objects::{EventObject, Handover, Owner, PodRef, Taint};
 use detector_k8s::read::Read;
+use detector_test_support::shape::{Schema, shape, value_faults};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
@@ -21,7 +22,6 @@ use k8s_openapi::api::policy::v1::Eviction;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions;
 use serde_json::{Value, json};
 
-use super::shape::{Schema, shape, value_faults};
 
 /// The type of a body, by the first of these texts that its request has.
 const TYPES: [(&str, Schema); 9] = [

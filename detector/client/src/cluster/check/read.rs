@@ -428,7 +428,7 @@ mod tests {
 
     #[test]
     fn decoders_read_only_fields_of_kubernetes() {
-        use crate::shape::decoder_faults;
+        use detector_test_support::shape::decoder_faults;
         use k8s_openapi::api::admissionregistration::v1 as admission;
 
         let faults = [

@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn patches_have_only_fields_of_kubernetes() {
-        use crate::shape::{shape, value_faults};
+        use detector_test_support::shape::{shape, value_faults};
 
         let node = read(&node());
         let annotations = remove_annotations(&node.view, true);

@@ -1,5 +1,5 @@
-//! Finds the fields of a type by what it asks of a deserializer, so no test has to list them. The client's tests use this
-//! file too. k8s-openapi is compiled again for each deserializer, so give its types no other than this one.
+//! Finds the fields of a type by what it asks of a deserializer, so no test has to list them.
+//! k8s-openapi is compiled again for each deserializer, so give its types no other than this one.
 
 use std::fmt;
 
@@ -9,12 +9,18 @@ use serde_json::Value;
 
 /// What a type expects at one place of a document.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Shape {
+pub enum Shape {
+    /// An object with these fields.
     Struct(&'static [&'static str]),
+    /// An object with any keys.
     Map,
+    /// An array.
     List,
+    /// A string.
     Text,
+    /// An integer or a float.
     Number,
+    /// `true` or `false`.
     Bool,
     /// One of several shapes, as in `IntOrString`.
     Any,
@@ -23,15 +29,15 @@ pub(crate) enum Shape {
 }
 
 /// The function [`shape`] of one type.
-pub(crate) type Schema = fn(&str) -> Shape;
+pub type Schema = fn(&str) -> Shape;
 
 /// What `T` expects at this JSON pointer. Any word, such as `*`, selects an item of a list or a map.
-pub(crate) fn shape<T: DeserializeOwned>(path: &str) -> Shape {
+pub fn shape<T: DeserializeOwned>(path: &str) -> Shape {
     T::deserialize(Tracer(path)).err().unwrap_or(Shape::Ignored)
 }
 
 /// The path of each field that `Ours` reads and `Theirs` lacks, and a sentence for each other difference.
-pub(crate) fn decoder_faults<Ours: DeserializeOwned, Theirs: DeserializeOwned>() -> Vec<String> {
+pub fn decoder_faults<Ours: DeserializeOwned, Theirs: DeserializeOwned>() -> Vec<String> {
     compare(shape::<Ours>, shape::<Theirs>, "")
 }
 
@@ -58,7 +64,7 @@ fn compare(ours: Schema, theirs: Schema, path: &str) -> Vec<String> {
 }
 
 /// The same for a value that is written at `path`. It may be a merge patch, also a strategic one.
-pub(crate) fn value_faults(theirs: Schema, path: &str, value: &Value) -> Vec<String> {
+pub fn value_faults(theirs: Schema, path: &str, value: &Value) -> Vec<String> {
     let below =
         |name: &str, part: &Value| value_faults(theirs, &format!("{path}/{}", name.replace('/', "~1")), part);
     match (value, theirs(path)) {

@@ -1,5 +1,4 @@
 //! Reports tests that are skipped because the machine lacks a feature. xtask counts and prints them as skipped.
-//! The unit tests of the detector and of its support crate include this file too.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
