@@ -10,7 +10,7 @@ use std::{env, fs, io};
 
 use anyhow::{Context, Result, bail, ensure};
 use xtask_ebpf::compiler::Compiler;
-use xtask_ebpf::{Build, OBJECTS, cache_folder, linker};
+use xtask_ebpf::{Build, OBJECTS, cache, linker};
 
 /// The inputs of the eBPF programs, from the top of the repository.
 const SOURCES: [&str; 4] = ["detector-ebpf", "detector-common", "Cargo.toml", "Cargo.lock"];
@@ -69,7 +69,7 @@ fn find_tools() -> Result<(Compiler, PathBuf)> {
         println!("cargo::rerun-if-env-changed={name}");
     }
     let compiler = Compiler::choose()?;
-    let Some(linker) = linker::find(&cache_folder()?, &compiler)? else {
+    let Some(linker) = linker::find(&cache::folder()?, &compiler)? else {
         bail!("there is no bpf-linker for LLVM {}", compiler.version.llvm_major);
     };
     Ok((compiler, linker))
@@ -84,7 +84,7 @@ fn warn(missing: &anyhow::Error) {
         println!("cargo::warning={line}");
     }
     println!("cargo::warning=fix: in a clone of the repository, `cargo xtask build` installs the tools");
-    if let Ok(cache) = cache_folder() {
+    if let Ok(cache) = cache::folder() {
         let tools = linker::tools_folder(&cache);
         // If that fails, cargo runs this script at every call, which only costs time.
         let _ = fs::create_dir_all(&tools);

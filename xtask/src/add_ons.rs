@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask_ebpf::cache::Entry;
 
-use crate::cache::Entry;
 use crate::command::tool;
 use crate::go::Go;
 use crate::go_program::{GoProgram, publish};

@@ -11,9 +11,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use xtask_ebpf::cache::Entry;
 use serde_json::Value;
 
-use crate::cache::Entry;
 use crate::command::tool;
 use crate::steps::{Log, Steps};
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask_ebpf::cache::Entry;
 
-use crate::cache::Entry;
 use crate::debian;
 use crate::go::{self, Go};
 use crate::steps::{Log, Steps};

@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use xtask_ebpf::cache::Entry;
 use xtask_options::DEFAULT_KUBERNETES;
 
-use crate::cache::Entry;
 use crate::command::{succeeds, tool};
 use crate::go_program::publish;
 use crate::steps::Steps;

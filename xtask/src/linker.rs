@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use xtask_ebpf::compiler::Compiler;
 use xtask_ebpf::linker::{self, VERSION};
 
-use crate::cache::install_crate;
+use crate::crates::install_crate;
 use crate::steps::{Log, Steps};
 use crate::workspace::Workspace;
 

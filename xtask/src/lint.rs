@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::background::Background;
-use crate::cache::install_crate;
+use crate::crates::install_crate;
 use crate::command::{cargo, run as run_command, succeeds, tool, with_time_limit};
 use crate::setup::{self, Need};
 use crate::stages::Deadline;

@@ -11,7 +11,7 @@ mod artifacts;
 mod background;
 mod benches;
 mod build;
-mod cache;
+mod crates;
 mod client;
 mod comparison;
 mod control_plane;

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use xtask_ebpf::cache::Entry;
 use xtask_options::Arch;
 
 use crate::build::Profile;
-use crate::cache::Entry;
 use crate::command::{capture, cargo, succeeds, tool};
 use crate::steps::{Log, Steps};
 use crate::workspace::Workspace;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use serde_json::Value;
-use xtask_ebpf::cache_folder;
+use xtask_ebpf::cache;
 use xtask_ebpf::linker::tools_folder;
 use xtask_options::Arch;
 
@@ -43,7 +43,7 @@ impl Workspace {
         Ok(Self {
             root: folder("workspace_root")?,
             target: folder("target_directory")?,
-            cache: cache_folder()?,
+            cache: cache::folder()?,
         })
     }
 

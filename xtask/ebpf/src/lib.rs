@@ -1,7 +1,8 @@
 //! Builds the kernel programs. They need a compiler, a target and a linker of their own.
 //!
-//! xtask uses this crate, and so does the detector's build script under plain cargo.
+//! xtask uses this crate, and so does the detector's build script under plain cargo. Labs share its [`cache`].
 
+pub mod cache;
 pub mod command;
 pub mod compiler;
 pub mod linker;
@@ -98,17 +99,6 @@ pub fn remap_paths(root: &Path) -> Vec<String> {
         Some(format!("--remap-path-prefix={}={name}", folder?.display()))
     };
     folders.into_iter().filter_map(flag).collect()
-}
-
-/// The folder for builds and downloads that all checkouts share: `$DETECTOR_CACHE`, else
-/// `~/.cache/node-failure-detector`.
-pub fn cache_folder() -> Result<PathBuf> {
-    if let Some(cache) = env::var_os("DETECTOR_CACHE").filter(|value| !value.is_empty()) {
-        // Child processes run in other folders. There, a relative path would name another folder.
-        return std::path::absolute(Path::new(&cache)).context("DETECTOR_CACHE");
-    }
-    let home = env::home_dir().context("set DETECTOR_CACHE or HOME: the cache needs a folder")?;
-    Ok(home.join(".cache/node-failure-detector"))
 }
 
 #[cfg(test)]
