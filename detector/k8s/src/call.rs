@@ -443,7 +443,8 @@ impl Lane {
         match self {
             Self::Ledger | Self::Events => 2,
             Self::PodLists | Self::Leases | Self::Conditions => 8,
-            // More are not faster on two cores.
+            // The three lanes of a namespace stay below the 50 requests that a queue of the API server's flow control
+            // holds by default. It refuses further ones.
             Self::Slices(_) | Self::Pods(_) | Self::Marks(_) => 16,
             Self::Owners | Self::Reads | Self::Taints => 32,
         }

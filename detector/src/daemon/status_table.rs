@@ -1,10 +1,11 @@
 //! Readable form of `detector status`, with one value per line.
 
 use std::fmt::Write;
+use std::iter::once;
 
 use anyhow::Context;
 use detector_core::gossip::MemberState;
-use detector_support::text::printable;
+use detector_support::text::{self, printable};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -58,35 +59,13 @@ fn table(text: &mut String, rows: &[Value], names: &Value) -> std::fmt::Result {
             .iter()
             .try_for_each(|row| writeln!(text, "  {}", cell(row, names)));
     };
-    let columns: Vec<&String> = first.keys().collect();
-    let cells: Vec<Vec<String>> = rows
-        .iter()
-        .map(|row| {
-            columns
-                .iter()
-                .map(|name| row.get(*name).map(|value| cell(value, names)).unwrap_or_default())
-                .collect()
-        })
-        .collect();
-    let width = |index: usize| {
-        let longest = cells
-            .iter()
-            .filter_map(|row| row.get(index))
-            .map(|cell| cell.chars().count())
-            .max();
-        longest
-            .unwrap_or(0)
-            .max(columns.get(index).map_or(0, |name| name.len()))
+    let cells = |row: &Value| {
+        let cells = first.keys().map(|name| row.get(name).map(|value| cell(value, names)));
+        Vec::from_iter(cells.map(Option::unwrap_or_default))
     };
-    let widths: Vec<usize> = (0..columns.len()).map(width).collect();
-    let mut line = |cells: &[String]| -> std::fmt::Result {
-        for (cell, width) in cells.iter().zip(&widths) {
-            write!(text, "  {cell:<width$}")?;
-        }
-        writeln!(text)
-    };
-    line(&columns.iter().map(|name| printable(name)).collect::<Vec<_>>())?;
-    cells.iter().try_for_each(|row| line(row))
+    let header = Vec::from_iter(first.keys().cloned());
+    let aligned = text::table(&Vec::from_iter(once(header).chain(rows.iter().map(cells))));
+    aligned.lines().try_for_each(|line| writeln!(text, "  {line}"))
 }
 
 /// Formats one value. `names` maps ids to names, or is null.
@@ -124,7 +103,7 @@ mod tests {
         let text = render(json).unwrap();
         assert_eq!(
             text,
-            "id             ab\nmembers        3\npackets        echoed=5/0\n\nsubjects (1)\n  id  rtt_ms  zone\n  cd  0.2     -   \n"
+            "id             ab\nmembers        3\npackets        echoed=5/0\n\nsubjects (1)\n  id  rtt_ms  zone\n  cd  0.2     -\n"
         );
         assert!(render("[1]").is_err());
     }
@@ -141,7 +120,7 @@ mod tests {
         };
         assert_eq!(
             render_members(&[member("silent"), member("quiet"), member("healthy")]),
-            "cluster        silent=1\n\ncluster_members with a problem (1)\n  name  state \n  n1    silent\n"
+            "cluster        silent=1\n\ncluster_members with a problem (1)\n  name  state\n  n1    silent\n"
         );
         let many = render_members(&vec![member("unhealthy"); 60]);
         assert_eq!(many.matches("unhealthy").count(), 50);
@@ -160,7 +139,7 @@ mod tests {
         let json = r#"{"id":"ab","names":{"ab":"node-1","cd":"node-2"},"lost":["cd","ef"],"subjects":[{"id":"cd"}]}"#;
         assert_eq!(
             render(json).unwrap(),
-            "id             ab\n\nlost (2)\n  node-2\n  ef\n\nsubjects (1)\n  id    \n  node-2\n"
+            "id             ab\n\nlost (2)\n  node-2\n  ef\n\nsubjects (1)\n  id\n  node-2\n"
         );
     }
 }

@@ -82,12 +82,14 @@ fn changes_terminal(c: char) -> bool {
 
 /// Aligns the cells of a table. The first row is the header.
 #[must_use]
-pub fn table<const N: usize>(rows: &[[String; N]]) -> String {
+pub fn table(rows: &[impl AsRef<[String]>]) -> String {
+    let rows = Vec::from_iter(rows.iter().map(AsRef::as_ref));
+    let columns = rows.first().map_or(0, |header| header.len());
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column));
         cells.map(|cell| cell.chars().count()).max().unwrap_or_default()
     };
-    let widths: Vec<usize> = (0..N).map(width).collect();
+    let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut text = String::new();
     for row in rows {
         let cells = row.iter().zip(&widths);
