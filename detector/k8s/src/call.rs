@@ -443,8 +443,8 @@ impl Lane {
         match self {
             Self::Ledger | Self::Events => 2,
             Self::PodLists | Self::Leases | Self::Conditions => 8,
-            // The three lanes of a namespace stay below the 50 requests that a queue of the API server's flow control
-            // holds by default. It refuses further ones.
+            // The 110 pods of a node need seven round trips. More calls would wait in a busy API server and not in our queue,
+            // where they can still be dropped if the node returns.
             Self::Slices(_) | Self::Pods(_) | Self::Marks(_) => 16,
             Self::Owners | Self::Reads | Self::Taints => 32,
         }
