@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use detector_core::names::HANDED_OVER;
+use serde_json::{Value, json};
 
 use crate::client::await_pods;
 use crate::control::State;
@@ -21,6 +22,25 @@ pub const NGINX_PORT: u16 = 30080;
 
 /// Number of pods.
 pub const NGINX_PODS: usize = 6;
+
+/// Creates a Deployment or StatefulSet of nginx pods with the label `app: NAME`. `spec` has the other fields of these pods.
+pub fn create(lab: &Lab, kind: &str, name: &str, replicas: usize, mut spec: Value) -> Result<()> {
+    let containers = json!([{"name": "nginx", "image": "lab.local/nginx:1", "imagePullPolicy": "Never"}]);
+    let fields = spec.as_object_mut().context("a pod's spec is an object")?;
+    fields.insert("containers".to_owned(), containers);
+    let labels = json!({"app": name});
+    let template = json!({"metadata": {"labels": labels}, "spec": spec});
+    let workload = json!({"apiVersion": "apps/v1", "kind": kind, "metadata": {"namespace": "default", "name": name},
+        "spec": {"replicas": replicas, "selector": {"matchLabels": labels}, "template": template}});
+    lab.apply(&workload.to_string())
+}
+
+/// Fields of a pod's spec that keep the pods with the label `app: NAME` apart, by this label of their nodes.
+#[must_use]
+pub fn apart(name: &str, topology: &str) -> Value {
+    let term = json!({"topologyKey": topology, "labelSelector": {"matchLabels": {"app": name}}});
+    json!({"affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}})
+}
 
 /// Deploys nginx. Waits until its six pods are Ready and every running node forwards requests to all of them.
 pub fn deploy_nginx(lab: &Lab, limit: Duration) -> Result<()> {

@@ -13,33 +13,18 @@ use detector_lab::moment::Moment;
 use detector_lab::options::Options;
 use detector_lab::topology::Host;
 use detector_lab::wait::until;
-use detector_lab::workload::{NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx, nginx_on};
+use detector_lab::workload::{self, NGINX_PODS, await_returned_pods, crowd_nginx, deploy_nginx, nginx_on};
 use serde_json::Value;
 
 use crate::failover::{await_events, taints};
 use crate::{LIMIT, agents_and_stewards, up};
 
-/// A budget that allows an eviction only beside a replacement, and a StatefulSet with a pod on each of two nodes.
-const WORKLOADS: &str = r"
+/// A budget that allows an eviction only beside a replacement.
+const BUDGET: &str = r"
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: nginx}
 spec: {maxUnavailable: 0, selector: {matchLabels: {app: nginx}}}
----
-apiVersion: apps/v1
-kind: StatefulSet
-metadata: {name: db}
-spec:
-  replicas: 2
-  selector: {matchLabels: {app: db}}
-  template:
-    metadata: {labels: {app: db}}
-    spec:
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}
-      containers: [{name: c, image: lab.local/nginx:1, imagePullPolicy: Never}]
 ";
 
 /// Waits until this number of these pods serves, and none of them on the victim.
@@ -118,7 +103,9 @@ fn lab_with_nginx(name: &str) -> Result<Lab> {
 #[ignore = "slow: cargo xtask test --all"]
 fn sick_node_loses_its_pods_and_recovers() -> Result<()> {
     let lab = lab_with_nginx("evacuation")?;
-    lab.apply(WORKLOADS)?;
+    lab.apply(BUDGET)?;
+    let apart = workload::apart("db", "kubernetes.io/hostname");
+    workload::create(&lab, "StatefulSet", "db", 2, apart)?;
     let mut nodes = Vec::new();
     until("the StatefulSet is ready", LIMIT, || {
         nodes = serving(&lab, "db-")?;

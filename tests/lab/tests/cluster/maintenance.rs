@@ -12,7 +12,8 @@ use detector_lab::failover::gap::Gap;
 use detector_lab::helm::CHART;
 use detector_lab::lab::Lab;
 use detector_lab::options::{DetectorOptions, Options};
-use detector_lab::process;
+use detector_lab::{process, workload};
+use serde_json::json;
 
 use crate::{LIMIT, detector, eventually, up};
 
@@ -38,17 +39,8 @@ spec:
     spec: {containers: [{name: driver, image: none, imagePullPolicy: Never}]}
 ";
 
-/// A pod that no drain may evict.
+/// No drain may evict the pod `spared`.
 const SPARED: &str = "
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: spared, namespace: default}
-spec:
-  selector: {matchLabels: {app: spared}}
-  template:
-    metadata: {labels: {app: spared}}
-    spec: {containers: [{name: nginx, image: lab.local/nginx:1, imagePullPolicy: Never}]}
----
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: spared, namespace: default}
@@ -237,6 +229,7 @@ fn crashing_agent_stops_its_rollout() -> Result<()> {
 fn gap_costs_a_cordoned_node_no_pod() -> Result<()> {
     let lab = lab_with_image("spared")?;
     install(&lab, &["--set=mode=enforce"])?;
+    workload::create(&lab, "Deployment", "spared", 1, json!({}))?;
     lab.apply(SPARED)?;
     kubectl(&lab, "rollout status deployment/spared --timeout=60s")?;
     await_alive(&lab, LIMIT)?;

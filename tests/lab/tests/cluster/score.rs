@@ -8,6 +8,7 @@ use detector_lab::failover::gap::Gap;
 use detector_lab::lab::Lab;
 use detector_lab::options::Options;
 use detector_lab::wait::until;
+use detector_lab::workload;
 use serde_json::{Value, json};
 
 use crate::{LIMIT, agents_and_stewards, up};
@@ -23,23 +24,13 @@ const EVICTION_LIMIT: Duration = Duration::from_secs(240);
 const TOLERATIONS: [(&str, u64); 2] = [("impatient", 5), ("patient", 35)];
 
 /// One pod on the victim, which Kubernetes evicts this many seconds after it has lost the Node.
-fn manifest(name: &str, seconds: u64) -> String {
-    format!(
-        r"
-apiVersion: apps/v1
-kind: Deployment
-metadata: {{name: {name}}}
-spec:
-  selector: {{matchLabels: {{app: {name}}}}}
-  template:
-    metadata: {{labels: {{app: {name}}}}}
-    spec:
-      nodeSelector: {{topology.kubernetes.io/zone: {ZONE}}}
-      containers: [{{name: c, image: lab.local/nginx:1, imagePullPolicy: Never}}]
-      tolerations:
-      - {{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: {seconds}}}
-"
-    )
+fn create(lab: &Lab, name: &str, seconds: u64) -> Result<()> {
+    let spec = json!({
+        "nodeSelector": {"topology.kubernetes.io/zone": ZONE},
+        "tolerations": [{"key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
+            "tolerationSeconds": seconds}],
+    });
+    workload::create(lab, "Deployment", name, 1, spec)
 }
 
 /// When Kubernetes evicted the pod of this Deployment, according to the score.
@@ -63,7 +54,7 @@ fn score_follows_the_tolerations_of_pods() -> Result<()> {
     let options = Options::unique("score").with_detector(agents_and_stewards("observe"));
     let lab = up(&options)?;
     for (name, seconds) in TOLERATIONS {
-        lab.apply(&manifest(name, seconds))?;
+        create(&lab, name, seconds)?;
         lab.kubectl(&[
             "rollout",
             "status",

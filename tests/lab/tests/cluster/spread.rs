@@ -5,7 +5,8 @@ use detector_lab::failover::await_alive;
 use detector_lab::lab::Lab;
 use detector_lab::options::Options;
 use detector_lab::wait::until;
-use detector_lab::workload::while_cordoned;
+use detector_lab::workload::{self, while_cordoned};
+use serde_json::{Value, json};
 
 use crate::plan::planned;
 use crate::{LIMIT, agents_and_stewards, up};
@@ -15,24 +16,15 @@ const VICTIM: &str = "node-1";
 const NEIGHBOUR: &str = "node-4";
 
 /// The pods would rather not run on the neighbour. So only the constraint brings one there, and never luck.
-const SPREAD: &str = r"
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: spread}
-spec:
-  replicas: 3
-  selector: {matchLabels: {app: spread}}
-  template:
-    metadata: {labels: {app: spread}}
-    spec:
-      topologySpreadConstraints:
-      - {maxSkew: 1, topologyKey: topology.kubernetes.io/zone, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: spread}}}
-      affinity:
-        nodeAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - {weight: 100, preference: {matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [node-4]}]}}
-      containers: [{name: c, image: lab.local/nginx:1, imagePullPolicy: Never}]
-";
+fn spread() -> Value {
+    let elsewhere = json!({"key": "kubernetes.io/hostname", "operator": "NotIn", "values": ["node-4"]});
+    json!({
+        "topologySpreadConstraints": [{"maxSkew": 1, "topologyKey": "topology.kubernetes.io/zone",
+            "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {"matchLabels": {"app": "spread"}}}],
+        "affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution":
+            [{"weight": 100, "preference": {"matchExpressions": [elsewhere]}}]}},
+    })
+}
 
 /// The node of each pod of the Deployment that is Ready and not terminating, sorted.
 fn serving_nodes(lab: &Lab) -> Result<Vec<String>> {
@@ -50,7 +42,7 @@ fn each_zone_keeps_one_pod() -> Result<()> {
         .with_nodes(4)
         .with_detector(agents_and_stewards("enforce")))?;
     while_cordoned(&lab, &[NEIGHBOUR], || {
-        lab.apply(SPREAD)?;
+        workload::create(&lab, "Deployment", "spread", 3, spread())?;
         until("each zone has a pod", LIMIT, || {
             Ok(serving_nodes(&lab)? == [VICTIM, "node-2", "node-3"])
         })

@@ -13,7 +13,7 @@ use detector_lab::lab::Lab;
 use detector_lab::moment::Moment;
 use detector_lab::pods::incidents;
 use detector_lab::wait::until;
-use detector_lab::workload::await_returned_pods;
+use detector_lab::workload::{self, await_returned_pods};
 
 use crate::{LIMIT, recover, recover_in, up};
 
@@ -21,24 +21,6 @@ const EMPTY: Scenario = Scenario::new(ControlPlane::Near);
 
 /// How far a reported time may be from the test's own. The stewards have watches of their own, on a busy machine.
 const TOLERANCE_MS: f64 = 1_500.0;
-
-/// One pod in each zone. No zone is free for a replacement.
-const ONE_PER_ZONE: &str = r"
-apiVersion: apps/v1
-kind: Deployment
-metadata: {name: zonal}
-spec:
-  replicas: 3
-  selector: {matchLabels: {app: zonal}}
-  template:
-    metadata: {labels: {app: zonal}}
-    spec:
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-          - {topologyKey: topology.kubernetes.io/zone, labelSelector: {matchLabels: {app: zonal}}}
-      containers: [{name: nginx, image: lab.local/nginx:1, imagePullPolicy: Never}]
-";
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
@@ -52,7 +34,9 @@ fn empty_cluster_recovers_and_explain_says_when() -> Result<()> {
 #[ignore = "slow: cargo xtask test --all"]
 fn pending_replacement_is_told_with_the_message_of_the_scheduler() -> Result<()> {
     let lab = up(EMPTY)?;
-    lab.apply(ONE_PER_ZONE)?;
+    // One pod in each zone, so that no zone is free for a replacement.
+    let apart = workload::apart("zonal", "topology.kubernetes.io/zone");
+    workload::create(&lab, "Deployment", "zonal", 3, apart)?;
     lab.kubectl(&["rollout", "status", "deployment/zonal", "--timeout=60s"])?;
     recover_in(&lab, EMPTY)?;
     let parts = [
