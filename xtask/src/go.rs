@@ -11,8 +11,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use xtask_ebpf::cache::Entry;
 use serde_json::Value;
+use xtask_ebpf::cache::Entry;
 
 use crate::command::tool;
 use crate::steps::{Log, Steps};

@@ -6,9 +6,9 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use xtask_options::scenes::RealClient;
 use xtask_options::{
-    AddOn, Arch, Bench, BenchOptions, ChaosOptions, ConnectionScene, DemoOptions, LabOptions, LabVerb,
-    Network, Operation,
+    AddOn, Arch, Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Network, Operation,
 };
 
 use crate::build::{self, Profile};
@@ -178,25 +178,15 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Failover(failover) if failover.connections.is_some() => {
             needs.push(Need::AnyCluster);
             for scene in failover.scenes() {
-                needs.extend_from_slice(match scene {
-                    ConnectionScene::Flannel => &[Need::Network(Network::Flannel)],
-                    ConnectionScene::Bypass | ConnectionScene::BypassGaps => {
-                        &[Need::Network(Network::BypassPerPacket)]
-                    }
-                    ConnectionScene::Dns | ConnectionScene::ManyGaps | ConnectionScene::Traefik => {
-                        &[Need::PackagedAddOns]
-                    }
-                    ConnectionScene::Locks => &[Need::Databases],
-                    ConnectionScene::ShortGap | ConnectionScene::LongGap => {
-                        &[Need::GoClients, Need::Databases]
-                    }
-                    ConnectionScene::ControlPlaneDns => &[Need::GoClients, Need::PackagedAddOns],
-                    _ if scene.has_real_clients() => &[Need::GoClients],
-                    ConnectionScene::Guest | ConnectionScene::PausedGuest => {
-                        &[Need::Kubeadm, Need::Release(xtask_options::DEFAULT_KUBERNETES)]
-                    }
-                    _ => &[],
-                });
+                needs.push(Need::Network(scene.network));
+                needs.extend(scene.has_add_ons().then_some(Need::PackagedAddOns));
+                needs.extend(scene.real.iter().map(|client| match client {
+                    RealClient::Pools | RealClient::Api => Need::GoClients,
+                    RealClient::Locks => Need::Databases,
+                }));
+                if scene.guest.is_some() {
+                    needs.extend([Need::Kubeadm, Need::Release(xtask_options::DEFAULT_KUBERNETES)]);
+                }
             }
         }
         Bench::Failover(failover) if failover.networks.is_some() => {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 
 use crate::background::Background;
-use crate::crates::install_crate;
 use crate::command::{cargo, run as run_command, succeeds, tool, with_time_limit};
+use crate::crates::install_crate;
 use crate::setup::{self, Need};
 use crate::stages::Deadline;
 use crate::steps::Steps;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use xtask_ebpf::cache::Entry;
 use serde_json::{Value, json};
+use xtask_ebpf::cache::Entry;
 
 use crate::command::{run, succeeds, tool, with_time_limit};
 use crate::debian;

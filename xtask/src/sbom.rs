@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use xtask_options::Arch;
 
-use crate::crates::install_crate;
 use crate::command::{capture, cargo, succeeds, tool};
+use crate::crates::install_crate;
 use crate::steps::Steps;
 use crate::workspace::Workspace;
 

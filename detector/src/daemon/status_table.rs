@@ -60,7 +60,9 @@ fn table(text: &mut String, rows: &[Value], names: &Value) -> std::fmt::Result {
             .try_for_each(|row| writeln!(text, "  {}", cell(row, names)));
     };
     let cells = |row: &Value| {
-        let cells = first.keys().map(|name| row.get(name).map(|value| cell(value, names)));
+        let cells = first
+            .keys()
+            .map(|name| row.get(name).map(|value| cell(value, names)));
         Vec::from_iter(cells.map(Option::unwrap_or_default))
     };
     let header = Vec::from_iter(first.keys().cloned());

@@ -60,7 +60,9 @@ impl Cache {
     pub fn entry(&self, name: &str, key: &Key, build: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
         let entry = Entry::at(self.root.join(format!("{name}-{}", key.hex())));
         let folder = entry.find_or_build(build);
-        Ok(folder.with_context(|| format!("building {name} for the cache"))?.to_owned())
+        Ok(folder
+            .with_context(|| format!("building {name} for the cache"))?
+            .to_owned())
     }
 }
 

@@ -14,11 +14,10 @@ mod lab;
 
 pub use self::arch::Arch;
 pub use self::bench::{
-    ApiServerOptions, Bench, BenchOptions, ChaosOptions, ConnectionScene, CostOptions, DetectionOptions,
-    Echo, EchoOptions, FailoverOptions, LargeHostOptions, MaintenanceOptions, Mishap, Operation,
-    OverheadOptions, PapersOptions, PausesOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions,
-    Setting, SignalsOptions, SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions,
-    Variant,
+    ApiServerOptions, Bench, BenchOptions, ChaosOptions, CostOptions, DetectionOptions, Echo, EchoOptions,
+    FailoverOptions, LargeHostOptions, MaintenanceOptions, Mishap, Operation, OverheadOptions, PapersOptions,
+    PausesOptions, PeerName, PeersOptions, PeersRow, Realtime, ScaleOptions, Setting, SignalsOptions,
+    SoakOptions, SoftirqOptions, StatefulOptions, StatefulPart, TradeoffOptions, scenes,
 };
 pub use self::demo::DemoOptions;
 pub use self::figures::{FIGURES, SAMPLES};

@@ -22,7 +22,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-
 #[track_caller]
 fn check<Ours: DeserializeOwned, Theirs: DeserializeOwned>(differences: &[&str]) {
     assert_eq!(decoder_faults::<Ours, Theirs>(), differences);

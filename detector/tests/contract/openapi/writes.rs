@@ -22,7 +22,6 @@ use k8s_openapi::api::policy::v1::Eviction;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::DeleteOptions;
 use serde_json::{Value, json};
 
-
 /// The type of a body, by the first of these texts that its request has.
 const TYPES: [(&str, Schema); 9] = [
     ("DELETE ", shape::<DeleteOptions>),

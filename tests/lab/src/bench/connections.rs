@@ -5,27 +5,23 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use detector_bench::{NEVER, Report, Unit};
 use serde_json::json;
-use xtask_options::{ConnectionScene, FailoverOptions, Variant};
+use xtask_options::FailoverOptions;
+use xtask_options::scenes::{ConnectionScene, Fault, GAPS, GuestRole, SHORT_GAPS, Variant};
 
 use super::failover::phase;
 use crate::detector::DEPLOY;
-use crate::failover::connections::{Fault, ManyGaps, RealClient, Results, Scene, Turnover, Workload};
+use crate::failover::connections::{ManyGaps, Results, Scene, Turnover, options};
 use crate::failover::round::{await_alive, renew_stewards};
 use crate::lab::{Lab, Launcher};
-use crate::network::Network;
-use crate::options::{DetectorOptions, EnvVar, Options, ProxyMode};
+use crate::options::{DetectorOptions, EnvVar};
 use crate::progress::Progress;
 use crate::prometheus::offer_metrics;
+use crate::topology::STEWARDS;
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-/// The lengths of the gaps in ms, one for each round in turn.
-const GAPS: [u64; 5] = [500, 200, 1_000, 1_500, 2_000];
-/// The same for the scenes whose gaps are all shorter than the default of `move-after`.
-const SHORT_GAPS: [u64; 5] = [700, 200, 800, 400, 600];
 
 /// The manual's recipe for full nodes.
 const HIGH_LIMIT: [&str; 2] = ["--kube-api-qps=100", "--kube-api-burst=200"];
@@ -80,16 +76,6 @@ pub fn run(
     })
 }
 
-/// The option `move-after`, if it is not left at its default. The last release does not know it.
-const fn move_after(scene: ConnectionScene, variant: Variant) -> Option<&'static str> {
-    match (variant, scene) {
-        (Variant::AtOnce, _) => Some("0"),
-        (Variant::Ours, ConnectionScene::PausedGuest) => Some("8"),
-        (Variant::Ours, ConnectionScene::LateMove) => Some("40"),
-        _ => None,
-    }
-}
-
 impl Part {
     /// None: it needs the last release, which this run leaves out.
     fn new(wanted: &FailoverOptions, ours: &Path, scene: ConnectionScene, variant: Variant) -> Option<Self> {
@@ -106,20 +92,23 @@ impl Part {
             "enforce"
         };
         let mut detector = DetectorOptions::new(binary, &wanted.profile, mode);
-        if let Some(seconds) = move_after(scene, variant) {
+        let move_after = match variant {
+            Variant::AtOnce => Some("0"),
+            _ => scene.move_after,
+        };
+        if let Some(seconds) = move_after {
             detector
                 .steward_env
                 .push(EnvVar::new("DETECTOR_MOVE_AFTER", seconds));
         }
-        if scene == ConnectionScene::ManyGaps {
+        if scene.fault == Fault::CutAfterGaps {
             offer_metrics(&mut detector);
         }
-        let runs_once = scene == ConnectionScene::AllEtcdMembers
-            || (scene.has_real_clients() && variant == Variant::Observe);
+        let runs_once = scene.all_etcd_members || (!scene.real.is_empty() && variant == Variant::Observe);
         Some(Self {
             scene,
             detector,
-            name: format!("connections/{}/{}", scene.name(), variant.name()),
+            name: format!("connections/{}/{}", scene.name, variant.name()),
             deploy,
             variant,
             rounds: if runs_once {
@@ -132,87 +121,19 @@ impl Part {
 
     /// Measures a part that needs no guest.
     pub fn measure(&self, launcher: &Launcher, report: &mut Report) -> Result<()> {
-        let mut options = Options::unique("connections").with_detector(self.detector.clone());
-        let gaps = |workload| Scene {
-            workload,
-            ..Scene::gap(Duration::ZERO)
-        };
-        let quiet = |fault| Scene {
-            fault,
-            ..Scene::QUIET
-        };
-        let real_gap =
-            |ms| Scene::gap(Duration::from_millis(ms)).with(&[RealClient::Pools, RealClient::Locks]);
-        let mut scene = match self.scene {
-            ConnectionScene::Quiet | ConnectionScene::LateMove => Scene::QUIET,
-            ConnectionScene::Busy => Scene::BUSY,
-            ConnectionScene::Iptables => {
-                options.proxy.mode = ProxyMode::Iptables;
-                Scene::BUSY
-            }
-            ConnectionScene::Flannel => {
-                options.network = Network::Flannel;
-                Scene::BUSY
-            }
-            ConnectionScene::Dns => Scene::DNS,
-            ConnectionScene::Full => Scene::FULL,
-            ConnectionScene::FullCordoned => Scene::cordoned(Workload::FullNode),
-            ConnectionScene::Crowded => Scene::cordoned(Workload::CrowdedNode),
-            ConnectionScene::WithoutApi => Scene::WITHOUT_API,
-            ConnectionScene::TwoOfFive => {
-                options.real = 5;
-                Scene::TWO_NODES
-            }
-            ConnectionScene::Gaps => gaps(Workload::SixPods),
-            ConnectionScene::PackedGaps => gaps(Workload::Packed),
-            ConnectionScene::FullGaps => gaps(Workload::FullNode),
-            ConnectionScene::BypassGaps => {
-                options.network = Network::BypassPerPacket;
-                gaps(Workload::SixPods)
-            }
-            ConnectionScene::ManyGaps => quiet(Fault::CutAfterGaps),
-            ConnectionScene::Flapping => quiet(Fault::Flapping),
-            ConnectionScene::PreferClose => {
-                options.real = 4;
-                Scene::PREFER_CLOSE
-            }
-            ConnectionScene::Bypass => {
-                options.network = Network::BypassPerPacket;
-                Scene::QUIET
-            }
-            ConnectionScene::Traefik => Scene {
-                workload: Workload::Traefik,
-                ..Scene::QUIET
-            },
-            ConnectionScene::Pools => Scene::QUIET.with(&[RealClient::Pools]),
-            ConnectionScene::FullPools => Scene::FULL.with(&[RealClient::Pools]),
-            ConnectionScene::Locks => Scene::QUIET.with(&[RealClient::Locks]),
-            ConnectionScene::ShortGap => real_gap(800),
-            ConnectionScene::LongGap => real_gap(3_000),
-            ConnectionScene::ApiServer => Scene::API_SERVER,
-            ConnectionScene::AllEtcdMembers => {
-                options.all_etcd_members = true;
-                Scene::API_SERVER
-            }
-            ConnectionScene::ControlPlaneDns => {
-                options.real = 4;
-                Scene::CONTROL_PLANE_DNS
-            }
-            ConnectionScene::Guest | ConnectionScene::PausedGuest => {
-                bail!("this scene boots a guest: the program `guests` runs it")
-            }
-        };
+        ensure!(
+            self.scene.guest.is_none(),
+            "this scene boots a guest: the program `guests` runs it"
+        );
+        let mut options = options(&self.scene).with_detector(self.detector.clone());
+        let mut scene = Scene::from(&self.scene);
         match self.variant {
             Variant::Floor => scene.fault = Fault::ScaleUp,
             Variant::HighLimit => options.controller_flags = HIGH_LIMIT.map(str::to_owned).into(),
             Variant::Ours | Variant::AtOnce | Variant::Previous | Variant::Observe => {}
         }
-        options.stacked = scene.has(RealClient::Api);
         let lab = Lab::up(&options, launcher, &mut Progress::terminal())?;
-        if matches!(
-            self.scene,
-            ConnectionScene::PreferClose | ConnectionScene::ControlPlaneDns
-        ) {
+        if usize::from(self.scene.nodes) > STEWARDS {
             // Otherwise the first round could have its stewards on other nodes than the later ones.
             renew_stewards(&lab)?;
         }
@@ -229,16 +150,10 @@ impl Part {
         await_alive: impl Fn() -> Result<()>,
         report: &mut Report,
     ) -> Result<()> {
-        let gaps = if self.scene == ConnectionScene::Gaps {
-            GAPS
-        } else {
-            SHORT_GAPS
-        };
-        for ((round, pause), gap) in self.rounds().zip(gaps.into_iter().cycle()) {
-            if let Fault::Gap(length) = &mut scene.fault
-                && scene.real.is_empty()
-            {
-                *length = Duration::from_millis(gap);
+        let mut gaps = self.scene.gaps.iter().cycle();
+        for (round, pause) in self.rounds() {
+            if let Some(ms) = gaps.next() {
+                scene.fault = Fault::Gap(Duration::from_millis(*ms));
             }
             if round > 0 {
                 scene.restore(lab)?;
@@ -277,7 +192,7 @@ impl Part {
         let timeline = &results.timeline;
         report.false_verdicts += timeline.false_verdicts;
         let name = |series: &str| format!("{}/{series}", self.name);
-        let is_real = self.scene.has_real_clients();
+        let is_real = !scene.real.is_empty();
         let is_death = !matches!(fault, Fault::Gap(_) | Fault::Flapping | Fault::ScaleUp);
         report
             .extend(name("verdict"), Unit::Ms, timeline.verdict)
@@ -295,7 +210,7 @@ impl Part {
                 steps.push(("endpoints_first", timeline.endpoints_first));
                 steps.push(("endpoints", timeline.endpoints));
                 // The log of an agent in a guest is out of reach.
-                if self.scene != ConnectionScene::Guest {
+                if self.scene.guest != Some(GuestRole::Entry) {
                     steps.push(("agent_knows", results.agent_knows));
                 }
             }

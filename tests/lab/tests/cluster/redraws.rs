@@ -3,25 +3,27 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use clap::ValueEnum as _;
 use detector_lab::failover::await_alive;
-use detector_lab::failover::connections::{Results, Scene};
+use detector_lab::failover::connections::{Results, Scene, options};
 use detector_lab::failover::gate::host;
-use detector_lab::network::Network;
-use detector_lab::options::{DetectorOptions, Options, ProxyMode};
+use detector_lab::options::{DetectorOptions, Options};
 use detector_lab::pods::agent_status;
+use xtask_options::scenes::{ConnectionScene, Fault};
 
 use crate::{LIMIT, detector, optimised_detector, up};
 
 /// Shorter than the default of `move-after`.
-const PAUSE: Scene = Scene::gap(Duration::from_millis(500));
+const PAUSE: Fault = Fault::Gap(Duration::from_millis(500));
 /// So long that the pods are replaced.
-const GAP: Scene = Scene::gap(Duration::from_secs(2));
+const GAP: Fault = Fault::Gap(Duration::from_secs(2));
 
-/// Plays the scene in a lab with these options, and fails if a new connection does.
-fn run(scene: Scene, change: impl FnOnce(&mut Options)) -> Result<Results> {
-    let mut options =
-        Options::unique("redraws").with_detector(DetectorOptions::new(&detector(), "lan", "enforce"));
-    change(&mut options);
+/// Plays a scene of the bench with these changes, and fails if a new connection does.
+fn run(name: &str, change: impl FnOnce(&mut Scene, &mut Options)) -> Result<Results> {
+    let row = ConnectionScene::from_str(name, false).map_err(anyhow::Error::msg)?;
+    let mut scene = Scene::from(&row);
+    let mut options = options(&row).with_detector(DetectorOptions::new(&detector(), "lan", "enforce"));
+    change(&mut scene, &mut options);
     let lab = up(&options)?;
     scene.deploy(&lab)?;
     await_alive(&lab, LIMIT)?;
@@ -42,21 +44,15 @@ fn run(scene: Scene, change: impl FnOnce(&mut Options)) -> Result<Results> {
 #[test]
 #[ignore = "required: .ci/run"]
 fn no_connection_fails_while_the_api_server_is_stopped() -> Result<()> {
-    run(Scene::WITHOUT_API, |_| {}).map(drop)
+    run("without_api", |_, _| {}).map(drop)
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_beside_a_changing_service() -> Result<()> {
-    for (mode, network) in [
-        (ProxyMode::Nftables, Network::Routes),
-        (ProxyMode::Iptables, Network::Routes),
-        (ProxyMode::Nftables, Network::Flannel),
-    ] {
-        eprintln!("{mode:?}, {network:?}");
-        run(Scene::BUSY, |options| {
-            (options.proxy.mode, options.network) = (mode, network);
-        })?;
+    for name in ["busy", "iptables", "flannel"] {
+        eprintln!("{name}");
+        run(name, |_, _| {})?;
     }
     Ok(())
 }
@@ -64,21 +60,21 @@ fn no_connection_fails_beside_a_changing_service() -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_while_stewards_wait_for_two_of_five() -> Result<()> {
-    run(Scene::TWO_NODES, |options| options.real = 5).map(drop)
+    run("two_of_five", |_, _| {}).map(drop)
 }
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_in_a_gap() -> Result<()> {
-    run(PAUSE, |_| {})?;
-    run(GAP, |_| {}).map(drop)
+    run("quiet", |scene, _| scene.fault = PAUSE)?;
+    run("quiet", |scene, _| scene.fault = GAP).map(drop)
 }
 
 /// The ReplicaSet deletes its surplus pods, which exit up to a second before this kube-proxy removes them.
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_until_a_gap_has_settled_beside_a_changing_service() -> Result<()> {
-    let results = run(Scene { is_busy: true, ..GAP }, |_| {})?;
+    let results = run("busy", |scene, _| scene.fault = GAP)?;
     ensure!(
         results.timeline.created.is_some(),
         "no pod was replaced, so there was no surplus"
@@ -90,7 +86,7 @@ fn no_connection_fails_until_a_gap_has_settled_beside_a_changing_service() -> Re
 #[ignore = "slow: cargo xtask test --all"]
 fn no_connection_fails_with_thirty_services() -> Result<()> {
     let detector = DetectorOptions::new(&optimised_detector(), "lan", "enforce");
-    let results = run(Scene::FULL, |options| options.detector = Some(detector))?;
+    let results = run("full", |_, options| options.detector = Some(detector))?;
     ensure!(results.endpoint_returns == 0, "dead endpoints were ready again");
     Ok(())
 }

@@ -171,7 +171,12 @@ fn agent_does_not_panic_when_its_limits_are_too_small() -> Result<()> {
         agent(|_| Ok(()), &[limit])?.logs(&[]).context(limit)?;
     }
     // Linux limits threads only for a real user other than root, and without these capabilities.
-    let as_user = ["--", "setpriv", "--ruid=65533", "--bounding-set=-sys_admin,-sys_resource"];
+    let as_user = [
+        "--",
+        "setpriv",
+        "--ruid=65533",
+        "--bounding-set=-sys_admin,-sys_resource",
+    ];
     agent(|_| Ok(()), &[&["--nproc=1"], &as_user[..]].concat())?
         .refuses(&["thread"])
         .context("one thread")?;

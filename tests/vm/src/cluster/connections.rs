@@ -11,15 +11,13 @@ use detector_lab::kubeadm::GuestProxy;
 use detector_lab::progress::Progress;
 use detector_lab::topology::Host;
 use detector_lab::workload::{nginx_on, while_cordoned};
-use xtask_options::ConnectionScene;
+use xtask_options::scenes::Fault;
 
 use super::Programs;
 use super::node::{GUEST, GuestNode};
 
 /// Since Linux 6.5, a client repeats its first SYNs every second. Before, it doubled each pause.
 const LINEAR_TIMEOUTS: &str = "net/ipv4/tcp_syn_linear_timeouts";
-
-const PAUSE: Duration = Duration::from_secs(5);
 
 /// Measures one part. The console is kept in `folder` until the next run.
 pub(crate) fn measure(part: &Part, programs: &Programs, folder: &Path, report: &mut Report) -> Result<()> {
@@ -31,8 +29,8 @@ pub(crate) fn measure(part: &Part, programs: &Programs, folder: &Path, report: &
         &mut Progress::terminal(),
     )?;
     guest.await_alive()?;
-    if part.scene == ConnectionScene::PausedGuest {
-        pause(part, &guest, report)?;
+    if let Fault::Gap(length) = part.scene.fault {
+        pause(part, length, &guest, report)?;
     } else {
         call_through(part, &guest, report)?;
     }
@@ -40,13 +38,13 @@ pub(crate) fn measure(part: &Part, programs: &Programs, folder: &Path, report: &
 }
 
 /// QEMU pauses the guest, which has two of the six pods.
-fn pause(part: &Part, guest: &GuestNode, report: &mut Report) -> Result<()> {
+fn pause(part: &Part, length: Duration, guest: &GuestNode, report: &mut Report) -> Result<()> {
     let (lab, name) = (&guest.lab, GUEST.name());
     let scene = Scene {
-        victims: &[GUEST],
+        victims: vec![GUEST],
         // Three clients would overload the emulated CPU.
         entry: Entry::NodePorts(Host(1)),
-        ..Scene::gap(PAUSE)
+        ..Scene::from(&part.scene)
     };
     scene.deploy(lab)?;
     for (round, phase) in part.rounds() {
@@ -58,7 +56,7 @@ fn pause(part: &Part, guest: &GuestNode, report: &mut Report) -> Result<()> {
             lab.restart_stewards()?;
             guest.await_alive()
         })?;
-        let results = scene.play_gap(lab, phase, || guest.pause(PAUSE))?;
+        let results = scene.play_gap(lab, phase, || guest.pause(length))?;
         part.add(round, &results, &scene, report)?;
     }
     Ok(())
@@ -74,7 +72,7 @@ fn call_through(part: &Part, guest: &GuestNode, report: &mut Report) -> Result<(
     }
     let scene = Scene {
         entry: Entry::NodePorts(GUEST),
-        ..Scene::BUSY
+        ..Scene::from(&part.scene)
     };
     part.play(scene, lab, || guest.await_alive(), report)
 }

@@ -20,7 +20,7 @@ use anyhow::{Context, Result, bail};
 use detector_lab::bench::connections;
 use detector_lab::cache::Cache;
 use detector_lab::progress::Progress;
-use xtask_options::{Bench, BenchOptions, ConnectionScene};
+use xtask_options::{Bench, BenchOptions};
 
 use self::programs::BuiltPrograms;
 pub use self::test::TestOptions;
@@ -33,17 +33,18 @@ pub fn bench(options: &BenchOptions, folder: &Path) -> Result<ExitCode> {
     let folder = create_folder(folder)?;
     match &options.bench {
         Bench::Cost(options) => cost::bench(options, &programs, &folder),
-        Bench::Failover(options) => {
-            connections::run(options, programs.detector(), |part, report| match part.scene {
-                ConnectionScene::Guest | ConnectionScene::PausedGuest => cluster::connections::measure(
-                    part,
-                    &test::lab_programs(&programs)?,
-                    &folder.join(&part.name),
-                    report,
-                ),
-                _ => part.measure(&programs.launcher()?, report),
-            })
-        }
+        Bench::Failover(options) => connections::run(options, programs.detector(), |part, report| match part
+            .scene
+            .guest
+        {
+            Some(_) => cluster::connections::measure(
+                part,
+                &test::lab_programs(&programs)?,
+                &folder.join(&part.name),
+                report,
+            ),
+            None => part.measure(&programs.launcher()?, report),
+        }),
         Bench::Signals(options) => signals::bench(options, &programs, &folder),
         Bench::Softirq(options) => softirq::bench(options, &programs, &folder),
         _ => bail!("this bench boots no guests: the program `lab` runs it"),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
+use super::scenes::{ConnectionScene, Variant};
 use crate::{PROFILES, absolute_path};
 
 /// Cuts the power of nodes in a real cluster, with and without the detector. The report has milliseconds from
@@ -87,143 +88,6 @@ pub struct FailoverOptions {
     pub json: Option<PathBuf>,
 }
 
-/// A scene of `--connections`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "snake_case")]
-pub enum ConnectionScene {
-    /// One of three nodes dies with two of six pods; also with move-after 0
-    Quiet,
-    /// The same while another Service changes every 0.4 s
-    Busy,
-    /// As busy, with kube-proxy in mode iptables
-    Iptables,
-    /// As busy, with flannel
-    Flannel,
-    /// As busy, with queries to CoreDNS
-    Dns,
-    /// The node has a pod of each of 30 Services; also with the floor
-    Full,
-    /// The API server is stopped for 8 s
-    WithoutApi,
-    /// Two of five nodes die
-    TwoOfFive,
-    /// The network loses a node for 0.2 to 2 s; also in mode observe
-    Gaps,
-    /// As iptables, through an emulated node with Linux 6.1. Use it with --profile cloud
-    Guest,
-    /// Gaps of 0.2 to 0.8 s, while batch pods of lower priority request all spare CPU; also in mode observe
-    PackedGaps,
-    /// Such gaps of a node with a pod of each of 30 Services
-    FullGaps,
-    /// As full, while the other nodes are cordoned, so that no replacement starts
-    FullCordoned,
-    /// The same with 110 Services; also with the floor, and with a higher request limit
-    Crowded,
-    /// Gaps of 0.2 to 0.8 s under the double of Cilium
-    BypassGaps,
-    /// Twenty gaps of 0.3 s in five minutes, with the alerts in a Prometheus, and then a death
-    ManyGaps,
-    /// QEMU pauses an emulated node for 5 s, with move-after 8. Use it with --profile cloud
-    PausedGuest,
-    /// A node is heard for 0.2 s in each second
-    Flapping,
-    /// The only pod in the clients' zone dies, behind a Service with PreferClose
-    PreferClose,
-    /// As quiet, with move-after 40
-    LateMove,
-    /// As quiet, under the double of Cilium
-    Bypass,
-    /// As quiet, behind Traefik
-    Traefik,
-    /// As quiet, with the open connections of grpc-go, net/http and nginx. This scene and the following ones also run once in
-    /// mode observe
-    Pools,
-    /// As full, with those clients
-    FullPools,
-    /// Two workers die that hold row locks in PostgreSQL; one has end-connections-after 1
-    Locks,
-    /// A gap of 0.8 s, with the clients of pools and locks
-    ShortGap,
-    /// The same for 3 s
-    LongGap,
-    /// A node dies with one of three API servers and etcd's leader, while client-go calls the Service kubernetes
-    ApiServer,
-    /// The same if each API server lists all members of etcd; it runs only once
-    AllEtcdMembers,
-    /// A tainted control-plane node that leads nothing dies with both pods of CoreDNS, while client-go calls too
-    ControlPlaneDns,
-}
-
-/// The detector with which a scene of `--connections` runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "snake_case")]
-pub enum Variant {
-    /// This one
-    Ours,
-    /// This one with move-after 0
-    AtOnce,
-    /// The last release
-    Previous,
-    /// This one in mode observe
-    Observe,
-    /// No node dies, and each Deployment is scaled up by one: the time that Kubernetes needs for so many new pods
-    Floor,
-    /// This one, while the controller manager has --kube-api-qps=100 and --kube-api-burst=200
-    HighLimit,
-}
-
-impl Variant {
-    /// Its name on the command line and in its series.
-    #[must_use]
-    pub fn name(self) -> String {
-        crate::word_of(&self)
-    }
-}
-
-impl ConnectionScene {
-    /// Whether one of its nodes is a QEMU guest.
-    #[must_use]
-    pub const fn has_guest(self) -> bool {
-        matches!(self, Self::Guest | Self::PausedGuest)
-    }
-
-    /// Whether its clients are real programs, which keep their connections open.
-    #[must_use]
-    pub const fn has_real_clients(self) -> bool {
-        matches!(
-            self,
-            Self::Pools
-                | Self::FullPools
-                | Self::Locks
-                | Self::ShortGap
-                | Self::LongGap
-                | Self::ApiServer
-                | Self::AllEtcdMembers
-                | Self::ControlPlaneDns
-        )
-    }
-
-    const fn has(self, variant: Variant) -> bool {
-        match variant {
-            Variant::Ours | Variant::Previous => true,
-            Variant::AtOnce => matches!(self, Self::Quiet),
-            Variant::Floor => matches!(self, Self::Full | Self::Crowded),
-            Variant::HighLimit => matches!(self, Self::Crowded),
-            Variant::Observe if self.has_real_clients() => true,
-            Variant::Observe => matches!(
-                self,
-                Self::Gaps | Self::PackedGaps | Self::FullGaps | Self::BypassGaps
-            ),
-        }
-    }
-
-    /// Its name on the command line and in its series.
-    #[must_use]
-    pub fn name(self) -> String {
-        crate::word_of(&self)
-    }
-}
-
 impl FailoverOptions {
     /// Names of the series `production/*`.
     pub const PRODUCTION: [&str; 9] = [
@@ -245,12 +109,14 @@ impl FailoverOptions {
             return self.scenes.clone();
         }
         let all = ConnectionScene::value_variants().iter().copied();
-        all.take_while(|scene| *scene != ConnectionScene::Guest).collect()
+        all.take_while(|scene| scene.guest.is_none()).collect()
     }
 
     /// The variants with which it measures a scene.
     pub fn variants(&self, scene: ConnectionScene) -> impl Iterator<Item = Variant> {
         let all = Variant::value_variants().iter().copied();
-        all.filter(move |one| scene.has(*one) && (self.variants.is_empty() || self.variants.contains(one)))
+        all.filter(move |one| {
+            scene.runs_with(*one) && (self.variants.is_empty() || self.variants.contains(one))
+        })
     }
 }

@@ -11,6 +11,7 @@ mod overhead;
 mod papers;
 mod peers;
 mod scale;
+pub mod scenes;
 mod signals;
 mod soak;
 mod softirq;
@@ -28,7 +29,7 @@ pub use self::chaos::{ChaosOptions, MaintenanceOptions, Mishap, Operation, Pause
 pub use self::cost::CostOptions;
 pub use self::detection::{DetectionOptions, Realtime};
 pub use self::echo::{Echo, EchoOptions};
-pub use self::failover::{ConnectionScene, FailoverOptions, Variant};
+pub use self::failover::FailoverOptions;
 pub use self::large_host::LargeHostOptions;
 pub use self::overhead::OverheadOptions;
 pub use self::papers::PapersOptions;
@@ -102,7 +103,7 @@ impl Bench {
     #[must_use]
     pub fn needs_guests(&self) -> bool {
         match self {
-            Self::Failover(failover) => failover.scenes.iter().any(|scene| scene.has_guest()),
+            Self::Failover(failover) => failover.scenes.iter().any(|scene| scene.guest.is_some()),
             other => matches!(other, Self::Cost(_) | Self::Signals(_) | Self::Softirq(_)),
         }
     }

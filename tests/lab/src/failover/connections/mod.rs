@@ -24,6 +24,7 @@ use detector_core::names::HANDED_OVER;
 use jiff::Timestamp;
 use rustix::process::Signal;
 use serde_json::json;
+use xtask_options::scenes::{ConnectionScene, Fault, RealClient, Workload};
 
 pub use self::census::Turnover;
 use self::census::{Census, ready_elsewhere};
@@ -34,7 +35,6 @@ use self::effort::Meter;
 use self::locks::Rivals;
 pub(crate) use self::many_gaps::ManyGaps;
 pub use self::tally::Tally;
-pub use self::workload::Workload;
 use super::gap::Gap;
 use super::gate::host;
 use super::round::{await_idle_proxies, await_recovery, renew_stewards};
@@ -45,6 +45,7 @@ use crate::components::API_SERVER;
 use crate::detector::NAMESPACE;
 use crate::lab::Lab;
 use crate::moment::Moment;
+use crate::options::{Options, ProxyMode};
 use crate::pods::incidents;
 use crate::topology::Host;
 use crate::wait::until;
@@ -64,36 +65,6 @@ const REAL_LIMIT: Duration = Duration::from_secs(70);
 /// A leader that cannot renew its Lease has given up after this time.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 
-/// Stock programs that keep their connections open.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RealClient {
-    /// grpc-go, Go's `net/http` and nginx call the workload, whose pods then run a Go server.
-    Pools,
-    /// psql holds row locks from the victim.
-    Locks,
-    /// client-go calls the API servers of a stacked control plane.
-    Api,
-}
-
-/// What happens to the victims.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// They lose their power.
-    Cut,
-    /// The same, while the API server is stopped for 8 s.
-    CutWithoutApi,
-    /// They lose their power while the first of them leads etcd.
-    CutEtcdLeader,
-    /// The network loses the first of them for this time.
-    Gap(Duration),
-    /// They lose their power after many gaps, in which their pods may have been replaced already.
-    CutAfterGaps,
-    /// The first of them is heard for 0.2 s in each second, until its pods have moved.
-    Flapping,
-    /// They are only cordoned, and each Deployment gets one more pod.
-    ScaleUp,
-}
-
 /// The node through which the clients call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
@@ -110,8 +81,8 @@ impl Entry {
     }
 }
 
-/// A cluster and its fault.
-#[derive(Clone, Copy, Debug)]
+/// What a [`ConnectionScene`] does in a lab that runs.
+#[derive(Clone, Debug)]
 pub struct Scene {
     /// What the clients call.
     pub workload: Workload,
@@ -122,7 +93,7 @@ pub struct Scene {
     /// The fault.
     pub fault: Fault,
     /// The nodes that have it.
-    pub victims: &'static [Host],
+    pub victims: Vec<Host>,
     /// The node of the clients.
     pub entry: Entry,
     /// Its real clients.
@@ -236,91 +207,41 @@ impl fmt::Display for Results {
     }
 }
 
-impl Scene {
-    /// A node with two of six pods dies in a quiet cluster.
-    pub const QUIET: Self = Self {
-        workload: Workload::SixPods,
-        is_busy: false,
-        is_cordoned: false,
-        fault: Fault::Cut,
-        victims: &[Host(2)],
-        entry: Entry::Host(Host(1)),
-        real: &[],
-    };
-    /// The same beside a changing Service.
-    pub const BUSY: Self = Self {
-        is_busy: true,
-        ..Self::QUIET
-    };
-    /// The same with a pod of CoreDNS.
-    pub const DNS: Self = Self {
-        workload: Workload::Dns,
-        ..Self::BUSY
-    };
-    /// A node with pods of 30 Services dies.
-    pub const FULL: Self = Self {
-        workload: Workload::FullNode,
-        ..Self::QUIET
-    };
-    /// The API server fails with the node.
-    pub const WITHOUT_API: Self = Self {
-        fault: Fault::CutWithoutApi,
-        ..Self::QUIET
-    };
-    /// Two of five nodes die.
-    pub const TWO_NODES: Self = Self {
-        victims: &[Host(2), Host(3)],
-        ..Self::QUIET
-    };
-    /// Of four nodes, the one dies that shares the clients' zone.
-    pub const PREFER_CLOSE: Self = Self {
-        workload: Workload::PreferClose,
-        victims: &[Host(4)],
-        ..Self::QUIET
-    };
-    /// A node of a stacked control plane dies with etcd's leader.
-    pub const API_SERVER: Self = Self {
-        fault: Fault::CutEtcdLeader,
-        real: &[RealClient::Api],
-        ..Self::QUIET
-    };
-    /// One that leads nothing dies with all of CoreDNS. The clients run on a fourth node.
-    pub const CONTROL_PLANE_DNS: Self = Self {
-        workload: Workload::ControlPlaneDns,
-        entry: Entry::Host(Host(4)),
-        real: &[RealClient::Api],
-        ..Self::QUIET
-    };
-
-    /// The same scene with these real clients.
-    #[must_use]
-    pub const fn with(self, real: &'static [RealClient]) -> Self {
-        Self { real, ..self }
+impl From<&ConnectionScene> for Scene {
+    fn from(row: &ConnectionScene) -> Self {
+        Self {
+            workload: row.workload,
+            is_busy: row.is_busy,
+            is_cordoned: row.is_cordoned,
+            fault: row.fault,
+            victims: row.victims.iter().copied().map(Host).collect(),
+            entry: Entry::Host(Host(row.entry)),
+            real: row.real,
+        }
     }
+}
 
+/// The options of a lab for this scene, without a detector.
+#[must_use]
+pub fn options(row: &ConnectionScene) -> Options {
+    let mut options = Options {
+        real: row.nodes,
+        network: row.network,
+        stacked: row.real.contains(&RealClient::Api),
+        all_etcd_members: row.all_etcd_members,
+        ..Options::unique("connections")
+    };
+    if row.has_iptables {
+        options.proxy.mode = ProxyMode::Iptables;
+    }
+    options
+}
+
+impl Scene {
     /// Whether it has this real client.
     #[must_use]
     pub fn has(&self, client: RealClient) -> bool {
         self.real.contains(&client)
-    }
-
-    /// A node dies with this workload, and no other takes new pods.
-    #[must_use]
-    pub const fn cordoned(workload: Workload) -> Self {
-        Self {
-            workload,
-            is_cordoned: true,
-            ..Self::QUIET
-        }
-    }
-
-    /// No node dies, but the network loses one for this time.
-    #[must_use]
-    pub const fn gap(length: Duration) -> Self {
-        Self {
-            fault: Fault::Gap(length),
-            ..Self::QUIET
-        }
     }
 
     /// Causes the fault after this pause, while the clients send. They go on until all pods are replaced or have returned, and
@@ -403,7 +324,7 @@ impl Scene {
             Rivals::default()
         };
         let clients = Clients::start(lab, self)?;
-        let draws = DrawLog::start(lab, self.entry, self.victims)?;
+        let draws = DrawLog::start(lab, self.entry, &self.victims)?;
         await_idle_proxies(watcher)?;
         if self.workload == Workload::PreferClose {
             clients::ensure_one_pod(lab, self.entry)?;

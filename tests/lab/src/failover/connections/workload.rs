@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 
-use super::{LIMIT, RealClient, Scene, batch, clients, control_plane, go_clients, locks};
+use super::{LIMIT, RealClient, Scene, Workload, batch, clients, control_plane, go_clients, locks};
 use crate::add_on::{self, AddOn};
 use crate::api::request;
 use crate::failover::add_ons::INGRESS;
@@ -16,61 +16,6 @@ use crate::workload::{
 
 /// How many of the six pods a single victim has.
 const ON_VICTIM: usize = 2;
-/// Number of pods of each Deployment on a full node.
-const REPLICAS: usize = 3;
-
-/// What the clients call.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Workload {
-    /// Six pods of nginx behind one Service.
-    SixPods,
-    /// 30 Deployments with a Service each, and one pod of each on each of three nodes.
-    FullNode,
-    /// 110 such Deployments, with one pod of each on the victim, and one on another node.
-    CrowdedNode,
-    /// Two pods of CoreDNS, of which one is on the victim. The six pods run too.
-    Dns,
-    /// Two pods of CoreDNS, both on the victim, which has the taint of a control plane.
-    ControlPlaneDns,
-    /// The six pods, while batch pods of lower priority request all spare CPU.
-    Packed,
-    /// The six pods behind Traefik, which runs on the clients' node.
-    Traefik,
-    /// Three pods behind a Service with `PreferClose`. The victim has the only one in the clients' zone.
-    PreferClose,
-}
-
-impl Workload {
-    pub(super) const fn namespace(self) -> &'static str {
-        match self {
-            Self::Dns | Self::ControlPlaneDns => "coredns",
-            _ => "default",
-        }
-    }
-
-    /// Number of all its pods.
-    pub(super) fn pods(self) -> usize {
-        usize::from(self.services()) * self.replicas()
-    }
-
-    /// Number of its Services.
-    pub(super) const fn services(self) -> u16 {
-        match self {
-            Self::FullNode => 30,
-            Self::CrowdedNode => 110,
-            _ => 1,
-        }
-    }
-
-    /// Number of pods behind each Service.
-    pub(super) const fn replicas(self) -> usize {
-        match self {
-            Self::SixPods | Self::Packed | Self::Traefik => NGINX_PODS,
-            Self::FullNode | Self::PreferClose => REPLICAS,
-            Self::Dns | Self::ControlPlaneDns | Self::CrowdedNode => 2,
-        }
-    }
-}
 
 impl Scene {
     /// Starts the workload.
@@ -109,7 +54,7 @@ impl Scene {
                 deploy_nginx(lab, LIMIT)?;
             }
             Workload::FullNode => {
-                lab.apply(&self.copies_of(&servers, REPLICAS))?;
+                lab.apply(&self.copies_of(&servers, self.workload.replicas()))?;
                 self.await_workload(lab)?;
             }
             Workload::CrowdedNode => {
@@ -162,10 +107,10 @@ impl Scene {
             control_plane::arrange(lab)?;
         }
         if self.has(RealClient::Locks) {
-            locks::arrange(lab, self.victims)?;
+            locks::arrange(lab, &self.victims)?;
         }
-        match (self.workload, self.victims) {
-            (Workload::ControlPlaneDns, _) => control_plane::crowd_dns(lab, self.victims)?,
+        match (self.workload, self.victims.as_slice()) {
+            (Workload::ControlPlaneDns, _) => control_plane::crowd_dns(lab, &self.victims)?,
             (Workload::Dns, _) => {
                 // With one pod on each node, the ReplicaSet has kept the replacement.
                 let entry = self.entry.host().name();
@@ -178,8 +123,10 @@ impl Scene {
             (Workload::FullNode | Workload::CrowdedNode, [victim]) => self.refill(lab, *victim)?,
             (Workload::PreferClose, _) => {
                 remove_pods(lab)?;
-                only_on(lab, self.victims, || scale(lab, 1, LIMIT))?;
-                only_on(lab, &[Host(2), Host(3)], || scale(lab, REPLICAS, LIMIT))?;
+                only_on(lab, &self.victims, || scale(lab, 1, LIMIT))?;
+                only_on(lab, &[Host(2), Host(3)], || {
+                    scale(lab, self.workload.replicas(), LIMIT)
+                })?;
             }
             (Workload::SixPods | Workload::Packed | Workload::Traefik, [victim])
                 if nginx_on(lab, &victim.name())?.len() != ON_VICTIM =>
