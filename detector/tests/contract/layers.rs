@@ -1,4 +1,4 @@
-//! The controller and the daemon keep the structure that their documentation describes.
+//! The controller, the daemon and xtask keep the structure that their documentation describes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,6 +9,7 @@ use regex::Regex;
 
 const CONTROLLER: &str = "controller/src";
 const DAEMON: &str = "src";
+const XTASK: &str = "../xtask/src";
 
 /// Each uses only those before it.
 const LAYERS: [&str; 8] = [
@@ -21,6 +22,7 @@ const LAYERS: [&str; 8] = [
     "report",
     "remediator",
 ];
+const XTASK_LAYERS: [&str; 7] = ["command", "host", "tools", "builds", "checks", "tasks", "main"];
 
 type Module = Vec<String>;
 
@@ -78,18 +80,23 @@ fn uses(directory: &str) -> Result<BTreeSet<(String, String)>> {
 
 #[test]
 fn each_layer_uses_only_those_below_it() -> Result<()> {
-    let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
-    let uses = uses(CONTROLLER)?;
-    assert!(uses.contains(&("rules".into(), "context".into())));
-    for (from, to) in uses.iter().filter(|(from, _)| !from.contains("::")) {
-        assert!(rank(to).is_some() && rank(to) < rank(from), "{from} uses {to}");
+    for (directory, layers, example) in [
+        (CONTROLLER, &LAYERS[..], ("rules", "context")),
+        (XTASK, &XTASK_LAYERS, ("tasks", "tools")),
+    ] {
+        let rank = |name: &str| layers.iter().position(|layer| *layer == name);
+        let uses = uses(directory)?;
+        assert!(uses.contains(&(example.0.into(), example.1.into())));
+        for (from, to) in uses.iter().filter(|(from, _)| !from.contains("::")) {
+            assert!(rank(to).is_some() && rank(to) < rank(from), "{from} uses {to}");
+        }
     }
     Ok(())
 }
 
 #[test]
 fn no_modules_use_each_other_in_a_circle() -> Result<()> {
-    for directory in [CONTROLLER, DAEMON] {
+    for directory in [CONTROLLER, DAEMON, XTASK] {
         let mut uses = uses(directory)?;
         assert!(!uses.is_empty(), "{directory}");
         while !uses.is_empty() {
