@@ -236,7 +236,6 @@ impl<T> AsRawFd for Inbox<T> {
 #[cfg(test)]
 mod tests {
     #![expect(
-        clippy::unwrap_used,
         clippy::disallowed_methods,
         reason = "a test may panic, and gives up after a while"
     )]

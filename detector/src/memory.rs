@@ -72,7 +72,6 @@ fn code_ranges(maps: &str, program: &str) -> Vec<std::ops::Range<usize>> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
 

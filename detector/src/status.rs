@@ -256,7 +256,6 @@ pub async fn ask(path: &Path, request: StatusRequest) -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::*;
 
     /// This is more than the buffers of a socket hold.

@@ -124,7 +124,6 @@ fn enter_root_cpu_group() -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{Scheduling, start};
 
     #[test]

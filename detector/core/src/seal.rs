@@ -148,7 +148,7 @@ fn nonce(counter: u64) -> Nonce {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#[expect(clippy::indexing_slicing, reason = "a test may panic")]
 mod tests {
     use super::{HEADER, Header, MAX_DATAGRAM, MAX_PLAINTEXT, TAG, UnsealError, open, seal};
     use crate::identity::MemberId;

@@ -316,7 +316,6 @@ impl Hold {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{Cause, Causes, Verdict, VerdictInputs};
 
     #[test]

@@ -195,7 +195,6 @@ pub fn is_tainted_for_removal(taints: &[Taint]) -> bool {
 pub const OFF_TAINTS: [&str; 2] = ["node.cloudprovider.kubernetes.io/shutdown", names::OUT_OF_SERVICE];
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 

@@ -121,7 +121,6 @@ fn condition(name: &str, rest: &str) -> Result<SickCondition, String> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use super::*;
 

@@ -261,7 +261,6 @@ pub(crate) fn leases(text: &str) -> Result<Vec<LeaseName>, String> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::node_name;
 
     #[test]

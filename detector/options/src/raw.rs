@@ -400,7 +400,6 @@ fn explain_syntax_error(text: &str, error: &toml::de::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{RawOptions, Role, ValueSource};
     use crate::table::{PORT, TABLE};
     use std::collections::BTreeMap;

@@ -320,7 +320,6 @@ fn to_toml(raw: &RawOptions, common: &Common) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{Action, action, command};
 
     fn run(words: &[&str]) -> Result<Action, super::ConfigError> {

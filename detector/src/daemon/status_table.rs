@@ -96,7 +96,6 @@ fn cell(value: &Value, names: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::render;
 
     #[test]

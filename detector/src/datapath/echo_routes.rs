@@ -225,7 +225,6 @@ fn find_echo_routes(members: &[IpAddr], routes: &mut impl RouteLookup) -> BTreeM
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use std::collections::BTreeMap;
     use std::net::IpAddr;

@@ -180,7 +180,6 @@ impl SocketResponder {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "tests")]
 
     use super::{DatagramResult, SocketResponder};
     use detector_common::check::Refusal;

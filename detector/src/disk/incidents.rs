@@ -89,7 +89,6 @@ impl IncidentLog {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;

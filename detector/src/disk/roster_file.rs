@@ -67,7 +67,6 @@ impl RosterFile {
 #[cfg(test)]
 mod tests {
     #![expect(
-        clippy::unwrap_used,
         clippy::disallowed_methods,
         reason = "a test may panic, and gives up after a while"
     )]

@@ -124,7 +124,6 @@ pub(super) fn find_private_pins(pins: &Path, mountinfo: &str) -> Option<HookFaul
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use std::os::unix::fs::symlink;
 

@@ -102,7 +102,6 @@ impl IpamdLog {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::fs::{self, File};
     use std::io::Write as _;
 

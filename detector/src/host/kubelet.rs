@@ -287,7 +287,6 @@ impl HealthCheck {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::sync::Arc;
 
     use super::{

@@ -167,7 +167,6 @@ fn cause<'a>(messages: impl Iterator<Item = &'a CrashMessage>) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::fs::{self, File};
     use std::path::Path;
     use std::time::{Duration, UNIX_EPOCH};

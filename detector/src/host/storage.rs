@@ -82,7 +82,6 @@ pub fn describe_hung_task(waiting: &[Process]) -> HostProblem {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{Mounts, Storage, describe_hung_task};
     use crate::host::Process;
     use crate::host::rules::Problem;

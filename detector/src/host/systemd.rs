@@ -173,7 +173,6 @@ async fn logind_property(connection: &Connection, name: &str) -> zbus::Result<Ow
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{GATE_PATIENCE, Job, await_shutdown, say_goodbyes};
     use crate::host::shutdown::RESTART_TTL;
     use detector_core::message::GoodbyeReason::{self, PowerOff, Reboot};

@@ -294,7 +294,6 @@ fn describe(error: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use serde_json::{Value, json};
 
     use super::{HostPart, Owner, Severity, UserRules};

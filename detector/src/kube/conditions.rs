@@ -60,7 +60,7 @@ fn is_of_others(node: &ManagedNodeView, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use serde_json::{Value, json};
 
     use super::{ConditionNames, ManagedNodeView, patch};

@@ -1,7 +1,6 @@
 //! A fake API server for tests: a loopback socket that records each request, and reacts as the test says.
 #![expect(
     clippy::disallowed_methods,
-    clippy::unwrap_used,
     reason = "a server for tests: it uses tasks, and panics on errors"
 )]
 

@@ -191,7 +191,7 @@ impl RosterWatch {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
     use std::collections::BTreeMap;
     use std::sync::Mutex;

@@ -74,7 +74,6 @@ pub fn text(
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::collections::BTreeMap;
 
     use detector_common::state::PeerState;

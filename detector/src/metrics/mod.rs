@@ -63,7 +63,6 @@ pub fn encode(registry: &Registry) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::collections::BTreeSet;
     use std::path::Path;
 

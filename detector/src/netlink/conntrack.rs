@@ -176,7 +176,6 @@ fn tcp_ports(direction: &[u8]) -> Option<(u16, u16)> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use std::net::UdpSocket;
     use std::process::Command;

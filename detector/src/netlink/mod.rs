@@ -369,7 +369,6 @@ fn text_of(bytes: &[u8]) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "tests")]
 
     use std::os::unix::net::UnixDatagram;
 

@@ -201,7 +201,6 @@ fn is_no_route(error: &io::Error) -> bool {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "tests")]
 
     use super::super::push_attribute;
     use super::{Hop, Netlink, RTA_GATEWAY, RTA_MULTIPATH, RTA_OIF, RTA_VIA, RouteQuery, hops};

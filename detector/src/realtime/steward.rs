@@ -183,7 +183,6 @@ impl StewardLoop {
 #[cfg(test)]
 mod tests {
     #![expect(
-        clippy::unwrap_used,
         clippy::disallowed_methods,
         reason = "a test may panic, and gives up after a while"
     )]

@@ -117,7 +117,7 @@ impl<'a> Btf<'a> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use super::{Btf, KERNEL, MAGIC};
 
     /// The structure `struct outer { int first; union { struct { int a; int b; }; long c; }; }`, without its

@@ -423,7 +423,6 @@ fn set_policy(tid: i32, policy: libc::c_int, sched_priority: libc::c_int) -> io:
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{
         AppliedFixes, Deferral, SoftirqFix, SoftirqMode, check_throttling, cleanup, is_steered, parse_list,
         read, record_path, undo_each, write,

@@ -172,7 +172,7 @@ impl Drop for Decompressor {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use std::io::{self, ErrorKind};
     use std::process::Command;
 

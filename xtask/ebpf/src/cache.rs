@@ -72,7 +72,6 @@ pub fn lock(folder: &Path) -> Result<File> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
 

@@ -197,7 +197,6 @@ fn is_libllvm(name: &str, major: u32) -> bool {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::{Version, is_libllvm};
 

@@ -102,7 +102,6 @@ pub fn remap_paths(root: &Path) -> Vec<String> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::path::{Path, PathBuf};
 

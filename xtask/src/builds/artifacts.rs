@@ -119,7 +119,6 @@ fn package_name(id: &str) -> &str {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::{Artifacts, package_name};
 

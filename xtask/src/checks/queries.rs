@@ -151,7 +151,6 @@ fn series(metrics: &str, instance: &str) -> Result<Vec<Value>> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use serde_json::json;
 

@@ -141,7 +141,6 @@ fn parse_time(line: &str) -> Option<(f64, &str)> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::process::Command;
     use std::time::Duration;

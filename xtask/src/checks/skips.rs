@@ -66,7 +66,6 @@ impl Drop for Skips {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
     use std::process::Command;

@@ -49,7 +49,6 @@ fn parse(list: &str) -> Result<Vec<(String, Tier)>> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 

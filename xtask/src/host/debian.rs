@@ -216,7 +216,6 @@ fn apt_get() -> std::process::Command {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;

@@ -61,7 +61,6 @@ fn check_with(needed: Level, has: impl Fn(Level) -> bool) -> Result<()> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::{Level, POSTGRES, check_with};
 

@@ -173,7 +173,6 @@ fn unknown_command(words: &[String]) -> Option<String> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::collections::BTreeMap;
     use std::path::{Path, PathBuf};

@@ -177,7 +177,6 @@ fn write_checksums(steps: &Steps, folder: &Path) -> Result<()> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
 

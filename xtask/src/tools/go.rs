@@ -235,7 +235,6 @@ fn for_each_file(folder: &Path, act: &mut impl FnMut(&Path) -> Result<()>) -> Re
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use super::*;
 

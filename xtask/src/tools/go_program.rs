@@ -110,7 +110,6 @@ pub(crate) fn publish(built: &Path, link: &Path) -> Result<()> {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::fs;
 

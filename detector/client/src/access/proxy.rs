@@ -126,7 +126,6 @@ fn is_excepted(server: &Uri, exceptions: &str) -> bool {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use super::{Protocol, Proxy};
 

@@ -268,7 +268,7 @@ fn pods(group: &PodGroup) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use serde_json::json;
 
     use super::*;

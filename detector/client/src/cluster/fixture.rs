@@ -14,7 +14,6 @@ use detector_options::raw::variable;
 pub(crate) const WRITTEN_MS: u64 = 1_800_000_000_000;
 
 /// Three stewards that are ready, and have these options.
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 pub(super) fn stewards(options: &[(&str, &str)]) -> Workload {
     let entry = |(name, value): &(&str, &str)| json!({"name": variable(name), "value": value});
     let env: Vec<Value> = options.iter().map(entry).collect();

@@ -197,7 +197,7 @@ fn make_printable(value: Value) -> Value {
 
 #[cfg(test)]
 pub(super) mod tests {
-    #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use serde_json::json;
 
     use super::*;

@@ -1,7 +1,6 @@
 //! Keeps the output in the manual current.
 //!
 //! A page shows output in a code block below the line `<!-- output: NAME -->`. A line with only `…` stands for omitted lines.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs;
 use std::path::Path;

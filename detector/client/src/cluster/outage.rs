@@ -136,7 +136,6 @@ fn pods(reports: &[&NodeIncident]) -> String {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use serde_json::json;
 
     use super::*;

@@ -239,7 +239,7 @@ fn unannounced_deaths(report: &NodeIncident) -> impl Iterator<Item = u64> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::indexing_slicing, clippy::unwrap_used, reason = "a test may panic")]
+    #![expect(clippy::indexing_slicing, reason = "a test may panic")]
     use serde_json::{Value, json};
 
     use super::*;

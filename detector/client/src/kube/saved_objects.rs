@@ -378,7 +378,6 @@ fn read_call(object: &ObjectType, namespace: String, name: String) -> Option<Cal
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::*;
 
     #[test]

@@ -1,10 +1,6 @@
 //! Tests of the whole remediation against a fake API server, in virtual time.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod api;
 mod api_server;

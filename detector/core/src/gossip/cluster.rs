@@ -216,7 +216,6 @@ fn ms(time: Duration) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::time::Duration;
 
     use detector_common::packet::health;

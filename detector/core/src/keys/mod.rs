@@ -120,7 +120,6 @@ macro_rules! hide_in_debug_output {
 hide_in_debug_output!(HostKey, PairSecret, SealingKey);
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use super::HostKey;
     use crate::identity::MemberId;

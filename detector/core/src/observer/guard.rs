@@ -66,7 +66,6 @@ pub(super) fn release(
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use detector_common::packet::{Be64, Packet, kind};
     use detector_common::state::{PeerKey, PeerState};

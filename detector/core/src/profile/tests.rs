@@ -1,5 +1,4 @@
 //! Any window gives a profile whose times fit together.
-#![expect(clippy::unwrap_used, reason = "a failed test panics")]
 
 use super::*;
 

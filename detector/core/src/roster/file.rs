@@ -240,7 +240,6 @@ fn parse_socket(field: &str, value: &str) -> Result<SocketAddr, RosterFileError>
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use super::{MAX_FILE, RosterFileError, parse};
     use crate::identity::MemberId;

@@ -136,7 +136,6 @@ impl SharedIdentities {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use std::net::IpAddr;
     use std::time::Duration;

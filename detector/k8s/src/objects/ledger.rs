@@ -343,7 +343,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
     fn fields_and_steps_of_a_later_version_are_kept() {
         let json = |ledger: &Ledger| serde_json::from_str::<Value>(&ledger.text()).unwrap();
         let later = serde_json::json!({"v": 1, "epoch": 7, "entries": [{

@@ -246,7 +246,6 @@ pub struct PageMeta {
 
 /// Parses JSON text, as a watch does.
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 fn read<T: serde::de::DeserializeOwned>(value: &serde_json::Value) -> T {
     serde_json::from_str(&value.to_string()).unwrap()
 }

@@ -286,11 +286,7 @@ impl ManagedNodeView {
 }
 
 #[cfg(test)]
-#[expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#[expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 mod tests {
     use super::{NodeView, Scope};
     use crate::scope::Labels;

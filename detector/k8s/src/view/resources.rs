@@ -80,7 +80,6 @@ pub(super) fn combine(all: &mut Amounts, other: Amounts, with: fn(f64, f64) -> f
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use serde_json::json;
 

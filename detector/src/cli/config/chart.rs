@@ -2,7 +2,6 @@
 //! lists of options in `values.yaml`. `cargo xtask docs` runs this.
 #![expect(
     clippy::indexing_slicing,
-    clippy::unwrap_used,
     reason = "only tests run this, and a test may panic"
 )]
 

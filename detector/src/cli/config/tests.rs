@@ -1,5 +1,4 @@
 //! Tests of the table of options, and of valid and invalid values.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
 use super::{AgentConfig, EchoChoice, Mode, RosterConfig, StewardConfig, TABLE};
 use crate::cli::raw::{ConfigError, RawOptions, Role};
 use crate::host::rules::Problem;

@@ -180,7 +180,6 @@ impl HostKeyStore {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use super::{HostKey, HostKeyStore, KeyRecord, StoredKeys};
     use detector::disk::StateDir;
     use std::path::Path;

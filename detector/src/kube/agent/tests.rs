@@ -1,5 +1,4 @@
 //! Tests of an agent's calls with an API server that is slow, or refuses them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
 use crate::host::rules::Problem;

@@ -1,5 +1,4 @@
 //! Tests of the connections with a server that answers, or is slow.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};

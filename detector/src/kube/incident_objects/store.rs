@@ -198,7 +198,6 @@ async fn remove_old(servers: &Servers, listed: &[ListedObject]) {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test may panic")]
 mod tests {
     use detector_controller::incident::IncidentRecord;
     use detector_controller::node_incident::{IncidentReporter, ReportCommand};

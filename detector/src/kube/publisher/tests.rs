@@ -1,9 +1,5 @@
 //! Tests of when a steward writes which ConfigMap.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod pace;
 

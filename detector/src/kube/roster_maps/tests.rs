@@ -1,9 +1,5 @@
 //! Tests of which ConfigMap is written next, and of what agents read meanwhile.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 use detector_core::roster::Member;
 

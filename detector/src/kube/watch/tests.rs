@@ -1,5 +1,4 @@
 //! Tests of lists and watches with a server that sends pages, ends watches, and drops old versions.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::*;
 use crate::kube::fake_api::{FakeApiServer, Scenario};

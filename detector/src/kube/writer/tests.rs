@@ -1,5 +1,4 @@
 //! Tests of the writer with a server that answers, fails or stays silent.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::time::Duration;
 

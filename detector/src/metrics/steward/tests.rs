@@ -1,5 +1,4 @@
 //! Tests with records as stewards write them.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! `samples` has shortened files of version 0.2.0. That of `chaos` is made up.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -92,7 +92,6 @@ impl Steps {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use std::time::{Duration, Instant};
 

@@ -323,7 +323,6 @@ fn addresses(nodes: &[&NodeView]) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
     use detector_core::long_window::{LongWindow, WindowReason};
     use serde_json::json;

@@ -1,5 +1,3 @@
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use super::{check, describe, describe_evacuation, has_result, is_back, is_of_drill, too_short};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
 use crate::cluster::incident_list::tests::observed;

@@ -1,5 +1,3 @@
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
-
 use std::collections::BTreeMap;
 
 use detector_core::mesh_status::{LinkStatus, MemberStatus, MeshStatus, VERSION};

@@ -174,7 +174,6 @@ pub(super) fn render(score: &Score) -> String {
 
 #[cfg(test)]
 pub(in crate::cluster) mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test may panic")]
     use std::time::Duration;
 
     use detector_core::identity::MemberId;

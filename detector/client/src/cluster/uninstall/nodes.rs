@@ -149,7 +149,7 @@ pub(super) async fn remove_records(api: &ClusterApi, removes_opt_outs: bool) -> 
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#[expect(clippy::indexing_slicing, reason = "a test may panic")]
 mod tests {
     use super::*;
 

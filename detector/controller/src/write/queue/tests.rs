@@ -1,7 +1,5 @@
 //! Tests of when the queue sends a write.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use super::*;

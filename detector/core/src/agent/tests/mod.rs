@@ -1,10 +1,6 @@
 //! Tests of what the agent sends, and of how it answers.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test with a wrong assumption may panic"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test with a wrong assumption may panic")]
 
 mod drill;
 mod gossip;

@@ -1,7 +1,7 @@
 //! Tests of the channels between two peers. The wire between them may lose, delay, repeat and change
 //! datagrams.
 
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 mod attacks;
 mod delivery;

@@ -1,5 +1,5 @@
 //! Tests of each state machine, and a search over all of them together.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
 #![expect(
     clippy::cast_possible_truncation,
     reason = "the search counts its few guards, boots and stores in bytes"

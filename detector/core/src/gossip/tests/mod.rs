@@ -1,7 +1,6 @@
 //! Tests of the gossip: how fast news spread and what this costs, and what a hostile member can do.
 
 #![expect(
-    clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::print_stdout,
     reason = "a test may panic, and shows its measurements"

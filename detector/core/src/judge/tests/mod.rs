@@ -1,7 +1,6 @@
 //! The tests' harness: a judge with simulated members that send it messages. It has nine members, if a test
 //! does not say otherwise.
 #![expect(
-    clippy::unwrap_used,
     clippy::indexing_slicing,
     clippy::cast_possible_truncation,
     clippy::needless_pass_by_value,

@@ -1,5 +1,5 @@
 //! Tests of the roster's texts.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use proptest::prelude::*;
 

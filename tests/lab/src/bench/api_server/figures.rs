@@ -68,7 +68,6 @@ pub(super) fn check_first_writes(report: &Report) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
     use detector_controller::incident::SCHEMA;
     use detector_core::identity::{BootId, IncidentId};
     use detector_core::verdict::{Causes, Evidence};

@@ -92,7 +92,6 @@ impl Thread {
 }
 
 #[cfg(test)]
-#[expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
     use rustix::process::{Pid, getpid};
 

@@ -128,7 +128,6 @@ pub(super) fn add_samples(report: &mut Report, samples: &Samples) {
 
 #[cfg(test)]
 mod tests {
-    #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
     use super::super::sampler::Sample;
     use super::*;
 

@@ -1,9 +1,5 @@
 //! Tests with stewards that share the objects of one API server.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
+#![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod force;
 mod records;
