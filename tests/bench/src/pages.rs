@@ -4,6 +4,7 @@
 
 mod clients;
 mod figures;
+mod full_node;
 mod pauses;
 mod samples;
 

@@ -23,7 +23,7 @@ pub const FIGURES: [(&str, &str); 9] = [
     ("groups.json", "failover --groups 3"),
     (
         "connections.json",
-        "failover --connections --scene quiet,busy,full,without_api,two_of_five,gaps,dns --skip-previous",
+        "failover --connections --scene quiet,busy,without_api,two_of_five,gaps,dns --skip-previous",
     ),
     ("detection.json", "detection --load --echo tc --kills 20"),
     ("overhead.json", "overhead --nodes 9,50 --seconds 10"),

@@ -1,10 +1,10 @@
-//! The figures of real clients, in `deploy/clients.md` and in the README.
+//! The figures of real clients, in `deploy/clients.md`.
 
 use anyhow::Result;
 
 use self::Figure::{Events, Failed, LastFailure, Time};
 use super::samples::Samples;
-use super::samples::Statistic::{self, Happened, Seconds, SecondsAndMax, Sum};
+use super::samples::Statistic::{Happened, Seconds, SecondsAndMax, SumFor};
 use super::table;
 
 const FILE: &str = "clients.json";
@@ -12,13 +12,13 @@ const FILE: &str = "clients.json";
 /// What a cell shows.
 #[derive(Clone, Copy)]
 enum Figure {
-    /// The failed calls of this client, with those that were in flight.
+    /// The failed calls of this client, with those that were in flight, for each fault.
     Failed(&'static str),
     /// When its last failed call began.
     LastFailure(&'static str),
     /// The times of this series.
     Time(&'static str),
-    /// The number of rounds in which the event of this series happened.
+    /// In how many of the rounds the event of this series happened.
     Events(&'static str),
 }
 
@@ -35,16 +35,11 @@ const STREAMS: Row = ("Lost streams", Failed("stream"));
 const LOCKS: Row = ("Lost locks", Events("plain_lock/freed"));
 
 /// Each fault, its scene, and its rows.
-const FAULTS: [(&str, &str, &[Row]); 7] = [
+const FAULTS: [(&str, &str, &[Row]); 6] = [
     (
         "Two of six pods die.",
         "pools",
         &[GRPC, FAILED_CALLS, WITH_RETRIES, GETS, NGINX, POSTS],
-    ),
-    (
-        "Pods of 30 Services die.",
-        "full_pools",
-        &[GRPC, WITH_RETRIES, GETS, NGINX],
     ),
     (
         "An API server dies with etcd's leader.",
@@ -84,21 +79,24 @@ impl Figure {
     fn cell(self, samples: &Samples, scene: &str, variant: &str) -> Result<String> {
         let part = format!("connections/{scene}/{variant}");
         match self {
-            Failed(client) => samples.cell(&format!("{part}/{client}/failed*"), Sum),
+            Failed(client) => {
+                let faults = samples.series(&format!("{part}/pods"))?.samples.len();
+                samples.cell(&format!("{part}/{client}/failed*"), SumFor(faults))
+            }
             Time(series) => samples.cell(&format!("{part}/{series}"), SecondsAndMax),
             Events(series) => samples.cell(&format!("{part}/{series}"), Happened),
-            LastFailure(client) => last_failure(samples, &format!("{part}/{client}"), SecondsAndMax),
+            LastFailure(client) => last_failure(samples, &format!("{part}/{client}")),
         }
     }
 }
 
 /// If the calls of a client failed until the end of a round, the last failure shows only the length of that round.
-fn last_failure(samples: &Samples, client: &str, statistic: Statistic) -> Result<String> {
+fn last_failure(samples: &Samples, client: &str) -> Result<String> {
     let last = format!("{client}/last_failed");
     if samples.series(&format!("{client}/recovered"))?.p50().is_none() {
         return Ok(format!("over {}", samples.cell(&last, Seconds)?));
     }
-    samples.cell(&last, statistic)
+    samples.cell(&last, SecondsAndMax)
 }
 
 pub(super) fn section() -> Result<String> {
@@ -107,41 +105,18 @@ pub(super) fn section() -> Result<String> {
     for (mut fault, scene, rows) in FAULTS {
         for &(title, figure) in rows {
             let mut line = vec![std::mem::take(&mut fault).to_owned(), title.to_owned()];
-            for variant in ["ours", "previous", "observe"] {
+            for variant in ["ours", "observe"] {
                 line.push(figure.cell(&samples, scene, variant)?);
             }
             lines.push(line);
         }
     }
-    let header = [
-        "Fault",
-        "Figure",
-        "Ours",
-        "Last release",
-        "Kubernetes alone, once",
-    ];
+    let header = ["Fault", "Figure", "With the detector", "Kubernetes alone"];
     Ok(format!(
-        "These are from {}\n\n{}\nWith API servers that list all members of etcd, **client-go hung for {}** in one cut, because \
+        "These are from {}\n\n{}\nWith API servers that list all members of etcd, **client-go hung for {}**, because \
          connections to etcd are not reset.\n",
         samples.origin("an idle machine"),
         table(&header, lines),
         Time("client_go/unblocked").cell(&samples, "all_etcd_members", "ours")?
-    ))
-}
-
-/// The README's rows on gRPC.
-pub(super) fn headline() -> Result<String> {
-    let samples = Samples::of_long_bench(FILE)?;
-    let time = |client| last_failure(&samples, &format!("connections/{client}"), Seconds);
-    let failed = |scene| Failed("grpc_retry").cell(&samples, scene, "ours");
-    Ok(format!(
-        "| gRPC calls on open channels fail for | {} | {} | {} |\n\
-         | Failed gRPC calls with a retry policy | {} | {} | for {} |\n",
-        time("pools/ours/grpc")?,
-        time("full_pools/ours/grpc")?,
-        time("pools/observe/grpc")?,
-        failed("pools")?,
-        failed("full_pools")?,
-        time("pools/observe/grpc_retry")?,
     ))
 }

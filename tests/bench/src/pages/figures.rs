@@ -2,12 +2,12 @@
 
 use std::iter::once;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use xtask_options::FIGURES;
 
 use super::samples::Samples;
 use super::samples::Statistic::{self, Max, Mean, N, P50, P50AndMax, Seconds, Sum};
-use super::{Part, clients, pauses, table};
+use super::{Part, full_node, pauses, table};
 
 /// The parts of the page of figures.
 pub(super) const PARTS: &[Part] = &[
@@ -18,6 +18,7 @@ pub(super) const PARTS: &[Part] = &[
     ("new-connections", new_connections),
     ("lookups", lookups),
     ("open-connections", open_connections),
+    ("full-node", full_node::section),
     ("pauses", pauses::section),
     ("production", production),
     ("groups", groups),
@@ -41,41 +42,42 @@ fn grid(subject: &str, rows: &[(&str, &str)], columns: &[(&str, &str, Statistic)
     Ok(table(&header, rows.collect::<Result<Vec<_>>>()?))
 }
 
+/// The README's figures. The page of figures has the same series.
 pub(super) fn headline() -> Result<String> {
     let rows = [
         ("Node declared dead", "verdict"),
+        ("New connections fail or are slow for", "client_window"),
         ("No endpoint on it is ready", "endpoints"),
         ("All replacement pods Ready", "ready"),
     ];
-    let samples = Samples::stored()?;
-    let times = rows.into_iter().map(|(label, step)| {
-        let time = |scene| samples.cell(&format!("connections/{scene}/ours/{step}"), Seconds);
-        let alone = samples.cell(&format!("stock/{step}"), Seconds)?;
-        Ok(vec![label.to_owned(), time("quiet")?, time("full")?, alone])
-    });
-    let failed = |scene| -> Result<String> {
-        let sum = |count| samples.cell(&format!("connections/{scene}/ours/*/{count}"), Sum);
-        Ok(format!("{} of {}", sum("failed")?, sum("sent")?))
-    };
-    let header = [
-        "From a power cut",
-        "Two of six pods",
-        "Pods of 30 Services",
-        "Kubernetes alone",
+    let columns = [
+        ("With the detector", "ours/{}", Seconds),
+        ("Kubernetes alone", "stock/{}", Seconds),
     ];
+    let samples = Samples::stored()?;
+    ensure!(
+        samples.report().false_verdicts == 0,
+        "a living node was declared dead"
+    );
+    let sum = |count| samples.cell(&format!("connections/quiet/ours/*/{count}"), Sum);
     Ok(format!(
-        "{}| Failed new connections | {} | {} | for {} |\n{}",
-        table(&header, times.collect::<Result<Vec<_>>>()?),
-        failed("quiet")?,
-        failed("full")?,
-        samples.cell("stock/client_window", Seconds)?,
-        clients::headline()?
+        "{}\nNo living node was declared dead. Clients that wait for 3 s lost {} of {} new connections. An agent needs {} MiB.\n\n\
+         - {}\n\
+         - If the node also led the control plane, its pods are Ready after {}.\n\
+         - PostgreSQL commits again after {}, with storage that locks the node out at once. Cloud disks can need minutes.\n",
+        grid("A node with two pods loses power", &rows, &columns)?,
+        sum("failed")?,
+        sum("sent")?,
+        samples.cell("50/idle/rss_mib", Max)?,
+        full_node::headline()?,
+        samples.cell("production/leaders/ready", Seconds)?,
+        samples.cell("default_kubelet/answers", Seconds)?,
     ))
 }
 
 fn origin() -> Result<String> {
     Ok(format!(
-        "Except for [Pauses](#pauses), the tables are from {}\n",
+        "Unless a section has a run of its own, its tables are from {}\n",
         Samples::stored()?.origin("an idle machine")
     ))
 }
@@ -117,12 +119,12 @@ fn failover() -> Result<String> {
     let rows = [
         ("Six pods", "ours"),
         ("Six pods, deleted", "ours_by_delete"),
-        ("30 Services", "connections/full/ours"),
         ("Kubernetes alone", "stock"),
         ("The same with `tolerationSeconds: 0`", "stock_toleration_0"),
     ];
     let columns = [
         ("Declared dead", "{}/verdict", P50),
+        ("Last failed or slow request", "{}/client_window", P50),
         ("Endpoints gone for good", "{}/endpoints", P50AndMax),
         ("Replacements created", "{}/created", P50),
         ("All Ready", "{}/ready", P50AndMax),
@@ -135,7 +137,6 @@ fn new_connections() -> Result<String> {
     let rows = [
         ("Six pods", "quiet/ours"),
         ("Another Service changes every 0.4 s", "busy/ours"),
-        ("30 Services", "full/ours"),
         ("The API server is stopped for 8 s", "without_api/ours"),
         ("Two of five nodes die", "two_of_five/ours"),
         ("No death, but gaps of 0.2 to 2 s", "gaps/ours"),

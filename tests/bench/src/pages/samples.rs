@@ -19,9 +19,11 @@ pub(super) enum Statistic {
     SecondsAndMax,
     Mean,
     Sum,
+    /// The sum, divided by this number of faults.
+    SumFor(usize),
     /// The number of samples.
     N,
-    /// The number of samples whose event happened.
+    /// In how many of the samples the event happened.
     Happened,
 }
 
@@ -126,13 +128,15 @@ impl Samples {
             Statistic::Seconds | Statistic::SecondsAndMax => seconds(series.p50()),
             Statistic::Mean => text(series.mean()),
             Statistic::Sum => text(Some(series.samples.iter().sum())),
+            Statistic::SumFor(faults) => match series.samples.iter().sum::<f64>() / faults as f64 {
+                mean if mean.fract() == 0.0 => whole_number(mean),
+                mean => number(mean),
+            },
             Statistic::N => whole_number(series.samples.len() as f64),
-            Statistic::Happened => series
-                .samples
-                .iter()
-                .filter(|time| time.is_finite())
-                .count()
-                .to_string(),
+            Statistic::Happened => {
+                let happened = series.samples.iter().filter(|time| time.is_finite());
+                format!("{} of {}", happened.count(), series.samples.len())
+            }
         })
     }
 }
@@ -181,6 +185,7 @@ mod tests {
         ];
         let samples = Samples::join(counts.map(|(name, count)| report(name, count)).into())?;
         assert_eq!(samples.cell("a/*/failed", Statistic::Sum)?, "3");
+        assert_eq!(samples.cell("a/*/failed", Statistic::SumFor(5))?, "0.60");
         assert!(samples.cell("c/*/failed", Statistic::Sum).is_err());
         Ok(())
     }
@@ -193,7 +198,7 @@ mod tests {
         let samples = Samples::join(vec![report])?;
         assert_eq!(samples.cell("mostly", Statistic::SecondsAndMax)?, "1.3 s (never)");
         assert_eq!(samples.cell("once", Statistic::SecondsAndMax)?, "never");
-        assert_eq!(samples.cell("once", Statistic::Happened)?, "1");
+        assert_eq!(samples.cell("once", Statistic::Happened)?, "1 of 3");
         Ok(())
     }
 
