@@ -1,6 +1,5 @@
 //! Incident records of schema 2. A steward writes them to a file, and logs them under the target `incident`.
 //! `NodeIncident` objects are made of them.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
 use std::net::UdpSocket;

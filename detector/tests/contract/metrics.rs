@@ -1,6 +1,5 @@
 //! Names, types and labels of the Prometheus metrics. Dashboards and alert rules of users rely on them. Also the stored
 //! history of silences, and the advice that follows from it.
-#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use xtask_options::scenes::RealClient;
 use xtask_options::{
-    AddOn, Arch, Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Network, Operation,
+    AddOn, Arch, Bench, BenchOptions, ChaosOptions, DemoOptions, LabOptions, LabVerb, Operation,
 };
 
 use crate::builds::build;

@@ -2,7 +2,7 @@
 
 use crate::identity::{IncidentId, MemberId};
 use crate::message::{ConfirmRequest, Hint, MAX_LOSSES};
-use crate::profile::{DENSE_PROBING_TIME, MAX_CONFIRMATIONS, Profile};
+use crate::profile::{DENSE_PROBING_TIME, MAX_CONFIRMATIONS};
 use crate::time::nanos;
 
 use super::harness::{ObserverHarness, id, lose_a_third, ms};
