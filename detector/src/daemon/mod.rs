@@ -8,6 +8,7 @@ pub(crate) mod status_table;
 pub(crate) mod steward;
 
 use std::io::{self, IsTerminal, Write};
+use std::os::unix::net::UnixDatagram;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -62,6 +63,15 @@ pub(crate) async fn end_signal() -> anyhow::Result<()> {
 
 /// Creates the tokio runtime of an agent or a steward.
 fn runtime() -> anyhow::Result<Runtime> {
+    // tokio panics without descriptors for its signals, or without a first thread. Trying both here gives an error instead.
+    let sockets: io::Result<Vec<_>> = (0..4).map(|_| UnixDatagram::pair()).collect();
+    drop(sockets.context("cannot open 8 descriptors; raise the limit on open files")?);
+    let trial = thread::start("trial", false, drop);
+    drop(
+        trial
+            .context("cannot start a thread; raise the limits on processes and memory")?
+            .join(),
+    );
     Builder::new_multi_thread()
         .worker_threads(WORKERS)
         // This is longer than the interval between two checks of the host. A host may have no room for a new

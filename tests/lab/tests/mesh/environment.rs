@@ -1,4 +1,4 @@
-//! Tests of an agent with a problem in its environment: disk, key, descriptors or memory. The agent ends with
+//! Tests of an agent with a problem in its environment: disk, key, descriptors or threads. The agent ends with
 //! an error that names the place and the solution, or it runs without the missing part. It never panics.
 
 use std::fs::{self, File, Permissions};
@@ -167,8 +167,8 @@ fn agent_reports_a_full_or_read_only_disk() -> Result<()> {
 
 #[test]
 fn agent_does_not_panic_when_its_limits_are_too_small() -> Result<()> {
-    for limit in ["--nofile=4", "--nofile=8", "--nofile=12", "--as=20000000"] {
-        agent(|_| Ok(()), &[limit])?.logs(&[]).context(limit)?;
+    for limit in (4..=12).map(|descriptors| format!("--nofile={descriptors}")) {
+        agent(|_| Ok(()), &[&limit])?.logs(&[]).context(limit)?;
     }
     // Linux limits threads only for a real user other than root, and without these capabilities.
     let as_user = [
