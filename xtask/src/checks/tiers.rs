@@ -56,7 +56,9 @@ mod tests {
     #[ignore = "required: .ci/run"]
     fn harness_lists_the_tier_of_each_test() {
         let tests = list(Command::new(std::env::current_exe().unwrap())).unwrap();
-        let own = tests.iter().filter(|(name, _)| name.starts_with("tiers::"));
+        let own = tests
+            .iter()
+            .filter(|(name, _)| name.starts_with("checks::tiers::"));
         assert_eq!(
             Vec::from_iter(own.map(|(_, tier)| *tier)),
             [Tier::Required, Tier::Quick]

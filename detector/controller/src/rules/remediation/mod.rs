@@ -97,7 +97,7 @@ impl NodeRemediation {
     /// Starts again, and drops all that it has concluded from its own writes.
     pub(crate) fn start_again(&mut self, context: &mut Context) {
         self.restart(context.now, context);
-        self.node.forget_dry_run();
+        self.node.forget_unordered_off();
     }
 
     /// Whether the work was stopped since the last call. The rules about the failure then start again.

@@ -292,7 +292,7 @@ impl FailedNode {
     }
 
     /// Drops a proof Off that rests on a taint which this steward has only recorded.
-    pub(crate) fn forget_dry_run(&mut self) {
+    pub(crate) fn forget_unordered_off(&mut self) {
         if !self.is_off_ordered && self.off_taint != OffTaint::Old {
             self.off_taint = OffTaint::Unseen;
         }
