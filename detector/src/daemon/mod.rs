@@ -44,6 +44,7 @@ pub(crate) fn print_error(text: &str) {
 
 /// Creates the tokio runtime of a short subcommand.
 pub(crate) fn small_runtime() -> anyhow::Result<Runtime> {
+    check_descriptors()?;
     Builder::new_current_thread()
         .enable_all()
         .build()
@@ -61,11 +62,18 @@ pub(crate) async fn end_signal() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// tokio panics without descriptors for its signals. Trying them first gives an error instead.
+fn check_descriptors() -> anyhow::Result<()> {
+    let sockets: io::Result<Vec<_>> = (0..4).map(|_| UnixDatagram::pair()).collect();
+    sockets
+        .map(drop)
+        .context("cannot open 8 descriptors; raise the limit on open files")
+}
+
 /// Creates the tokio runtime of an agent or a steward.
 fn runtime() -> anyhow::Result<Runtime> {
-    // tokio panics without descriptors for its signals, or without a first thread. Trying both here gives an error instead.
-    let sockets: io::Result<Vec<_>> = (0..4).map(|_| UnixDatagram::pair()).collect();
-    drop(sockets.context("cannot open 8 descriptors; raise the limit on open files")?);
+    check_descriptors()?;
+    // tokio also panics without a first thread.
     let trial = thread::start("trial", false, drop);
     drop(
         trial

@@ -166,6 +166,18 @@ fn agent_reports_a_full_or_read_only_disk() -> Result<()> {
 }
 
 #[test]
+fn short_subcommand_does_not_panic_without_descriptors() -> Result<()> {
+    for descriptors in 4..=12 {
+        let mut command = Command::new("prlimit");
+        command.env_clear().arg(format!("--nofile={descriptors}"));
+        let output = command.arg(options(2)?.detector).arg("give-back").output()?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        ensure!(error.starts_with("error: "), "with {descriptors}: {error}");
+    }
+    Ok(())
+}
+
+#[test]
 fn agent_does_not_panic_when_its_limits_are_too_small() -> Result<()> {
     for limit in (4..=12).map(|descriptors| format!("--nofile={descriptors}")) {
         agent(|_| Ok(()), &[&limit])?.logs(&[]).context(limit)?;
