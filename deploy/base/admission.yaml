@@ -34,7 +34,7 @@ spec:
   - {expression: "!variables.isNode || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "an agent does not write finalizers"}
   - {expression: "!variables.isNode || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "an agent does not write owners"}
 ---
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
+# 2. Of a Node, a steward changes only our taints and our label. The taints are NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-steward-nodes}
@@ -48,6 +48,9 @@ spec:
   - {name: ours, expression: "['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-degraded', 'node-failure-detector.io/dead', 'node-failure-detector.io/degraded']"}
   - {name: new, expression: "variables.isUpdate && has(object.spec.taints) ? object.spec.taints : []"}
   - {name: old, expression: "variables.isUpdate && has(oldObject.spec.taints) ? oldObject.spec.taints : []"}
+  - {name: label, expression: "'node-failure-detector.io/withdrawn'"}
+  - {name: nl, expression: "variables.isUpdate && has(object.metadata.labels) ? object.metadata.labels : {}"}
+  - {name: ol, expression: "variables.isUpdate && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"}
   - {name: isControlPlane, expression: "variables.isUpdate && has(oldObject.metadata.labels) && ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/etcd', 'node.kubernetes.io/microk8s-controlplane'].exists(l, l in oldObject.metadata.labels)"}
   # Taints with the first two prefixes show a state of the Node.
   - {name: isReserved, expression: "variables.isControlPlane && variables.old.exists(t, t.effect != 'PreferNoSchedule' && !t.key.startsWith('node.kubernetes.io/') && !t.key.startsWith('node.cloudprovider.kubernetes.io/') && !(t.key in variables.ours))"}
@@ -59,7 +62,8 @@ spec:
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}
-  - {expression: "!variables.isUpdate || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "a steward does not write labels"}
+  - {expression: "variables.nl.all(k, k == variables.label || (k in variables.ol && variables.ol[k] == variables.nl[k])) && variables.ol.all(k, k == variables.label || k in variables.nl)", message: "a steward does not write labels other than withdrawn"}
+  - {expression: "!(variables.label in variables.nl) || variables.label in variables.ol || variables.new.exists(t, t.key in variables.ours)", message: "the label withdrawn only with our taint"}
   - {expression: "!variables.isUpdate || (has(object.metadata.annotations) ? object.metadata.annotations : {}) == (has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {})", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "!variables.isUpdate || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "a steward does not write finalizers"}
   - {expression: "!variables.isUpdate || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "a steward does not write owners"}

@@ -1,6 +1,6 @@
 # `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
+# 2. Of a Node, a steward changes only our taints and our label. The taints are NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
 apiVersion: admissionregistration.k8s.io/v1
@@ -16,6 +16,9 @@ spec:
   - {name: ours, expression: "['status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead', 'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-degraded', 'node-failure-detector.io/dead', 'node-failure-detector.io/degraded']"}
   - {name: new, expression: "variables.isUpdate && has(object.spec.taints) ? object.spec.taints : []"}
   - {name: old, expression: "variables.isUpdate && has(oldObject.spec.taints) ? oldObject.spec.taints : []"}
+  - {name: label, expression: "'node-failure-detector.io/withdrawn'"}
+  - {name: nl, expression: "variables.isUpdate && has(object.metadata.labels) ? object.metadata.labels : {}"}
+  - {name: ol, expression: "variables.isUpdate && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"}
   - {name: isControlPlane, expression: "variables.isUpdate && has(oldObject.metadata.labels) && ['node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/etcd', 'node.kubernetes.io/microk8s-controlplane'].exists(l, l in oldObject.metadata.labels)"}
   # Taints with the first two prefixes show a state of the Node.
   - {name: isReserved, expression: "variables.isControlPlane && variables.old.exists(t, t.effect != 'PreferNoSchedule' && !t.key.startsWith('node.kubernetes.io/') && !t.key.startsWith('node.cloudprovider.kubernetes.io/') && !(t.key in variables.ours))"}
@@ -38,7 +41,8 @@ spec:
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}
-  - {expression: "!variables.isUpdate || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "a steward does not write labels"}
+  - {expression: "variables.nl.all(k, k == variables.label || (k in variables.ol && variables.ol[k] == variables.nl[k])) && variables.ol.all(k, k == variables.label || k in variables.nl)", message: "a steward does not write labels other than withdrawn"}
+  - {expression: "!(variables.label in variables.nl) || variables.label in variables.ol || variables.new.exists(t, t.key in variables.ours)", message: "the label withdrawn only with our taint"}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}
   - {expression: "!variables.isReserved || !(variables.isCommit || size(variables.added) > 0)", message: "no fence for a tainted control-plane Node"}

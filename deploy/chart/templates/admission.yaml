@@ -39,7 +39,7 @@ spec:
   - {expression: "!variables.isNode || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "an agent does not write finalizers"}
   - {expression: "!variables.isNode || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "an agent does not write owners"}
 ---
-# 2. Of a Node, a steward changes only our taints. Their effect is NoSchedule. To a tainted control-plane Node, it adds only `dead`.
+# 2. Of a Node, a steward changes only our taints and our label. The taints are NoSchedule. To a tainted control-plane Node, it adds only `dead`.
 {{- if $force }}
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
@@ -57,6 +57,9 @@ spec:
   - {name: ours, expression: "{{ $ourTaints }}"}
   - {name: new, expression: "variables.isUpdate && has(object.spec.taints) ? object.spec.taints : []"}
   - {name: old, expression: "variables.isUpdate && has(oldObject.spec.taints) ? oldObject.spec.taints : []"}
+  - {name: label, expression: "'node-failure-detector.io/withdrawn'"}
+  - {name: nl, expression: "variables.isUpdate && has(object.metadata.labels) ? object.metadata.labels : {}"}
+  - {name: ol, expression: "variables.isUpdate && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"}
   - {name: isControlPlane, expression: "variables.isUpdate && {{ $isControlPlane }}"}
   # Taints with the first two prefixes show a state of the Node.
   - {name: isReserved, expression: "variables.isControlPlane && variables.old.exists(t, {{ $reserves }})"}
@@ -85,7 +88,8 @@ spec:
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
   - {expression: "!variables.isUpdate || (has(object.spec.podCIDRs) ? object.spec.podCIDRs : []) == (has(oldObject.spec.podCIDRs) ? oldObject.spec.podCIDRs : [])", message: "a steward writes only taints of a spec"}
-  - {expression: "!variables.isUpdate || (has(object.metadata.labels) ? object.metadata.labels : {}) == (has(oldObject.metadata.labels) ? oldObject.metadata.labels : {})", message: "a steward does not write labels"}
+  - {expression: "variables.nl.all(k, k == variables.label || (k in variables.ol && variables.ol[k] == variables.nl[k])) && variables.ol.all(k, k == variables.label || k in variables.nl)", message: "a steward does not write labels other than withdrawn"}
+  - {expression: "!(variables.label in variables.nl) || variables.label in variables.ol || variables.new.exists(t, t.key in variables.ours)", message: "the label withdrawn only with our taint"}
   {{- if $force }}
   - {expression: "variables.na.all(k, k == variables.forceKey || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k == variables.forceKey || k in variables.na)", message: "a steward does not write annotations, an agent's key least of all"}
   - {expression: "variables.isDead || !(variables.isCommit || size(variables.added) > 0)", message: "a fence only for a Node with the taint dead"}

@@ -54,6 +54,13 @@ pub const MOVE_EARLY: &str = "node-failure-detector.io/move-early";
 /// Annotation of a pod: the seconds after its host's death when the connections to it and from it end, or [`NEVER`].
 pub const END_CONNECTIONS_AFTER: &str = "node-failure-detector.io/end-connections-after";
 
+/// Annotation of a pod: the seconds of silence after which it is marked and the connections to it end, so that its operator
+/// fails over.
+pub const FAIL_OVER_AFTER: &str = "node-failure-detector.io/fail-over-after";
+
+/// Label of a Node that should announce no address. It has no effect until a selector names it, as that of MetalLB can.
+pub const WITHDRAWN: &str = "node-failure-detector.io/withdrawn";
+
 /// Annotation of a pod: with [`NEVER`], it is moved although its hosts keep dying, and their deaths do not count against its
 /// workload.
 pub const SUSPECT: &str = "node-failure-detector.io/suspect";

@@ -50,7 +50,7 @@ pub enum Call {
         /// All taints. One of ours is added or removed, and the others stay as they were.
         taints: Vec<Taint>,
     },
-    /// Write a record of the forced move, if the Node still has this UID and version.
+    /// Write our label or a record of the forced move, if the Node still has this UID and version.
     ChangeNode {
         /// Name of the Node.
         node: String,
@@ -503,11 +503,15 @@ pub enum WriteKind {
     FailPod,
     /// The removal of the taint `out-of-service`, of the annotation `fenced`, or of the request for a fence.
     Unfence,
+    /// The label `withdrawn` on the Node.
+    Withdraw,
+    /// The removal of that label before the taint's, or after somebody else has removed the taint.
+    Reinstate,
 }
 
 impl WriteKind {
     /// All kinds.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::Ledger,
         Self::Taint,
         Self::Slice,
@@ -529,6 +533,8 @@ impl WriteKind {
         Self::Force,
         Self::FailPod,
         Self::Unfence,
+        Self::Withdraw,
+        Self::Reinstate,
     ];
 
     /// What a write to this object asks Kubernetes to do, for people.
@@ -551,6 +557,8 @@ impl WriteKind {
             Self::Force => format!("force the delete of {object}"),
             Self::FailPod => format!("set {object} to failed"),
             Self::Unfence => format!("end the fence of {object}"),
+            Self::Withdraw => "let other nodes announce its addresses (label withdrawn)".to_owned(),
+            Self::Reinstate => "let the node announce addresses again (remove the label)".to_owned(),
             Self::Evict => format!("evict {object}"),
             Self::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
             Self::DegradedUntaint => {

@@ -11,7 +11,7 @@ use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::verdict::Verdict;
 
-/// A change of a Node in a forced move. Times are those of the transition: wall clock in ms since the epoch.
+/// A change of a Node other than that of a single taint of ours. Times are those of the transition: wall clock in ms since the epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     /// Set or remove the annotation [`detector_core::names::FENCED`], together with the taints.
@@ -32,6 +32,13 @@ pub enum NodeChange {
         request: Option<FenceRequest>,
         /// Transition time.
         at_ms: u64,
+    },
+    /// Set or remove the label [`detector_core::names::WITHDRAWN`].
+    Label {
+        /// All taints, if the write brings ours with it.
+        taints: Option<Vec<Taint>>,
+        /// Whether the Node has the label afterwards.
+        is_withdrawn: bool,
     },
     /// Set the condition `Ready` to `Unknown`.
     SetReadyUnknown {
@@ -108,11 +115,23 @@ pub enum CostChange {
 }
 
 /// Merge patch of a Node with its whole list of taints, as a JSON patch cannot append to a missing list. The
-/// API server refuses it for another UID or version.
+/// API server refuses it for another UID or version. Our label goes in the same write as its taint, so no crash leaves it behind.
 pub(crate) fn taints_body(uid: &str, resource_version: &str, taints: &[Taint]) -> Value {
+    if !taints.iter().any(Taint::allows_withdrawal) {
+        return label_body(uid, resource_version, false, Some(taints));
+    }
     json!({
         "metadata": {"uid": uid, "resourceVersion": resource_version},
         "spec": {"taints": taints},
+    })
+}
+
+/// Such a patch with the label [`names::WITHDRAWN`], or with its removal.
+fn label_body(uid: &str, resource_version: &str, is_withdrawn: bool, taints: Option<&[Taint]>) -> Value {
+    let labels = json!({names::WITHDRAWN: is_withdrawn.then_some("true")});
+    json!({
+        "metadata": {"uid": uid, "resourceVersion": resource_version, "labels": labels},
+        "spec": taints.map_or_else(|| json!({}), |taints| json!({"taints": taints})),
     })
 }
 
@@ -267,6 +286,11 @@ pub(crate) fn change_node(name: &str, uid: &str, resource_version: &str, change:
         NodeChange::Untaint { taints } => {
             patch(node_path(name), MERGE, taints_body(uid, resource_version, taints))
         }
+        NodeChange::Label { taints, is_withdrawn } => patch(
+            node_path(name),
+            MERGE,
+            label_body(uid, resource_version, *is_withdrawn, taints.as_deref()),
+        ),
         NodeChange::Request { request, at_ms } => {
             let none = || ("NotNeeded", String::from("no pod waits for a fence of this host"));
             let status = if request.is_some() { "True" } else { "False" };

@@ -253,6 +253,8 @@ fn timeline_has_no_step_that_came_after_the_first_release() {
         "force",
         "fail_pod",
         "unfence",
+        "withdraw",
+        "reinstate",
     ];
     let forced =
         forced.map(|write| format!(r#""step":"written","write":"{write}","object":"shop/db-0","tries":1"#));

@@ -357,6 +357,18 @@ fn pod_of_an_operator_has_the_time_of_its_mark() {
 }
 
 #[test]
+fn database_of_an_operator_waits_unless_it_has_the_annotation() {
+    const KEY: &str = "node-failure-detector.io/fail-over-after";
+    let mut all = cluster(3);
+    let owner = &mut all["pod"]["metadata"]["ownerReferences"][0];
+    (owner["apiVersion"], owner["kind"]) = (json!("postgresql.cnpg.io/v1"), json!("Cluster"));
+    all["pod"]["spec"]["volumes"] = json!([{"name": "v", "hostPath": {"path": "/data"}}]);
+    assert_has(&plan(&all, "n1")["why"], "by Kubernetes after about 45 s");
+    all["pod"]["metadata"]["annotations"] = json!({KEY: "3"});
+    assert_has(&plan(&all, "n1")["why"], "marked not ready after 3 s");
+}
+
+#[test]
 fn share_manager_of_longhorn_is_told_no_annotation() {
     let mut all = cluster(3);
     let owner = &mut all["pod"]["metadata"]["ownerReferences"][0];

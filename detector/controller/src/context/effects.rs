@@ -26,6 +26,7 @@ use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, RefusedAddress};
 use detector_core::mode::Mode;
+use detector_core::names::WITHDRAWN;
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::reachable_condition;
@@ -274,8 +275,11 @@ impl Context {
                 {
                     // Without this alarm, nobody would notice that the node never gets new pods.
                     let key = &taint.key;
+                    let is_withdrawn = self.nodes.get(subject).is_some_and(|node| node.is_withdrawn);
+                    let unlabel = is_withdrawn.then(|| format!("kubectl label node {node} {WITHDRAWN}-; "));
+                    let unlabel = unlabel.unwrap_or_default();
                     self.alarm(format!(
-                        "{node} is back and still has our taint; this steward writes nothing, so remove it: kubectl taint node {node} {key}-"
+                        "{node} is back and still has our taint; this steward writes nothing, so remove it: {unlabel}kubectl taint node {node} {key}-"
                     ));
                 }
                 for &own in written {

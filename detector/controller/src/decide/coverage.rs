@@ -214,14 +214,9 @@ fn helps(helper: &Pod, pod: &Pod) -> bool {
         && !pod.owner.as_ref().is_some_and(Owner::is_pod)
 }
 
-/// Whether a pod has a volume that may be on the network.
-const fn has_volume(pod: &Pod) -> bool {
-    !pod.claims.is_empty() || pod.shared_volume || pod.writes_inline_volume
-}
-
 /// Whether a pod has no volume, name or address that only a proof could move. No gate is worth its price for such a pod.
 pub(crate) fn is_stateless(pod: &Pod) -> bool {
-    !has_volume(pod) && !is_unique(pod) && !matches!(pod.address_request, AddressRequest::Fixed(_))
+    !pod.has_volume() && !is_unique(pod) && !matches!(pod.address_request, AddressRequest::Fixed(_))
 }
 
 const fn is_shared_disk(volume: &Volume) -> bool {

@@ -107,7 +107,9 @@ impl<'a> Access<'a> {
             }
             Call::Read(Read::KubeletLeases) => new(Verb::Read, R::Leases, NODE_LEASES, ""),
             Call::ChangeNode { node, change, .. } => match change {
-                NodeChange::Fence { .. } | NodeChange::Untaint { .. } => new(Update, R::Nodes, "", node),
+                NodeChange::Fence { .. } | NodeChange::Untaint { .. } | NodeChange::Label { .. } => {
+                    new(Update, R::Nodes, "", node)
+                }
                 NodeChange::Request { .. } | NodeChange::SetReadyUnknown { .. } => {
                     new(Update, R::NodeStatus, "", node)
                 }

@@ -397,7 +397,10 @@ impl ApiServer {
             // A write that changes nothing leaves the version as it is.
             return Ok(answer_with(node));
         }
-        let node = self.update_node(name, |node| node.taints = taints.to_vec());
+        let node = self.update_node(name, |node| {
+            node.taints = taints.to_vec();
+            node.is_withdrawn &= taints.iter().any(Taint::allows_withdrawal);
+        });
         node.cloned().map(answer_with).ok_or(Rejection::Missing)
     }
 
@@ -411,16 +414,28 @@ impl ApiServer {
         let is_admitted = match change {
             NodeChange::Fence { fence, .. } => fence.is_none() || is_dead,
             NodeChange::Untaint { .. } => true,
+            NodeChange::Label { taints, is_withdrawn } => {
+                !is_withdrawn
+                    || taints
+                        .as_ref()
+                        .unwrap_or(&node.taints)
+                        .iter()
+                        .any(Taint::allows_withdrawal)
+            }
             NodeChange::Request { request, .. } => request.is_none() || is_dead || node.fence.is_some(),
             NodeChange::SetReadyUnknown { .. } => node.fence.is_some(),
         };
         require(
             is_admitted,
-            Rejection::Invalid("admission: only a dead Node is fenced"),
+            Rejection::Invalid("admission: only a dead Node is fenced, and only a tainted one is withdrawn"),
         )?;
         let node = self.update_node(name, |node| match change {
             NodeChange::Fence { taints, fence } => (node.taints, node.fence) = (taints.clone(), *fence),
             NodeChange::Untaint { taints } => node.taints.clone_from(taints),
+            NodeChange::Label { taints, is_withdrawn } => {
+                node.taints = taints.clone().unwrap_or_else(|| node.taints.clone());
+                node.is_withdrawn = *is_withdrawn;
+            }
             NodeChange::Request { request, .. } => node.fence_wanted = *request,
             NodeChange::SetReadyUnknown { .. } => node.is_lost = true,
         });

@@ -50,7 +50,7 @@ pub const KUBERNETES_NOTICES_AFTER: Duration = Duration::from_secs(40);
 /// After a Node has been Ready for this time, the word of Kubernetes counts more than our doubts. Our agent may never return.
 pub const PATIENCE: Duration = Duration::from_mins(5);
 
-/// Time from the verdict to the mark of an operator's pod. Operators act on it at once: CloudNativePG promotes a replica.
+/// Time from the verdict to the mark of an operator's pod without data. An operator may act on it at once, and restart a whole gang.
 pub const OPERATOR_WAIT: Duration = Duration::from_secs(10);
 
 /// A mark counts for this time. If the pod is not deleted within two minutes, Kubernetes removes `DisruptionTarget`.

@@ -9,6 +9,7 @@
 //! | [`group`] | Several nodes fail together. |
 //! | [`health`] | The condition, the taint `degraded`, and the word of a kubelet |
 //! | [`cold_start`] | Our taints go before the last steward does. |
+//! | [`withdrawal`] | The label that moves the addresses of a load balancer |
 //! | [`alerts`] | Pods that do not end, or get no replacement |
 //! | [`shared`] | What several rules use |
 
@@ -24,3 +25,4 @@ pub(crate) mod returns;
 pub(crate) mod rule;
 pub(crate) mod shared;
 pub(crate) mod table;
+pub(crate) mod withdrawal;

@@ -20,6 +20,7 @@ use crate::rules::returns::rebalance::Rebalancer;
 use crate::rules::returns::restore;
 use crate::rules::rule::{Change, ClusterRule, Rule, Subject};
 use crate::rules::shared::failure::FailedNode;
+use crate::rules::withdrawal::{self, Withdrawal};
 use detector_core::identity::MemberId;
 
 /// When a rule runs. Afterwards its calls are cancelled, and its state is dropped.
@@ -70,6 +71,7 @@ const NODE_RULES: &[(When, Start)] = &[
     ),
     (When::EvenCutOff(unheard::is_needed), start::<unheard::Unheard>),
     (When::EvenCutOff(cold_start::is_needed), start::<Waiver>),
+    (When::EvenCutOff(withdrawal::is_needed), start::<Withdrawal>),
     (When::Member(retire::has_left), start::<retire::Retire>),
 ];
 

@@ -132,6 +132,7 @@ fn dry_run_decides_the_same_and_writes_nothing() {
         match &mut call {
             Call::Ledger { resource_version, .. }
             | Call::Taints { resource_version, .. }
+            | Call::ChangeNode { resource_version, .. }
             | Call::Delete { resource_version, .. } => resource_version.clear(),
             _ => {}
         }

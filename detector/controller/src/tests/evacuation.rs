@@ -1002,3 +1002,13 @@ fn tainted_control_plane_is_not_evacuated() {
     assert_eq!(cluster.harness.kinds(), [""; 0]);
     assert_eq!(cluster.stops("n0"), [Some(Stop::LeftAlone)]);
 }
+
+#[test]
+fn evacuated_node_is_withdrawn_while_all_others_are_well() {
+    let mut cluster = Cluster::new();
+    cluster.sicken("n0", Cause::Runtime, 1_000);
+    assert_eq!(cluster.evacuated(), ["n0"]);
+    assert_eq!(cluster.harness.withdrawn_after(0), ["n0"]);
+    cluster.harness.kill_node("n5");
+    assert_eq!(cluster.harness.withdrawn_after(1_100), ["n5"]);
+}

@@ -38,4 +38,5 @@ mod suspects;
 mod takeover;
 mod traffic;
 mod webhooks;
+mod withdrawal;
 mod world;

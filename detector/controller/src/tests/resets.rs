@@ -3,14 +3,16 @@
 use std::net::IpAddr;
 
 use super::world::{RemediationHarness, START, WALL, id, ms, uid};
+use crate::Force;
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use crate::model::api::ApiEvent;
 use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
+use detector_core::names;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::webhook::ServiceName;
-use detector_k8s::objects::{ConnectionsEnd, Routing};
+use detector_k8s::objects::{ConnectionsEnd, Routing, Taint};
 use detector_k8s::reply::Outcome;
 
 /// A pod of a Deployment with a twin on `n1`, and the primary of a database.
@@ -235,4 +237,62 @@ fn port_of_a_reused_address_is_freed_without_that_wait() {
     harness.api.pods.get_mut("uid-n2-web-a").unwrap().addresses = vec![WEB.into()];
     harness.add_slice("other", "other", &["n2-web-a"]);
     assert_eq!(harness.ended_after(2, WEB), "none");
+}
+
+/// Makes `n0-db` the primary of an operator's database.
+fn operate(harness: &mut RemediationHarness, fail_over_after: Option<u64>) {
+    let pod = harness.api.pods.get_mut(&uid("n0-db")).unwrap();
+    pod.owner.as_mut().unwrap().api_version = "postgresql.cnpg.io/v1".into();
+    pod.claims = vec!["disk".into()];
+    pod.fail_over_after = fail_over_after.map(|time| Ok(ms(time)));
+}
+
+/// Runs for this many ms, and says whether the primary is marked, and which of its connections end.
+fn primary_after(harness: &mut RemediationHarness, time: u64) -> (bool, &'static str) {
+    let ended = harness.ended_after(time, DB);
+    (harness.api.pods[&uid("n0-db")].marked, ended)
+}
+
+#[test]
+fn database_of_an_operator_fails_over_no_sooner_than_with_kubernetes_alone() {
+    let mut harness = death(|harness| operate(harness, None), |_| {});
+    assert_eq!(primary_after(&mut harness, 44_000), (false, "none"));
+    harness.add_slice("primary", "primary", &["n0-db"]);
+    harness.run(ms(600));
+    assert_eq!(harness.endpoint("primary"), (false, false));
+    harness.lose_node("n0");
+    assert_eq!(primary_after(&mut harness, 50), (true, "to it"));
+}
+
+#[test]
+fn annotation_lets_it_fail_over_after_its_silence_but_not_before_move_after() {
+    for (move_after, due) in [(1_000, 3_000), (5_000, 5_000)] {
+        let options = |harness: &mut RemediationHarness| {
+            harness.move_after = ms(move_after);
+            operate(harness, Some(3_000));
+        };
+        let mut harness = death(options, |_| {});
+        assert_eq!(primary_after(&mut harness, due - 150), (false, "none"));
+        assert_eq!(primary_after(&mut harness, 50), (true, "to it"));
+        harness.run(ms(60_000));
+        assert!(!harness.api.pods[&uid("n0-db")].terminating);
+    }
+}
+
+#[test]
+fn proof_lets_it_fail_over_at_once() {
+    let options = |harness: &mut RemediationHarness| {
+        harness.force = Some(Force::default());
+        operate(harness, None);
+    };
+    let mut harness = death(options, |_| {});
+    assert_eq!(primary_after(&mut harness, 2_000), (false, "none"));
+    let off = Taint {
+        key: names::OUT_OF_SERVICE.into(),
+        value: None,
+        effect: "NoExecute".into(),
+        time_added: None,
+    };
+    harness.change_node("n0", |node| node.taints.push(off));
+    assert_eq!(primary_after(&mut harness, 50), (true, "to it"));
 }

@@ -653,6 +653,8 @@ pub(super) fn kind(call: &Call) -> Option<&'static str> {
         Call::Delete { .. } => Some("delete"),
         Call::Evict { .. } => Some("evict"),
         Call::ChangeNode { change, .. } => Some(match change {
+            // Like the condition, it is written beside the remediation.
+            NodeChange::Label { .. } => return None,
             NodeChange::Fence { fence: Some(_), .. } => "commit",
             NodeChange::Fence { fence: None, .. } => "unfence",
             NodeChange::Untaint { .. } => "in service",

@@ -27,6 +27,7 @@ struct Shadow {
     fence: Option<Fence>,
     fence_wanted: Option<FenceRequest>,
     is_lost: bool,
+    is_withdrawn: Option<bool>,
     /// By UID.
     pods: BTreeMap<String, PodState>,
 }
@@ -69,6 +70,7 @@ impl Shadows {
                     NodeChange::Fence { fence, .. } => shadow.fence = fence,
                     NodeChange::Request { request, .. } => shadow.fence_wanted = request,
                     NodeChange::SetReadyUnknown { .. } => shadow.is_lost = true,
+                    NodeChange::Label { is_withdrawn, .. } => shadow.is_withdrawn = Some(is_withdrawn),
                     NodeChange::Untaint { .. } => {}
                 }
                 return Answer::Nothing;
@@ -89,6 +91,7 @@ impl Shadows {
             node.fence = shadow.fence.or(node.fence);
             node.fence_wanted = shadow.fence_wanted.or(node.fence_wanted);
             node.is_lost |= shadow.is_lost;
+            node.is_withdrawn = shadow.is_withdrawn.unwrap_or(node.is_withdrawn);
         }
     }
 

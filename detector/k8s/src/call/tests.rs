@@ -197,6 +197,19 @@ fn our_taint_is_set_once_and_others_stay() {
 }
 
 #[test]
+fn label_goes_with_the_last_taint_that_allows_it() {
+    for (own, is_removed) in [
+        (OwnTaint::Dead, false),
+        (OwnTaint::Evacuation, false),
+        (OwnTaint::Degraded, true),
+    ] {
+        let body = taints_body("u", "7", &own.add_to(&[], IncidentId(1)));
+        let removal = is_removed.then(|| json!({names::WITHDRAWN: null}));
+        assert_eq!(body.pointer("/metadata/labels"), removal.as_ref(), "{own:?}");
+    }
+}
+
+#[test]
 fn taint_of_an_earlier_version_is_replaced_and_removed() {
     let mut old = [foreign("a"), foreign(names::OLD_DEAD_TAINT)];
     assert!(old[1].is_ours() && OwnTaint::Dead.is(&old[1]));

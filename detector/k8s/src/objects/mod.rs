@@ -140,6 +140,12 @@ impl Taint {
         OwnTaint::Dead.is(self) || OwnTaint::Degraded.is(self)
     }
 
+    /// Whether a Node with this taint may have the label [`names::WITHDRAWN`].
+    #[must_use]
+    pub fn allows_withdrawal(&self) -> bool {
+        OwnTaint::Dead.is(self) || OwnTaint::Evacuation.is(self)
+    }
+
     /// The incident whose number is in this taint, if it is one of ours.
     #[must_use]
     pub fn incident(&self) -> Option<IncidentId> {
@@ -185,6 +191,8 @@ pub struct Node {
     pub is_not_ready: bool,
     /// Since when `Ready` is `False` or `Unknown`: wall clock in ms since the epoch.
     pub not_ready_ms: Option<u64>,
+    /// Whether it has the label [`names::WITHDRAWN`].
+    pub is_withdrawn: bool,
     /// Whether `spec.unschedulable` is set.
     pub is_cordoned: bool,
     /// Whether its kubelet says that the host is shutting down.
@@ -605,16 +613,36 @@ impl ConnectionsEnd {
     /// # Errors
     /// The annotation, the start of its value, and the allowed values.
     pub fn parse(value: &str) -> Result<Self, String> {
-        match value.trim().parse() {
-            Ok(seconds @ 1..=600) => Ok(Self::After(Duration::from_secs(seconds))),
-            _ if value.trim().eq_ignore_ascii_case(names::NEVER) => Ok(Self::Never),
-            _ => Err(format!(
-                "{}: {:?} is ignored; allowed: 1 to 600 (seconds), or never",
-                names::END_CONNECTIONS_AFTER,
-                String::from_iter(value.chars().take(20))
-            )),
+        if value.trim().eq_ignore_ascii_case(names::NEVER) {
+            return Ok(Self::Never);
         }
+        let time = seconds(names::END_CONNECTIONS_AFTER, value);
+        time.map(Self::After).map_err(|error| error + ", or never")
     }
+}
+
+/// Reads an annotation that gives a time.
+pub(crate) fn seconds(annotation: &str, value: &str) -> Result<Duration, String> {
+    match value.trim().parse() {
+        Ok(seconds @ 1..=600) => Ok(Duration::from_secs(seconds)),
+        _ => Err(format!(
+            "{annotation}: {:?} is ignored; allowed: 1 to 600 (seconds)",
+            String::from_iter(value.chars().take(20))
+        )),
+    }
+}
+
+/// When a pod of a silent node fails over: it is marked, and the connections to it end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FailOver {
+    /// Its mark and its connections have their usual times.
+    #[default]
+    Usual,
+    /// It has an operator and data. If its node is only cut off, it goes on committing what a promotion would then lose. So
+    /// only a proof lets it fail over before Kubernetes notices.
+    OnProof,
+    /// After the silence that its annotation [`names::FAIL_OVER_AFTER`] gives, or on a proof.
+    After(Duration),
 }
 
 /// The pods of a namespace that may end without a proof.
@@ -692,6 +720,8 @@ pub struct Pod {
     pub release: Option<bool>,
     /// Value of the annotation [`names::END_CONNECTIONS_AFTER`], or what is wrong with it.
     pub connections_end: Option<Result<ConnectionsEnd, String>>,
+    /// The same for the annotation [`names::FAIL_OVER_AFTER`].
+    pub fail_over_after: Option<Result<Duration, String>>,
     /// Names of the PersistentVolumeClaims that the pod mounts. Those of generic ephemeral volumes are left out: each
     /// pod has its own, and a replacement pod gets a new one.
     pub claims: Vec<String>,
@@ -754,6 +784,29 @@ impl Pod {
     pub fn deployment_name(&self) -> Option<&str> {
         let set = self.own_controller().filter(|owner| owner.is_replica_set())?;
         set.name.strip_suffix(self.template_hash()?)?.strip_suffix('-')
+    }
+
+    /// Whether it has a volume that may be on the network.
+    #[must_use]
+    pub const fn has_volume(&self) -> bool {
+        !self.claims.is_empty() || self.shared_volume || self.writes_inline_volume
+    }
+
+    /// Whether an operator watches it.
+    #[must_use]
+    pub fn has_operator(&self) -> bool {
+        self.owner.as_ref().is_some_and(Owner::is_custom)
+    }
+
+    /// When it fails over.
+    #[must_use]
+    pub fn fail_over(&self) -> FailOver {
+        let has_data = self.has_volume() || self.host_content >= HostContent::Unclear;
+        match self.fail_over_after {
+            Some(Ok(silence)) => FailOver::After(silence),
+            _ if self.has_operator() && has_data => FailOver::OnProof,
+            _ => FailOver::Usual,
+        }
     }
 
     /// Whether the pod has our deletion cost, which keeps it after its return.

@@ -7,14 +7,28 @@ use crate::objects::{Labels, Node};
 /// A label selector.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Selector {
+pub struct Selector {
     match_labels: Labels,
     match_expressions: Vec<Requirement>,
 }
 
 impl Selector {
+    /// Whether it has `matchExpressions`.
+    #[must_use]
+    pub const fn has_expressions(&self) -> bool {
+        !self.match_expressions.is_empty()
+    }
+
+    /// Whether it selects no object that has this label.
+    #[must_use]
+    pub fn excludes(&self, key: &str) -> bool {
+        let mut expressions = self.match_expressions.iter();
+        expressions.any(|wanted| wanted.key == key && wanted.has_member(Some("true")) == Some(false))
+    }
+
     /// An unknown operator matches, so that no webhook is overlooked.
-    pub(crate) fn selects(&self, labels: &Labels) -> bool {
+    #[must_use]
+    pub fn selects(&self, labels: &Labels) -> bool {
         let label = |key| labels.get(key).map(String::as_str);
         (self.match_labels.iter()).all(|(key, value)| label(key) == Some(value))
             && (self.match_expressions.iter())

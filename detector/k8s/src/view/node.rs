@@ -146,6 +146,7 @@ impl NodeView {
             not_ready_ms: ready
                 .filter(|ready| ready.status != "True")
                 .and_then(ConditionView::since_ms),
+            is_withdrawn: self.metadata.labels.contains_key(names::WITHDRAWN),
             is_cordoned: self.spec.unschedulable,
             reports_shutdown: ready
                 .is_some_and(|ready| ready.status == "False" && ready.message.contains(SHUTDOWN)),

@@ -13,7 +13,7 @@ use crate::http::milliseconds;
 use crate::objects::demands::{Demands, PodTerm, Port};
 use crate::objects::placement::{Affinity, Placement, Spread};
 use crate::objects::{
-    AddressRequest, ConnectionsEnd, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration,
+    AddressRequest, ConnectionsEnd, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration, seconds,
 };
 use detector_core::names;
 
@@ -495,6 +495,8 @@ impl PodView {
             release: meta.allows(names::RELEASE),
             connections_end: (meta.annotations.get(names::END_CONNECTIONS_AFTER))
                 .map(|value| ConnectionsEnd::parse(value)),
+            fail_over_after: (meta.annotations.get(names::FAIL_OVER_AFTER))
+                .map(|value| seconds(names::FAIL_OVER_AFTER, value)),
             claims: claims.map(|claim| claim.claim_name.clone()).collect(),
             read_only_claims,
             read_only_mounts,

@@ -87,6 +87,7 @@ fn calls() -> Vec<Call> {
         }]
     };
     let node_changes = each_variant! { NodeChange:
+        Label { taints: Some(taints()), is_withdrawn: true },
         Fence { taints: taints(), fence: Some(Fence { boot, proof: Proof::Off }) },
         Untaint { taints: taints() },
         Request { request: Some(FenceRequest::NeedsReboot), at_ms },

@@ -40,7 +40,13 @@ pub(super) fn set_by_users() -> String {
             names::END_CONNECTIONS_AFTER,
             "Annotation",
             "Pod",
-            "`\"1\"` to `\"600\"` seconds, or `never`: when its [connections end](remediation.md#when-open-connections-end), in both directions.",
+            "`\"1\"` to `\"600\"` seconds, or `never`: when its [connections end](remediation.md#when-open-connections-end), in both directions. For an operator's database, that can [lose commits](../all-in-one.md#databases) without synchronous replication.",
+        ],
+        [
+            names::FAIL_OVER_AFTER,
+            "Annotation",
+            "Pod",
+            "After `\"1\"` to `\"600\"` seconds of silence, it is marked and the connections to it end, so that its operator [fails over](../all-in-one.md#databases). **Without synchronous replication, that loses commits.**",
         ],
         [
             names::SUSPECT,
@@ -113,6 +119,12 @@ pub(super) fn written() -> String {
             "Annotation",
             "Node",
             "The request of `kubectl detector drill`",
+        ],
+        [
+            names::WITHDRAWN,
+            "Label",
+            "Node",
+            "Other nodes should [announce its addresses](../all-in-one.md#outside-clients).",
         ],
         [
             names::HANDED_OVER,

@@ -1,4 +1,4 @@
-//! Removes our taints, annotations and conditions from Nodes.
+//! Removes our taints, label, annotations and conditions from Nodes.
 
 use anyhow::bail;
 use futures::future::try_join_all;
@@ -47,7 +47,7 @@ fn fenced_boot(view: &NodeView) -> Option<BootId> {
     fence.map(|fence| fence.boot).or(taint.map(BootTaint::boot))
 }
 
-/// The request that removes our taints, but leaves a fenced host out of service. None: there is nothing to change.
+/// The request that removes our taints and our label, but leaves a fenced host out of service. None: there is nothing to change.
 fn untaint(node: &NodeView) -> Option<Http> {
     let fenced = fenced_boot(node);
     let is_removed = |taint: &Taint| taint.is_ours() || (fenced.is_none() && BootTaint::of(taint).is_some());
@@ -59,8 +59,15 @@ fn untaint(node: &NodeView) -> Option<Http> {
     others.extend(lost_fence.map(|boot| BootTaint::Steward(boot).taint()));
     // The patch replaces the whole list, so the API server must refuse it if the Node has changed.
     let version = &node.metadata.resource_version;
-    let body = json!({"metadata": {"resourceVersion": version}, "spec": {"taints": others}});
-    (!ours.is_empty() || lost_fence.is_some()).then(|| patch(node_path(name(node)), MERGE, body))
+    let is_withdrawn = node.metadata.labels.contains_key(names::WITHDRAWN);
+    let metadata = if is_withdrawn {
+        json!({"resourceVersion": version, "labels": {names::WITHDRAWN: null}})
+    } else {
+        json!({"resourceVersion": version})
+    };
+    let body = json!({"metadata": metadata, "spec": {"taints": others}});
+    (!ours.is_empty() || lost_fence.is_some() || is_withdrawn)
+        .then(|| patch(node_path(name(node)), MERGE, body))
 }
 
 /// Removes our taints from all Nodes. The stewards must have ended, as they may set one until then. Returns the Nodes
@@ -250,6 +257,14 @@ mod tests {
                 assert_eq!(fenced(&[read(&node).view]), ["n1"]);
             }
         }
+    }
+
+    #[test]
+    fn label_is_removed_even_without_our_taint() {
+        let labels = json!({"a": "b", names::WITHDRAWN: "true"});
+        let node = read(&json!({"metadata": {"name": "n1", "labels": labels}}));
+        let body = untaint(&node.view).unwrap().body;
+        assert_eq!(body["metadata"]["labels"], json!({names::WITHDRAWN: null}));
     }
 
     #[test]

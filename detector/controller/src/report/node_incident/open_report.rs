@@ -430,6 +430,8 @@ impl OpenReport {
             | WriteKind::Evict
             | WriteKind::Unfence
             | WriteKind::Event => {}
+            // Version 0.4.0 could not read an incident with these steps.
+            WriteKind::Withdraw | WriteKind::Reinstate => {}
             _ => self.report.add_step(step, at_ms),
         }
     }

@@ -28,7 +28,7 @@ use detector_core::gate::Label;
 use detector_core::identity::MemberId;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::selector::NodeSelector;
-use detector_k8s::objects::{Node, Owner, Pod, placement};
+use detector_k8s::objects::{FailOver, Node, Pod, placement};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -447,7 +447,16 @@ impl NodePlan {
     /// What is wrong with the annotations of its pods.
     pub fn annotation_errors(&self) -> impl Iterator<Item = String> {
         let pods = self.moves.iter().flat_map(Survey::pods);
-        pods.filter_map(|pod| Some(format!("{}: {}", pod.id, pod.connections_end.clone()?.err()?)))
+        pods.flat_map(|pod| {
+            let errors = [
+                pod.connections_end.clone().and_then(Result::err),
+                pod.fail_over_after.clone().and_then(Result::err),
+            ];
+            errors
+                .into_iter()
+                .flatten()
+                .map(|error| format!("{}: {error}", pod.id))
+        })
     }
 
     /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone or reserved.
@@ -555,7 +564,7 @@ impl NodePlan {
     /// The stored text of a reason, or a more exact one.
     fn why_stays(&self, pod: &Pod, reason: StayReason) -> Option<String> {
         let (text, key) = (reason.text(), self.moves.as_ref()?.fixed_address(pod));
-        let has_operator = pod.owner.as_ref().is_some_and(Owner::is_custom) && !self.prospects.nothing_moves;
+        let has_operator = pod.has_operator() && !self.prospects.nothing_moves;
         Some(match (reason, key, self.mixed_claim(pod)) {
             (StayReason::FixedAddress, Some(key), _) => format!("{text} ({key})"),
             (StayReason::ExclusiveClaim, _, Some(claim)) => {
@@ -569,9 +578,19 @@ impl NodePlan {
                 } else {
                     Duration::ZERO
                 };
-                let seconds = (verdict + OPERATOR_WAIT.max(self.prospects.move_after)).as_secs_f32();
+                let after = |wait: Duration| {
+                    let seconds = (verdict + wait.max(self.prospects.move_after)).as_secs_f32();
+                    format!("after {seconds} s")
+                };
+                let when = match pod.fail_over() {
+                    FailOver::Usual => after(OPERATOR_WAIT),
+                    FailOver::After(silence) => after(silence),
+                    FailOver::OnProof => {
+                        "by Kubernetes after about 45 s, or sooner with a proof or the annotation fail-over-after".to_owned()
+                    }
+                };
                 format!(
-                    "other controller: marked not ready after {seconds} s, and its operator decides about a promotion or a replacement"
+                    "other controller: marked not ready {when}, and its operator decides about a promotion or a replacement"
                 )
             }
             _ => text.to_owned(),

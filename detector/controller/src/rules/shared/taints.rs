@@ -88,7 +88,7 @@ pub(crate) fn write(
 
 /// Reads the Node after a conflict, and returns whether that is over. Somebody has changed it, perhaps the host to say that it
 /// lives, and the watch may hang.
-fn is_read_after_conflict(kind: WriteKind, incident: &Incident, context: &mut Context) -> bool {
+pub(crate) fn is_read_after_conflict(kind: WriteKind, incident: &Incident, context: &mut Context) -> bool {
     let last = context.queue.last(context.task(incident), kind, &incident.node);
     let Some(conflict) = last.filter(|last| last.end == End::Conflict) else {
         return true;

@@ -75,7 +75,16 @@ impl Purpose {
     const fn blocks(&self) -> Option<WriteKind> {
         match (self, self.write_kind()) {
             (Self::Read(_, write), _) => *write,
-            (_, Some(WriteKind::Evict | WriteKind::Condition | WriteKind::Event)) => None,
+            (
+                _,
+                Some(
+                    WriteKind::Evict
+                    | WriteKind::Condition
+                    | WriteKind::Event
+                    | WriteKind::Withdraw
+                    | WriteKind::Reinstate,
+                ),
+            ) => None,
             (_, kind) => kind,
         }
     }

@@ -84,14 +84,16 @@ impl Counts {
             (Kind::Force | Kind::FailPod, _) | (Kind::Taint | Kind::Untaint | Kind::Mark, Done) => {
                 Duration::ZERO
             }
-            (Kind::Taint | Kind::Untaint, Conflict) => conflict_wait(self.conflicts),
+            (Kind::Taint | Kind::Untaint | Kind::Withdraw, Conflict) => conflict_wait(self.conflicts),
             (Kind::Taint | Kind::Untaint, _) => retry_pause(self.failures).max(RETRY),
             (Kind::Slice, Done | Conflict) => PATCHES.pause(self.all),
             // The first refusal is followed by a patch without `serving`.
             (Kind::Slice, Refused) => retry_pause(self.failures),
             (Kind::Slice, _) => retry_pause(self.failures).max(WRITE_TIMEOUT),
             // Each success counts too, as a mutating webhook may undo it.
-            (Kind::FenceWanted | Kind::Unfence, _) => retry_pause(self.all).max(RETRY),
+            (Kind::FenceWanted | Kind::Unfence, _) | (Kind::Withdraw | Kind::Reinstate, Done) => {
+                retry_pause(self.all).max(RETRY)
+            }
             (Kind::DegradedTaint | Kind::DegradedUntaint, Missing) | (_, Refused) => REFUSED_PAUSE,
             (Kind::DegradedTaint | Kind::DegradedUntaint | Kind::Condition, _) => RETRY,
             // After a success, the watch shows the result by then.

@@ -100,10 +100,25 @@ fn nodes(account: &mut Account<'_>) {
             json!({"spec": {"providerID": "a"}}),
         ),
         (
-            "a steward does not write labels",
+            "a steward does not write labels other than withdrawn",
             own,
             MERGE,
             metadata("labels", json!({"a": "b"})),
+        ),
+        (
+            "a steward does not write labels other than withdrawn",
+            own,
+            MERGE,
+            metadata(
+                "labels",
+                json!({"node.kubernetes.io/exclude-from-external-load-balancers": ""}),
+            ),
+        ),
+        (
+            "the label withdrawn only with our taint",
+            own,
+            MERGE,
+            metadata("labels", json!({"node-failure-detector.io/withdrawn": "true"})),
         ),
         (
             "a steward does not write annotations, an agent's key least of all",

@@ -209,6 +209,7 @@ impl NodePods {
         let has_lost_place = has_lost_place(node, context);
         for work in &mut self.pods {
             work.is_spared = spared.contains(&work.pod.id.uid);
+            work.mark_held_until = node.mark_held_until(&work.pod, context);
             work.is_likely_moved = self.facts.likely_moved().contains(&work.pod.id.uid);
             if has_lost_place && work.needs_delete() {
                 work.replace = Write::Unneeded;

@@ -10,7 +10,7 @@ use crate::model::task::Moment;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::pod_writes::MarkForm;
 use detector_core::time::Instant;
-use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::objects::Pod;
 
 /// A mark that takes longer shows an overloaded API server. Its watch of pods then lags behind, by up to twice the excess.
 /// Stewards allow at most 4.8 s for that, because no controller may be running.
@@ -92,6 +92,8 @@ pub(super) struct PodWork {
     pub(super) is_likely_moved: bool,
     /// Whether it must stay in a Service, whose clients have no other pod or are tied to this one.
     pub(super) is_spared: bool,
+    /// See [`FailedNode::mark_held_until`].
+    pub(super) mark_held_until: Instant,
 }
 
 impl PodWork {
@@ -118,6 +120,7 @@ impl PodWork {
             has_endpoint: false,
             is_likely_moved: false,
             is_spared: false,
+            mark_held_until: Instant::NEVER,
         }
     }
 
@@ -301,10 +304,8 @@ impl PodWork {
             || (node.is_confirmed() && (self.has_endpoint || node.is_given_up()));
         if !is_useful || (node.may_serve() && self.is_spared) {
             Instant::NEVER
-        } else if self.pod.owner.as_ref().is_some_and(Owner::is_custom) {
-            node.operator_marks_due()
         } else {
-            Instant(0)
+            self.mark_held_until
         }
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::rules::shared::failure::silence::{Shift, Stage};
 use detector_core::message::refusal_list::{RefusalScope, RefusedAddress};
 use detector_k8s::objects::webhook::ServiceName;
-use detector_k8s::objects::{ConnectionsEnd, Tie};
+use detector_k8s::objects::{ConnectionsEnd, FailOver, Tie};
 
 /// The facts that decide for all pods of a node.
 #[derive(Clone, Copy, Debug, Default)]
@@ -46,6 +46,9 @@ pub(super) struct SilentPod {
     /// Whether its namespace is known to allow remediation.
     pub(super) is_open: bool,
     pub(super) annotation: Option<ConnectionsEnd>,
+    pub(super) fail_over: FailOver,
+    /// Whether the time for that has come.
+    pub(super) is_failing_over: bool,
     /// Whether it is [likely to move](crate::decide::moves::is_likely_moved).
     pub(super) is_likely_moved: bool,
     /// Whether the API server has shown its handover.
@@ -175,6 +178,8 @@ impl SilentNode {
             }
             _ if !self.allows_early_ends => self.usual(pod),
             Some(ConnectionsEnd::After(_)) => Ended::BothWays,
+            // An operator asks the pod before it promotes another, and would wait for the answer.
+            None if pod.is_failing_over => self.early(pod).max(Ended::ToPod),
             None => self.usual(pod).max(self.early(pod)),
         }
     }

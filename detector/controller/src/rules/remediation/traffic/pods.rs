@@ -82,6 +82,7 @@ impl SilentPods {
             let known = self.add(&pod.id.uid, &pod.id.namespace, &pod.addresses);
             known.is_listed = true;
             known.is_handed_over |= pod.handover.is_some();
+            known.fail_over = pod.fail_over();
             known.annotation = pod.connections_end.clone().and_then(Result::ok);
         }
         for address in context.slices.reused(&self.addresses) {
@@ -159,6 +160,7 @@ impl SilentPods {
             pod.is_replaced |= replaced.contains(uid.as_str());
             pod.is_likely_moved = work.facts.likely_moved().contains(uid);
             pod.is_forced = node.has_forced(uid);
+            pod.is_failing_over = context.reached(node.fail_over_at(pod.fail_over, context));
             pod.served.is_last = last.pods.contains(uid);
             pod.served.has_alternatives = have_alternatives(&pod.served.services);
             pod.served.has_failed_over = have_alternatives(&pod.served.as_last);

@@ -21,7 +21,7 @@ use detector_core::profile::Profile;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{OwnTaint, Taint};
+use detector_k8s::objects::{FailOver, Node, OwnTaint, Pod, Taint};
 
 /// Stewards may start a drill for 30 s after its request. It must have ended by this time.
 pub(crate) const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
@@ -422,7 +422,32 @@ impl FailedNode {
         !self.is_confirmed() || !self.is_given_up() || self.is_leaving()
     }
 
-    /// When the pods of operators are marked.
+    /// When such a pod fails over. [`Instant::NEVER`]: it does not, or not without a proof.
+    pub(crate) fn fail_over_at(&self, fail_over: FailOver, context: &Context) -> Instant {
+        let is_proven = self.off_taint.proves_since().is_some()
+            || context.nodes.get(self.subject()).is_some_and(Node::is_fenced);
+        match fail_over {
+            FailOver::OnProof | FailOver::After(_) if is_proven => self.given_up_at(),
+            FailOver::After(silence) => self.silence.lasts(silence).max(self.given_up_at()),
+            FailOver::OnProof | FailOver::Usual => Instant::NEVER,
+        }
+    }
+
+    /// Until when the mark of this pod waits, because an operator would act on it.
+    pub(crate) fn mark_held_until(&self, pod: &Pod, context: &Context) -> Instant {
+        let is_lost = context.nodes.get(self.subject()).is_some_and(|node| node.is_lost);
+        match pod.fail_over() {
+            FailOver::Usual if pod.has_operator() => self.operator_marks_due(),
+            FailOver::Usual => Instant(0),
+            // Kubernetes has marked the pod, so ours adds nothing for an operator.
+            fail_over if is_lost => self
+                .fail_over_at(fail_over, context)
+                .min(self.operator_marks_due()),
+            fail_over => self.fail_over_at(fail_over, context),
+        }
+    }
+
+    /// When the pods of operators are marked that have no data.
     pub(crate) fn operator_marks_due(&self) -> Instant {
         self.given_up_at().max(self.death.at + OPERATOR_WAIT)
     }

@@ -97,6 +97,11 @@ impl Silence {
         self.given_up_at
     }
 
+    /// When it has lasted so long.
+    pub(super) fn lasts(&self, time: Duration) -> Instant {
+        self.judged_at + time.saturating_sub(self.head_start)
+    }
+
     /// The stage that is due. With `is_final`, the host is known to go down or to be off, and nothing waits.
     pub(super) fn due_stage(&mut self, is_final: bool, context: &Context) -> Stage {
         let due = |stage: Stage| match stage.silence(&context.config).saturating_sub(self.head_start) {
