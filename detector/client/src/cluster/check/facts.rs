@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::force::ForceFacts;
+use super::metallb::Advertisement;
 use super::rehearsal::Rehearsal;
 use super::webhooks::ConfiguredWebhook;
 use crate::cluster::installation::{Installation, Workload};
@@ -34,8 +35,10 @@ pub(super) struct Facts {
     /// Time in ms that the clock of each Node is ahead of the API server's. Negative if it is behind. None: the user may
     /// not read the Leases.
     pub(super) clocks: Option<BTreeMap<String, i64>>,
-    /// The Leases in `kube-system`. Empty if the user may not read them.
-    pub(super) leases: Vec<Lease>,
+    /// The Leases in `kube-system`, each with its duration in seconds. Empty if the user may not read them.
+    pub(super) leases: Vec<(Lease, u64)>,
+    /// Empty without MetalLB, or if they cannot be read.
+    pub(super) advertisements: Vec<Advertisement>,
     /// The Leases in the stewards' option `release-leases`.
     pub(super) released_leases: Vec<String>,
     /// Whether the stewards have the option `rebalance` or `evacuate`, but may not evict pods.

@@ -18,7 +18,7 @@ pub(super) struct Finding {
     pub(super) found: String,
     /// How to correct it, or advice if it is fine. Empty if there is nothing to do.
     pub(super) cure: String,
-    /// Lines of YAML that belong to the fix.
+    /// Commands or lines of YAML that belong to the fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) lines: Vec<String>,
     /// Page and heading in the repository that explain it.

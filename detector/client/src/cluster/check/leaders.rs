@@ -2,16 +2,19 @@
 
 use super::facts::Facts;
 use super::finding::Finding;
-use detector_k8s::objects::lease::Lease;
 use detector_k8s::scope::{Scope, is_control_plane, is_reserved};
 use detector_k8s::view::NodeView;
 use detector_support::diagnosis::Level;
 
 const CHECK: &str = "leaders";
-const DOCS: &str = "deploy/remediation.md#leaders";
+const DOCS: &str = "deploy/all-in-one.md#leaders";
 
 const SCHEDULER: &str = "kube-system/kube-scheduler";
 const CONTROLLER_MANAGER: &str = "kube-system/kube-controller-manager";
+
+/// The duration of these Leases by default, and the time after which stewards release one.
+const USUAL_SECONDS: u64 = 15;
+const RELEASE_SECONDS: u64 = 3;
 
 /// Schemes of `spec.providerID` whose providers manage physical machines.
 const PHYSICAL: [&str; 5] = ["baremetalhost", "equinixmetal", "hrobot", "metal3", "tinkerbell"];
@@ -55,13 +58,16 @@ impl Machine {
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let is_of_plane = |node: &&NodeView| is_control_plane(&node.metadata.labels);
     let leader = |name: &str| {
-        let lease: &Lease = facts.leases.iter().find(|lease| lease.id.to_string() == name)?;
+        let (lease, seconds) = facts
+            .leases
+            .iter()
+            .find(|(lease, _)| lease.id.to_string() == name)?;
         let is_holder = |view: &&NodeView| lease.is_held_by(view.node(&Scope::default()).host_names());
         let node = facts.nodes.iter().find(is_holder)?;
         let is_dedicated = is_of_plane(&node) && is_reserved(&node.spec.taints);
-        (!is_dedicated && !lease.is_coordinated).then_some(node)
+        (!is_dedicated && !lease.is_coordinated).then_some((node, *seconds))
     };
-    let leaders: Vec<(&str, &NodeView)> = [SCHEDULER, CONTROLLER_MANAGER]
+    let leaders: Vec<(&str, (&NodeView, u64))> = [SCHEDULER, CONTROLLER_MANAGER]
         .into_iter()
         .filter_map(|name| Some((name, leader(name)?)))
         .collect();
@@ -69,12 +75,14 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     if leaders.is_empty() || plane.len() == 1 {
         return None;
     }
-    let hosts = plane.into_iter().chain(leaders.iter().map(|(_, node)| *node));
+    let hosts = plane
+        .into_iter()
+        .chain(leaders.iter().map(|(_, (node, _))| *node));
     let machine = hosts.map(Machine::of).max()?;
     let is_released = |name: &str| facts.released_leases.iter().any(|lease| lease == name);
     let found: Vec<String> = leaders
         .iter()
-        .map(|(name, node)| {
+        .map(|(name, (node, _))| {
             let fate = if is_released(name) {
                 "is released"
             } else {
@@ -83,15 +91,29 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
             format!("{name} (on {}) {fate}", node.metadata.name)
         })
         .collect();
-    let advice: Vec<String> = leaders
+    let wait = |&(name, (_, seconds)): &(&str, (_, u64))| match seconds {
+        _ if is_released(name) => RELEASE_SECONDS,
+        0 => USUAL_SECONDS,
+        seconds => seconds,
+    };
+    let wait = leaders.iter().map(wait).max()?;
+    let mut advice: Vec<String> = leaders
         .iter()
         .filter_map(|(name, _)| advise(name, is_released(name), machine))
         .collect();
+    if wait >= USUAL_SECONDS {
+        advice.push(
+            "Shorter elections need no release: the manual has the flags for kubeadm, k3s and Talos"
+                .to_owned(),
+        );
+    }
+    // A Lease does not show how often candidates ask for it.
+    let longest = wait.saturating_add((wait / 3 * 2).max(5));
     Some(Finding::new(
         CHECK,
         Level::Fine,
         format!(
-            "the control plane is stacked. If a leader's node dies, replacements wait for its Lease: {}",
+            "the control plane is stacked. If a leader's node dies, replacements wait about {wait} to {longest} s for its Lease: {}",
             found.join(", ")
         ),
         advice.join(". "),

@@ -13,6 +13,7 @@ mod force;
 mod gate;
 mod installed;
 mod leaders;
+mod metallb;
 mod nodes;
 mod pod_ranges;
 mod read;
@@ -54,6 +55,7 @@ fn diagnose(facts: &Facts) -> Vec<Finding> {
     findings.extend(pod_ranges::finding(facts));
     findings.extend(zones::finding(facts));
     findings.extend(leaders::finding(facts));
+    findings.extend(metallb::finding(facts));
     findings.extend(descheduler::findings(facts));
     findings.extend(installed::findings(facts));
     findings.extend(evacuation::findings(facts));

@@ -11,6 +11,7 @@ use super::descheduler;
 use super::facts::Facts;
 use super::force::{self, ForceFacts};
 use super::gate;
+use super::metallb;
 use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
@@ -149,7 +150,11 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         mesh,
         now_ms,
         clocks,
-        leases: leases.iter().flatten().map(LeaseView::lease).collect(),
+        leases: (leases.iter().flatten())
+            .map(|view| (view.lease(), view.duration_s()))
+            .collect(),
+        // This is only advice about another program, so no error counts.
+        advertisements: api.list(metallb::PATH).await.unwrap_or_default(),
         lacks_evictions,
         daemon_sets,
         may_hide_descheduler: descheduler_maps.is_none(),

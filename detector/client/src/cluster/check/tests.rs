@@ -3,6 +3,7 @@ mod force;
 mod gate;
 mod leaders;
 mod manual;
+mod metallb;
 mod neighbours;
 mod platforms;
 mod rehearsal;

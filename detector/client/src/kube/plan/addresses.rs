@@ -78,7 +78,7 @@ pub(super) fn without_lease(inventory: &Inventory, lost: &BTreeSet<String>) -> V
                 &name,
                 describe(&name, services),
                 METALLB,
-                "until MetalLB moves it",
+                "until MetalLB moves it. With the selector that `check` advises, it moves after move-after",
             );
         }
     }

@@ -26,7 +26,8 @@ pub(super) fn stacked(provider_id: &str) -> Facts {
             },
             holder: holder.to_owned(),
             ..Lease::default()
-        }),
+        })
+        .map(|lease| (lease, 15)),
     );
     facts
 }
@@ -72,6 +73,26 @@ fn controller_manager_is_advised_only_on_physical_machines() {
 }
 
 #[test]
+fn cost_follows_the_longest_lease_that_must_expire() {
+    let mut facts = stacked("");
+    let told = |facts: &Facts| render(&[leaders(facts).unwrap()]);
+    let text = told(&facts);
+    assert!(
+        text.contains("about 15 to 25 s") && text.contains("Shorter elections"),
+        "{text}"
+    );
+    facts.leases.iter_mut().for_each(|(_, seconds)| *seconds = 6);
+    facts.released_leases = vec![SCHEDULER.to_owned()];
+    let text = told(&facts);
+    assert!(
+        text.contains("about 6 to 11 s") && !text.contains("Shorter elections"),
+        "{text}"
+    );
+    facts.released_leases.push(MANAGER.to_owned());
+    assert!(told(&facts).contains("about 3 to 8 s"));
+}
+
+#[test]
 fn released_leases_need_advice_only_on_vms() {
     let advice = |provider_id| {
         let mut facts = stacked(provider_id);
@@ -90,13 +111,13 @@ fn other_control_planes_get_no_advice() {
             facts
                 .leases
                 .iter_mut()
-                .for_each(|lease| lease.holder = "ip-10-0-0-1_5c0e".to_owned());
+                .for_each(|(lease, _)| lease.holder = "ip-10-0-0-1_5c0e".to_owned());
         },
         |facts| {
             facts
                 .leases
                 .iter_mut()
-                .for_each(|lease| lease.is_coordinated = true);
+                .for_each(|(lease, _)| lease.is_coordinated = true);
         },
         |facts| {
             facts

@@ -30,6 +30,11 @@ fn stacked_leaders_with_a_released_scheduler() {
 }
 
 #[test]
+fn metallb_without_the_selector() {
+    shows("check with MetalLB", &metallb::advertised(&json!({})));
+}
+
+#[test]
 fn plugin_that_bypasses_nftables() {
     let mut facts = healthy();
     facts.mesh.as_mut().unwrap().refusing_partly = 3;

@@ -1,0 +1,99 @@
+//! Whether MetalLB moves its addresses when stewards withdraw a node.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::facts::Facts;
+use super::finding::Finding;
+use detector_core::names::WITHDRAWN;
+use detector_k8s::objects::selector::Selector;
+use detector_k8s::view::{Meta, NodeView};
+use detector_support::diagnosis::Level;
+use detector_support::text::list;
+
+const CHECK: &str = "outside addresses";
+const DOCS: &str = "deploy/all-in-one.md#outside-clients";
+
+pub(super) const PATH: &str = "/apis/metallb.io/v1beta1/l2advertisements";
+
+/// MetalLB announces nothing from a Node with this label, unless it is told to ignore it.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+/// An `L2Advertisement`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Advertisement {
+    metadata: Meta,
+    spec: Spec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct Spec {
+    /// A Node must match one of them, if there are any.
+    node_selectors: Vec<Selector>,
+}
+
+impl Advertisement {
+    fn has_selector(&self) -> bool {
+        let selectors = &self.spec.node_selectors;
+        !selectors.is_empty() && selectors.iter().all(|selector| selector.excludes(WITHDRAWN))
+    }
+
+    /// Whether its addresses have a second node to move to.
+    fn has_successor(&self, nodes: &[NodeView]) -> bool {
+        let selectors = &self.spec.node_selectors;
+        let labels = nodes.iter().map(|node| &node.metadata.labels);
+        let (excluded, others): (Vec<_>, Vec<_>) = labels
+            .filter(|labels| selectors.is_empty() || selectors.iter().any(|one| one.selects(labels)))
+            .partition(|labels| labels.contains_key(EXCLUDED));
+        // If all have the label, MetalLB must be ignoring it.
+        others.len() > 1 || (others.is_empty() && excluded.len() > 1)
+    }
+
+    /// The command that adds our label to each of its selectors.
+    fn command(&self) -> String {
+        let expression = json!({"key": WITHDRAWN, "operator": "DoesNotExist"});
+        let selectors = self.spec.node_selectors.iter().enumerate();
+        let open = selectors.filter(|(_, selector)| !selector.excludes(WITHDRAWN));
+        let additions = Vec::from_iter(open.map(|(index, selector)| {
+            let path = format!("/spec/nodeSelectors/{index}/matchExpressions");
+            if selector.has_expressions() {
+                json!({"op": "add", "path": path + "/-", "value": expression})
+            } else {
+                json!({"op": "add", "path": path, "value": [expression]})
+            }
+        }));
+        let (kind, patch) = if additions.is_empty() {
+            (
+                "merge",
+                json!({"spec": {"nodeSelectors": [{"matchExpressions": [expression]}]}}),
+            )
+        } else {
+            ("json", json!(additions))
+        };
+        let Meta { namespace, name, .. } = &self.metadata;
+        format!("kubectl -n {namespace} patch l2advertisement {name} --type {kind} -p '{patch}'")
+    }
+}
+
+/// None: no address of MetalLB could move, or the user may not see that.
+pub(super) fn finding(facts: &Facts) -> Option<Finding> {
+    let advertisements = facts.advertisements.iter();
+    let (ready, lacking): (Vec<_>, Vec<_>) = advertisements
+        .filter(|one| one.has_selector() || one.has_successor(&facts.nodes))
+        .partition(|one| one.has_selector());
+    if lacking.is_empty() {
+        let found = "in mode enforce, MetalLB moves the addresses of a lost node after move-after";
+        return (!ready.is_empty()).then(|| Finding::fine(CHECK, found, DOCS));
+    }
+    let name = |one: &&Advertisement| format!("{}/{}", one.metadata.namespace, one.metadata.name);
+    let names = list(&Vec::from_iter(lacking.iter().map(name)));
+    let found = format!("MetalLB needs 5 to 9 s to move an address away from a dead node, with {names}");
+    let advice =
+        "let it follow our label. A pause longer than move-after then ends the connections to that address";
+    Some(Finding {
+        lines: lacking.iter().map(|one| one.command()).collect(),
+        ..Finding::new(CHECK, Level::Fine, found, advice, DOCS)
+    })
+}
