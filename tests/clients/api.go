@@ -49,24 +49,38 @@ func startControllers(j *journal, service, pki string) {
 	})
 }
 
-// lead holds a Lease with the times of Kubernetes' own controllers. If its term ends, that is one failed call.
+// lead holds a Lease. If its term ends, that is one failed call.
 func lead(j *journal, client coordination.LeasesGetter, name string) {
 	started := now()
+	campaign(client, meta.ObjectMeta{Namespace: "default", Name: name}, name, func() {
+		j.add("lease", started, nil)
+		j.starting.Done()
+	})
+	j.add("lease", started, errors.New("the Lease is lost"))
+}
+
+// elect competes for a Lease in kube-system under the name of its host, as kube-vip does. It never returns.
+func elect(name string) {
+	client := must(coordination.NewForConfig(must(rest.InClusterConfig())))
+	for {
+		campaign(client, meta.ObjectMeta{Namespace: "kube-system", Name: name}, must(os.Hostname()), func() {})
+	}
+}
+
+// campaign returns when a term ends. It has the times of Kubernetes' own controllers.
+func campaign(client coordination.LeasesGetter, lease meta.ObjectMeta, identity string, onElected func()) {
 	leaderelection.RunOrDie(logr.NewContext(context.Background(), logr.Discard()), leaderelection.LeaderElectionConfig{
 		Lock: &resourcelock.LeaseLock{
-			LeaseMeta:  meta.ObjectMeta{Namespace: "default", Name: name},
+			LeaseMeta:  lease,
 			Client:     client,
-			LockConfig: resourcelock.ResourceLockConfig{Identity: name},
+			LockConfig: resourcelock.ResourceLockConfig{Identity: identity},
 		},
 		LeaseDuration: 15 * time.Second,
 		RenewDeadline: renewDeadline,
 		RetryPeriod:   2 * time.Second,
 		Callbacks: leaderelection.LeaderCallbacks{
-			OnStartedLeading: func(context.Context) {
-				j.add("lease", started, nil)
-				j.starting.Done()
-			},
-			OnStoppedLeading: func() { j.add("lease", started, errors.New("the Lease is lost")) },
+			OnStartedLeading: func(context.Context) { onElected() },
+			OnStoppedLeading: func() {},
 		},
 	})
 }

@@ -37,6 +37,12 @@ func startPools(j *journal, proxy string, services []string) {
 	}
 }
 
+// startChannels calls one Service on two channels, of which one has a retry policy.
+func startChannels(j *journal, service string) {
+	j.atRate("grpc", unary(channel(service)))
+	j.atRate("grpc_retry", unary(channel(service, grpc.WithDefaultServiceConfig(retryPolicy))))
+}
+
 func channel(service string, options ...grpc.DialOption) health.HealthClient {
 	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	return health.NewHealthClient(must(grpc.NewClient(service, options...)))

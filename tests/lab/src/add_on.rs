@@ -1,6 +1,7 @@
 //! Real add-ons in a lab. Each runs as pods in a namespace of its name, so it can die with its node. None talks to anything
 //! outside the lab.
 
+pub(crate) mod cloudnative_pg;
 pub mod metallb;
 
 use std::collections::BTreeMap;

@@ -12,7 +12,7 @@ use crate::network::Network;
 use crate::options::{Options, ProxyOptions};
 use crate::service::Service;
 use crate::storage::Driver;
-use crate::topology::{API_PORT, API_SERVICE, CLUSTER_DNS, ETCD_PORT, HUB, Host, Stack};
+use crate::topology::{API_PORT, API_SERVICE, CLUSTER_DNS, ETCD_PORT, HUB, Host, Stack, VIRTUAL_API};
 
 /// Names of the components of the control plane. They also name logs, kubeconfigs and Leases.
 pub(crate) const ETCD: &str = "etcd";
@@ -164,12 +164,40 @@ impl Components<'_> {
     }
 
     fn controller(&self, name: &str) -> Vec<String> {
-        vec![
+        let mut flags = vec![
             format!("--kubeconfig={}", self.kubeconfig(name)),
             format!("--leader-elect={}", self.options.stacked),
             // Nothing reads its metrics. With a port, it would end whenever it starts before its API server.
             "--secure-port=0".to_owned(),
+        ];
+        flags.extend_from_slice(&self.options.election_flags);
+        flags
+    }
+
+    /// Writes the configuration of a node's keepalived, with its default times, and returns the service.
+    pub(crate) fn keepalived(&self, host: Host) -> Result<Service> {
+        let (file, priority) = (
+            self.layout.config(&host.name()).join("keepalived.conf"),
+            100 + host.0,
+        );
+        let instance = format!(
+            "vrrp_instance api {{\n interface eth0\n virtual_router_id 51\n priority {priority}\n virtual_ipaddress {{\n  {VIRTUAL_API}\n }}\n}}\n"
+        );
+        std::fs::write(&file, instance)?;
+        let argv = [
+            "keepalived",
+            "--dont-fork",
+            "--log-console",
+            "--vrrp",
+            "--use-file",
         ]
+        .map(str::to_owned);
+        let log = self.layout.log(&format!("{}/keepalived", host.name()));
+        Ok(Service::new(
+            "keepalived",
+            &log,
+            argv.into_iter().chain([file.display().to_string()]),
+        ))
     }
 
     /// A kubelet without containers. All of them share the hub's network, so each has a port of its own.
@@ -272,9 +300,9 @@ impl Components<'_> {
                 "x509": {"clientCAFile": self.pki("ca.crt")},
             },
             "authorization": {"mode": "AlwaysAllow"},
-            // Nothing answers at this address, as a lab has no DNS. Without an address, kubelet warns about
-            // every pod.
+            // Only the add-on CoreDNS answers at this address. Without an address, kubelet warns about every pod.
             "clusterDNS": [CLUSTER_DNS],
+            "clusterDomain": "cluster.local",
             "resolvConf": self.layout.root().join("resolv.conf"),
             "localStorageCapacityIsolation": false,
             // The machine's disk may be fuller than a node's should be. The images exist nowhere else, so
@@ -325,7 +353,9 @@ pub(crate) fn server_names(options: &Options) -> Vec<String> {
         "127.0.0.1",
     ];
     let nodes = options.stacked_nodes().chain(options.second_api_server());
-    let addresses = [HUB, API_SERVICE].into_iter().chain(nodes.map(Host::address));
+    let addresses = [HUB, API_SERVICE, VIRTUAL_API]
+        .into_iter()
+        .chain(nodes.map(Host::address));
     let addresses = addresses.flat_map(|address| Stack::Dual.addresses(address));
     names
         .into_iter()

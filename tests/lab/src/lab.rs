@@ -140,7 +140,7 @@ impl Lab {
     }
 
     /// Boots a host that is off, and returns its new boot id. It does not wait for the Node.
-    pub(crate) fn switch_on(&self, host: &str) -> Result<String> {
+    pub fn switch_on(&self, host: &str) -> Result<String> {
         send_request(&self.layout, &Request::Heal(host.to_owned()))
     }
 

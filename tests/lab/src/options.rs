@@ -57,6 +57,11 @@ pub struct Options {
     pub quick_node_status: bool,
     /// Further flags of the controller manager.
     pub controller_flags: Vec<String>,
+    /// Flags for the elections of the controller manager and the scheduler.
+    pub election_flags: Vec<String>,
+    /// Whether the kubelets and kube-proxies of a stacked control plane call an address that keepalived moves. The last
+    /// stacked node holds it while it runs.
+    pub keepalived: bool,
 }
 
 /// Settings of kube-proxy.
@@ -163,6 +168,8 @@ impl Options {
             csi_driver: false,
             quick_node_status: false,
             controller_flags: Vec::new(),
+            election_flags: Vec::new(),
+            keepalived: false,
         }
     }
 

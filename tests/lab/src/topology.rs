@@ -22,6 +22,8 @@ pub const HUB: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 1);
 pub const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 2);
 /// Address of the storage server.
 pub(crate) const STORAGE: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 3);
+/// The address of the API servers that keepalived moves.
+pub(crate) const VIRTUAL_API: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 4);
 /// Port of every API server.
 pub const API_PORT: u16 = 6443;
 /// Port of etcd for its clients.

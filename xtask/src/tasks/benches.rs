@@ -23,6 +23,7 @@ const ROUNDS: &[&str] = &[
     "echo --rounds 1 --seconds 1",
     "failover --kills 1 --skip-stock",
     "failover --addons 1 --skip-stock",
+    "failover --all-in-one 1 --skip-stock --only announcer,reboot,gap,short_elections_released,keepalived,recipe_death",
     "failover --connections 1",
     "failover --connections 1 --variant ours --scene packed_gaps,bypass_gaps,flapping,prefer_close,late_move,traefik,many_gaps",
     "failover --connections 1 --variant ours --scene pools,locks,long_gap,api_server,control_plane_dns",

@@ -176,6 +176,10 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
         Bench::Failover(failover) if failover.addons.is_some() => {
             needs.extend([Need::AnyCluster, Need::AddOns]);
         }
+        Bench::Failover(failover) if failover.all_in_one.is_some() => {
+            needs.push(Need::AnyCluster);
+            needs.extend(Need::ALL_IN_ONE);
+        }
         Bench::Failover(failover) if failover.connections.is_some() => {
             needs.push(Need::AnyCluster);
             for scene in failover.scenes() {

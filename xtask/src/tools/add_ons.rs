@@ -1,5 +1,5 @@
-//! The programs of the add-ons that labs can run: some from conda-forge, `tests/gangs` and `tests/metallb`. Labs find them by links
-//! in `target`.
+//! The programs of the add-ons that labs can run: some from conda-forge, `tests/gangs`, `tests/metallb` and `tests/cloudnative-pg`.
+//! Labs find them by links in `target`.
 
 use std::fs;
 use std::path::Path;
@@ -34,7 +34,7 @@ const GANG_DEFINITIONS: [Definition; 2] = [
     ),
 ];
 
-/// Provides all add-ons but MetalLB, unless the cache has them. Without conda, those from conda-forge are left out, and their labs say so.
+/// Provides all add-ons but MetalLB and CloudNativePG, unless the cache has them. Without conda, those from conda-forge are left out, and their labs say so.
 pub(crate) fn install(workspace: &Workspace, steps: &Steps) -> Result<()> {
     let gangs = GoProgram {
         name: "gangs",
@@ -79,6 +79,29 @@ pub(crate) fn install_metallb(workspace: &Workspace, steps: &Steps) -> Result<()
     speaker.build(workspace, steps)?;
     let definitions = [("metallb", "go.universe.tf/metallb", "config/crd/bases")];
     copy_definitions(workspace, steps, &speaker, "metallb-definitions", &definitions)
+}
+
+/// Provides the operator CloudNativePG and its manifests, unless the cache has them.
+pub(crate) fn install_cloudnative_pg(workspace: &Workspace, steps: &Steps) -> Result<()> {
+    const MODULE: &str = "github.com/cloudnative-pg/cloudnative-pg";
+    let manager = GoProgram {
+        name: "cloudnative-pg",
+        step: "CloudNativePG, built once",
+        expected: Duration::from_mins(4),
+        source: "tests/cloudnative-pg",
+        files: &["go.mod", "go.sum"],
+        package: "github.com/cloudnative-pg/cloudnative-pg/cmd/manager",
+        linker_flags: "-s -w".to_owned(),
+    };
+    manager.build(workspace, steps)?;
+    let definitions = [("release.yaml", MODULE, "releases/cnpg-1.30.2.yaml")];
+    copy_definitions(
+        workspace,
+        steps,
+        &manager,
+        "cloudnative-pg-definitions",
+        &definitions,
+    )
 }
 
 /// Takes CustomResourceDefinitions out of the modules that a program requires, and links them as `target/LINK`.

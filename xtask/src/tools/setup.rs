@@ -38,9 +38,11 @@ pub(crate) enum Need<'a> {
     AddOns,
     /// Only the add-ons that need not be compiled, such as Prometheus and CoreDNS.
     PackagedAddOns,
-    /// The speaker of MetalLB. Only a bench needs it, so `setup` leaves it out.
+    /// The speaker of MetalLB. Only slow tests and benches need it, so `setup` leaves it out.
     MetalLb,
-    /// Clients with grpc-go and client-go. Only a bench needs them, so `setup` leaves them out.
+    /// The operator CloudNativePG, and keepalived. Only slow tests and a bench need them, so `setup` leaves them out.
+    AllInOne,
+    /// Clients with grpc-go and client-go. Only slow tests and benches need them, so `setup` leaves them out.
     GoClients,
     /// A pod network of clusters. Only slow tests need other ones than the default, so `setup` leaves them out.
     Network(Network),
@@ -73,6 +75,15 @@ impl Need<'_> {
     /// The programs of all pod networks.
     pub(crate) const NETWORKS: [Self; 2] = [Self::Network(Network::Flannel), Self::Network(Network::Bypass)];
 
+    /// All that runs in three all-in-one machines.
+    pub(crate) const ALL_IN_ONE: [Self; 5] = [
+        Self::Databases,
+        Self::PackagedAddOns,
+        Self::MetalLb,
+        Self::GoClients,
+        Self::AllInOne,
+    ];
+
     /// Names of the packages in Debian 12.
     fn packages(self) -> &'static [&'static str] {
         match self {
@@ -103,6 +114,7 @@ impl Need<'_> {
                 "nbdkit",
                 "postgresql-client-15",
             ],
+            Self::AllInOne => &["keepalived"],
             Self::Proxies => &["microsocks", "tinyproxy-bin"],
             Self::Dockerfile => &["buildah", "mmdebstrap"],
             Self::Kubeadm => &["ipset", "mmdebstrap", "openssh-client"],
@@ -181,6 +193,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::AddOns => add_ons::install(workspace, steps),
             Need::PackagedAddOns => add_ons::download(workspace, steps),
             Need::MetalLb => add_ons::install_metallb(workspace, steps),
+            Need::AllInOne => add_ons::install_cloudnative_pg(workspace, steps),
             Need::GoClients => go_clients::program().build(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),
             Need::Mesh

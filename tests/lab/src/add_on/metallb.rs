@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::{AddOn, await_pods};
@@ -27,5 +27,32 @@ pub(super) fn install(lab: &Lab) -> Result<()> {
 pub fn assign(lab: &Lab, service: &str, address: Ipv4Addr) -> Result<()> {
     let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": address}]}}}).to_string();
     lab.kubectl(&["patch", "service", service, "--subresource=status", "-p", &status])
+        .map(drop)
+}
+
+/// The MAC address to which this thread's network namespace sends the packets for an address on its link.
+pub(crate) fn announcer(address: Ipv4Addr) -> Result<Option<String>> {
+    const COMPLETE: &str = "0x2";
+    let (table, address) = (
+        std::fs::read_to_string("/proc/thread-self/net/arp")?,
+        address.to_string(),
+    );
+    Ok(table
+        .lines()
+        .find_map(|line| match *Vec::from_iter(line.split_whitespace()) {
+            [ip, _, COMPLETE, mac, ..] if ip == address => Some(mac.to_owned()),
+            _ => None,
+        }))
+}
+
+/// Runs the command that `check` prints, so that MetalLB follows the label `withdrawn`.
+pub fn follow_label(lab: &Lab) -> Result<()> {
+    // Other findings decide the exit code.
+    let mut command = crate::detector::cluster(lab.layout());
+    lab.hub()?.enter_command(&mut command);
+    let output = String::from_utf8(command.arg("check").output()?.stdout)?;
+    let line = output.lines().find(|line| line.contains("patch l2advertisement"));
+    let words = line.with_context(|| output.clone())?.split_whitespace().skip(1);
+    lab.kubectl(&Vec::from_iter(words.map(|word| word.trim_matches('\''))))
         .map(drop)
 }

@@ -50,6 +50,9 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
     if let Some(count) = wanted.addons {
         return super::add_ons::run(wanted, count, detector);
     }
+    if let Some(count) = wanted.all_in_one {
+        return super::all_in_one::run(wanted, count, detector);
+    }
     if let Some(count) = wanted.networks {
         return super::networks::run(wanted, count.into(), detector);
     }

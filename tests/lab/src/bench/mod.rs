@@ -1,6 +1,7 @@
 //! `lab bench …`: measures on this machine what the project promises.
 
 mod add_ons;
+mod all_in_one;
 mod api_server;
 mod chaos;
 pub mod connections;

@@ -9,7 +9,7 @@ use crate::netns::Namespace;
 use crate::topology::Host;
 
 /// The node through whose NodePort the client connects. No database runs there.
-const GATEWAY: Host = Host(1);
+pub(crate) const GATEWAY: Host = Host(1);
 
 /// A database, and the way in which it is deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,17 +62,27 @@ impl Engine {
         }
     }
 
-    pub(super) fn address(self) -> SocketAddr {
+    pub(super) fn address(self, gateway: Host) -> SocketAddr {
         let port = match self {
             Self::Postgres => 30_081,
             Self::MariaDb => 30_082,
         };
-        (GATEWAY.address(), port).into()
+        (gateway.address(), port).into()
     }
 
     /// Its own client, which prints bare values and ends at the first error. It runs `statements`, or else those on
     /// its standard input.
     pub(crate) fn client(self, network: &Namespace, statements: Option<&str>) -> Command {
+        self.client_through(GATEWAY, network, statements)
+    }
+
+    /// The same through the NodePort of this node.
+    pub(super) fn client_through(
+        self,
+        gateway: Host,
+        network: &Namespace,
+        statements: Option<&str>,
+    ) -> Command {
         let (program, flags, run) = match self {
             Self::Postgres => (
                 // Debian's `psql` on PATH is a Perl script, which starts slowly.
@@ -94,8 +104,8 @@ impl Engine {
         command
             .env_clear()
             .args(flags.split(' '))
-            .arg(format!("--host={}", self.address().ip()))
-            .arg(format!("--port={}", self.address().port()))
+            .arg(format!("--host={}", self.address(gateway).ip()))
+            .arg(format!("--port={}", self.address(gateway).port()))
             .args(statements.map(|statements| format!("{run}={statements}")));
         command
     }

@@ -3,13 +3,13 @@
 mod engine;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
 pub use self::engine::Engine;
-use self::writer::Writer;
+pub(crate) use self::engine::GATEWAY;
+pub(crate) use self::writer::Writer;
 use crate::api::PodState;
 use crate::cache::Cache;
 use crate::lab::Lab;
@@ -29,7 +29,7 @@ pub const SECOND_NODE: &str = "node-3";
 const LIMIT: Duration = Duration::from_secs(90);
 /// Time limit of a query.
 const QUERY_LIMIT: Duration = Duration::from_secs(10);
-const SCHEMA: &str =
+pub(crate) const SCHEMA: &str =
     "CREATE SCHEMA IF NOT EXISTS lab; CREATE TABLE IF NOT EXISTS lab.entries (id BIGINT PRIMARY KEY)";
 
 /// A running database.
@@ -74,7 +74,7 @@ impl<'a> Database<'a> {
         let database = Self {
             lab,
             engine,
-            writer: Writer::start(lab.client()?, engine),
+            writer: Writer::start(lab.client()?, engine, GATEWAY),
             volume,
         };
         database.await_commit(Moment::now(), LIMIT)?;
@@ -109,9 +109,7 @@ impl<'a> Database<'a> {
     /// When the database first confirmed a row that the client had sent after `since`.
     #[must_use]
     pub fn first_commit(&self, since: Moment) -> Option<Moment> {
-        let mut commits = self.writer.commits().into_iter();
-        let first = commits.find(|commit| commit.sent.monotonic_ns > since.monotonic_ns);
-        first.map(|commit| commit.confirmed)
+        self.writer.first_commit(since)
     }
 
     /// Waits for [`Self::first_commit`].
@@ -125,11 +123,7 @@ impl<'a> Database<'a> {
 
     /// Number of rows that the client saw committed, and that the database does not have.
     pub(crate) fn lost_rows(&self) -> Result<usize> {
-        let commits = self.writer.commits();
-        let stored = query(self.lab, self.engine, "SELECT id FROM lab.entries")?;
-        let stored: BTreeSet<u64> = stored.lines().map(str::parse).collect::<Result<_, _>>()?;
-        let keys = commits.iter().map(|commit| commit.sent.monotonic_ns);
-        Ok(keys.filter(|key| !stored.contains(key)).count())
+        self.writer.lost_rows(self.lab, self.engine)
     }
 
     /// Compares the rows with the client's, stops the database, and checks its volume.

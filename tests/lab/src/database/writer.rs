@@ -1,5 +1,6 @@
 //! A client that commits one row after another, and connects again after each failure.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -11,10 +12,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::Engine;
+use super::{Engine, query};
+use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::netns::Namespace;
 use crate::process::Running;
+use crate::topology::Host;
 
 /// Pause after each commit, and after each failure.
 const PACE: Duration = Duration::from_millis(50);
@@ -28,15 +31,15 @@ const COMMIT_LIMIT: Timespec = Timespec {
 
 /// A row that the database has confirmed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Commit {
+pub(crate) struct Commit {
     /// When the client sent it. The nanoseconds of this time are the row's key.
-    pub(super) sent: Moment,
-    pub(super) confirmed: Moment,
+    pub(crate) sent: Moment,
+    pub(crate) confirmed: Moment,
 }
 
 /// A thread that writes until it is stopped or dropped.
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<Result<()>>>,
 }
@@ -48,10 +51,10 @@ struct Shared {
 }
 
 impl Writer {
-    pub(super) fn start(network: Namespace, engine: Engine) -> Self {
+    pub(crate) fn start(network: Namespace, engine: Engine, gateway: Host) -> Self {
         let shared = Arc::<Shared>::default();
         let to = Arc::clone(&shared);
-        let thread = std::thread::spawn(move || network.enter(|| to.write(&network, engine))?);
+        let thread = std::thread::spawn(move || network.enter(|| to.write(&network, engine, gateway))?);
         Self {
             shared,
             thread: Some(thread),
@@ -59,13 +62,29 @@ impl Writer {
     }
 
     /// All commits so far.
-    pub(super) fn commits(&self) -> Vec<Commit> {
+    pub(crate) fn commits(&self) -> Vec<Commit> {
         let commits = self.shared.commits.lock();
         commits.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// When the database first confirmed a row that was sent after `since`.
+    pub(crate) fn first_commit(&self, since: Moment) -> Option<Moment> {
+        let mut commits = self.commits().into_iter();
+        let first = commits.find(|commit| commit.sent.monotonic_ns > since.monotonic_ns);
+        first.map(|commit| commit.confirmed)
+    }
+
+    /// Number of rows that it saw committed, and that the database does not have.
+    pub(crate) fn lost_rows(&self, lab: &Lab, engine: Engine) -> Result<usize> {
+        let commits = self.commits();
+        let stored = query(lab, engine, "SELECT id FROM lab.entries")?;
+        let stored: BTreeSet<u64> = stored.lines().map(str::parse).collect::<Result<_, _>>()?;
+        let keys = commits.iter().map(|commit| commit.sent.monotonic_ns);
+        Ok(keys.filter(|key| !stored.contains(key)).count())
+    }
+
     /// Waits for the last commit. Fails if the client could not be started.
-    pub(super) fn stop(&mut self) -> Result<()> {
+    pub(crate) fn stop(&mut self) -> Result<()> {
         self.shared.is_over.store(true, Ordering::Relaxed);
         let ended = self.thread.take().map_or(Ok(Ok(())), JoinHandle::join);
         ended.map_err(|_| anyhow!("the writer's thread panicked"))?
@@ -81,11 +100,13 @@ impl Drop for Writer {
 }
 
 impl Shared {
-    fn write(&self, network: &Namespace, engine: Engine) -> Result<()> {
+    fn write(&self, network: &Namespace, engine: Engine, gateway: Host) -> Result<()> {
         let mut session = None;
         while !self.is_over.load(Ordering::Relaxed) {
-            if session.is_none() && TcpStream::connect_timeout(&engine.address(), CONNECT_LIMIT).is_ok() {
-                let mut client = engine.client(network, None);
+            if session.is_none()
+                && TcpStream::connect_timeout(&engine.address(gateway), CONNECT_LIMIT).is_ok()
+            {
+                let mut client = engine.client_through(gateway, network, None);
                 client
                     .stdin(Stdio::piped())
                     .stdout(Stdio::piped())

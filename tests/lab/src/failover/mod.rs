@@ -3,6 +3,7 @@
 //! checks one.
 
 pub mod add_ons;
+pub mod all_in_one;
 pub mod callers;
 pub mod connections;
 pub mod gap;

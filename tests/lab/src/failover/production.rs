@@ -152,24 +152,35 @@ pub struct Programs<'a> {
 
 /// Starts a lab of three nodes with nginx. The chart installs the detector, in mode `enforce`.
 pub fn up(control_plane: ControlPlane, programs: &Programs<'_>, profile: &str) -> Result<Lab> {
+    let options = options(control_plane, programs.detector, profile, &[]);
+    let lab = Lab::up(&options, &programs.launcher, &mut Progress::terminal())?;
+    lab.apply(NGINX)?;
+    webhook::install(&lab, programs.webhook)?;
+    Ok(lab)
+}
+
+/// The options of that lab, with further values for the chart.
+pub(super) fn options(
+    control_plane: ControlPlane,
+    detector: &Path,
+    profile: &str,
+    more: &[String],
+) -> Options {
     let mut values = vec!["mode=enforce".to_owned(), format!("options.profile={profile}")];
     if control_plane == ControlPlane::StackedWithRelease {
         values.push(format!("steward.options.release-leases={{{}}}", LEASES.join(",")));
     }
-    let options = Options {
+    values.extend_from_slice(more);
+    Options {
         stacked: control_plane.is_stacked(),
         aggregator_routing: control_plane != ControlPlane::StackedWithoutRouting,
         api_delay: (control_plane == ControlPlane::Distant).then_some(Duration::ZERO),
         detector: Some(DetectorOptions {
             chart: Some(values),
-            ..DetectorOptions::new(programs.detector, profile, "enforce")
+            ..DetectorOptions::new(detector, profile, "enforce")
         }),
         ..Options::unique("production")
-    };
-    let lab = Lab::up(&options, &programs.launcher, &mut Progress::terminal())?;
-    lab.apply(NGINX)?;
-    webhook::install(&lab, programs.webhook)?;
-    Ok(lab)
+    }
 }
 
 /// One death in a scenario. In contrast to a [`super::Round`], no client sends requests.

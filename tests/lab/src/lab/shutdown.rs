@@ -53,7 +53,7 @@ impl Lab {
     }
 
     /// Shuts a host down as `reboot` does without the kubelet's graceful shutdown, and leaves it off.
-    pub(crate) fn shut_down(&self, name: &str) -> Result<()> {
+    pub fn shut_down(&self, name: &str) -> Result<()> {
         self.set_kubelet(name, false)?;
         let init = host(self, name)?.init;
         let has_agent = !find_role(init, "detector", "agent")?.is_empty();
@@ -80,11 +80,15 @@ impl Lab {
     }
 }
 
-/// Sends SIGTERM to nginx, the agent and the steward.
+/// Sends SIGTERM to nginx, the agent, the steward and the speaker of MetalLB.
 fn end_containers(init: u32) -> Result<()> {
-    let is_one = |program: &String| program.ends_with("nginx") || program.ends_with("detector");
+    let is_one = |word: &String| word.ends_with("nginx") || word.ends_with("detector");
+    let is_speaker = |word: &String| word == "--namespace=metallb";
     let mut processes = tree(init)?;
-    processes.retain(|process| command_line(*process).first().is_some_and(is_one));
+    processes.retain(|process| {
+        let words = command_line(*process);
+        words.first().is_some_and(is_one) || words.iter().any(is_speaker)
+    });
     for process in processes {
         // The process may have ended meanwhile.
         let _ = kill_process(process, Signal::TERM);

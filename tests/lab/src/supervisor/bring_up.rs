@@ -19,7 +19,7 @@ use crate::machine::Power;
 use crate::network::{Network, PLUGIN};
 use crate::progress::Progress;
 use crate::service::last_lines;
-use crate::topology::{API_PORT, CLUSTER_DNS, CONTROL_PLANE_ROLE, HUB, Host, STEWARDS};
+use crate::topology::{API_PORT, CLUSTER_DNS, CONTROL_PLANE_ROLE, HUB, Host, STEWARDS, VIRTUAL_API};
 use crate::{detector, helm};
 
 /// Time limit from the certificates to the API server, on a machine where three of them share two busy cores.
@@ -102,15 +102,26 @@ impl Supervisor {
             let user = format!("system:node:{name}");
             (name, user, "system:nodes", server.clone())
         };
-        // As in k3s, a stacked node uses its own API server.
-        let nearest = |host| if options.is_stacked(host) { &local } else { &server };
+        // As in k3s, a stacked node uses its own API server, unless there is a virtual address.
+        let stacked = if options.keepalived {
+            format!("https://{VIRTUAL_API}:{API_PORT}")
+        } else {
+            local
+        };
+        let nearest = |host| {
+            if options.is_stacked(host) {
+                &stacked
+            } else {
+                &server
+            }
+        };
         users.extend(options.nodes().map(|host| node(host.name(), nearest(host))));
         users.extend((1..=options.hollow).map(|number| node(hollow_name(number), &server)));
         users.push((
             LOCAL_PROXY.to_owned(),
             "system:kube-proxy".to_owned(),
             "",
-            local.clone(),
+            stacked.clone(),
         ));
         users.extend(options.stacked_nodes().map(|host| {
             let server = format!("https://{}", host.api_server());

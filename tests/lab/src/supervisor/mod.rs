@@ -197,6 +197,9 @@ impl Supervisor {
                 (host, options.real),
             )?);
         }
+        if options.keepalived && options.is_stacked(host) {
+            services.push(components.keepalived(host)?);
+        }
         if options.csi_driver {
             services.push(components.csi_driver(host)?);
         }

@@ -1,6 +1,7 @@
 //! The gate, with MariaDB on a volume that no driver can take away, and a client that commits all the time.
 #![expect(clippy::disallowed_methods, reason = "the tests wait to cause faults")]
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -8,8 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use detector_core::gate::{GateState, Obstacle};
 use detector_core::names::{GATE, SETTINGS};
+use detector_lab::client::{Client, Outcome, PATIENCE, Query};
 use detector_lab::database::{Database, Engine, FIRST_NODE};
 use detector_lab::detector::NAMESPACE;
+use detector_lab::failover::all_in_one::outside::{await_announcer, balance};
 use detector_lab::failover::await_alive;
 use detector_lab::failover::gap::Gap;
 use detector_lab::failover::gate::{
@@ -24,7 +27,9 @@ use detector_lab::process;
 use detector_lab::skip::skipped;
 use detector_lab::storage::Driver;
 use detector_lab::wait::until;
+use detector_lab::workload::deploy_nginx;
 
+use crate::all_in_one::await_withdrawn;
 use crate::databases::{audit, in_lab};
 use crate::detector;
 
@@ -107,6 +112,43 @@ fn host_that_still_reaches_storage_and_clients_stops_itself_and_reboots() -> Res
         assert_eq!((aftermath.was_fenced, aftermath.late_answers), (true, 0));
         boot(lab, FIRST_NODE)?;
         audit(database)
+    })
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn woken_host_behind_a_shut_gate_draws_no_outside_client() -> Result<()> {
+    // For this address, the database's node wins MetalLB's election.
+    const ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 99, 0, 103);
+    with_gate(|lab, database| {
+        deploy_nginx(lab, LIMIT)?;
+        balance(lab, ADDRESS)?;
+        await_announcer(lab, ADDRESS, |node| node == FIRST_NODE)?;
+        await_state(lab, FIRST_NODE, GateState::Armed)?;
+        let failure = Move::watch(lab, &database)?;
+        let mut client = None;
+        lab.pause(FIRST_NODE)?;
+        Gap::make(lab, FIRST_NODE, |_| {
+            until("the commit", LIMIT, || Ok(failure.committed_at().is_some()))?;
+            await_announcer(lab, ADDRESS, |node| node != FIRST_NODE)?;
+            // The new announcer repeats its gratuitous ARP for 5 s, which would hide a wrong entry.
+            wait(LONG)?;
+            client = Some(Client::asking(
+                lab.client()?,
+                &[(ADDRESS, 80).into()],
+                Query::PatientGet(PATIENCE),
+            )?);
+            Ok(())
+        })?;
+        lab.resume(FIRST_NODE)?;
+        wait(LONG * 2)?;
+        await_withdrawn(lab, FIRST_NODE)?;
+        let requests = client.context("no client")?.stop()?;
+        let failed = requests
+            .iter()
+            .filter(|request| !matches!(request.outcome, Outcome::Answered | Outcome::Late));
+        assert_eq!(failed.count(), 0, "of {}", requests.len());
+        Ok(())
     })
 }
 

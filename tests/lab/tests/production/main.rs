@@ -2,6 +2,7 @@
 //! cannot move, databases. Each test has a lab of its own. The tests check what comes of the pods, and that `explain` says the
 //! same. `bench failover --production` measures the times.
 
+mod all_in_one;
 mod chaos;
 mod databases;
 mod detaches;

@@ -52,6 +52,14 @@ pub struct FailoverOptions {
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u16).range(1..),
         conflicts_with_all = ["production", "gaps", "groups", "sick", "addons", "networks"])]
     pub connections: Option<u16>,
+    /// Measures the series all_in_one/* instead of the others: three machines run the control plane, MetalLB and CloudNativePG.
+    /// Each scene has this many faults, but one with a database at most two [default: 5]
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u16).range(1..),
+        conflicts_with_all = ["production", "gaps", "groups", "sick", "addons", "networks", "connections"])]
+    pub all_in_one: Option<u16>,
+    /// The scenes of --all-in-one; default: all
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "all_in_one")]
+    pub only: Vec<String>,
     /// The scenes of --connections; default: those from quiet to gaps
     #[arg(
         long = "scene",

@@ -16,6 +16,7 @@ use super::clients::{await_pod, pod_network};
 use crate::client::{Outcome, Request};
 use crate::lab::Lab;
 use crate::moment::Moment;
+use crate::netns::Namespace;
 use crate::process::{Running, wait_for};
 use crate::topology::{API_SERVICE, Host};
 use crate::wait::until;
@@ -33,7 +34,7 @@ fn program() -> Result<PathBuf> {
 }
 
 /// Imports the server, and returns the manifests of nginx with that server in its place.
-pub(super) fn import_server(lab: &Lab) -> Result<String> {
+pub(crate) fn import_server(lab: &Lab) -> Result<String> {
     let archive = lab.layout().root().join("clients.tar");
     images::of_program(IMAGE, &program()?, &archive)?;
     lab.import(&archive)?;
@@ -94,7 +95,7 @@ impl Call {
 }
 
 /// Running clients whose connections are all open.
-pub(super) struct GoClients {
+pub(crate) struct GoClients {
     process: Running,
     output: NamedTempFile,
 }
@@ -105,18 +106,27 @@ impl GoClients {
         let pools = Vec::from_iter(services.iter().copied().cycle().take(POOLS.max(services.len())));
         let mut arguments = vec!["pools".to_owned(), start_proxy(lab, node, &pools)?.to_string()];
         arguments.extend(pools.iter().map(ToString::to_string));
-        Self::start(lab, node, &arguments)
+        Self::start(lab, &pod_network(lab, node)?, &arguments)
+    }
+
+    /// grpc-go calls this address from outside the cluster.
+    pub(crate) fn outside(lab: &Lab, target: SocketAddr) -> Result<Self> {
+        Self::start(lab, &lab.client()?, &["grpc".to_owned(), target.to_string()])
     }
 
     /// client-go calls the Service `kubernetes`.
     pub(super) fn api(lab: &Lab, node: Host) -> Result<Self> {
         let pki = lab.layout().pki().display().to_string();
-        Self::start(lab, node, &["api".to_owned(), format!("{API_SERVICE}:443"), pki])
+        Self::start(
+            lab,
+            &pod_network(lab, node)?,
+            &["api".to_owned(), format!("{API_SERVICE}:443"), pki],
+        )
     }
 
-    fn start(lab: &Lab, node: Host, arguments: &[String]) -> Result<Self> {
+    fn start(lab: &Lab, network: &Namespace, arguments: &[String]) -> Result<Self> {
         let output = NamedTempFile::new_in(lab.layout().root())?;
-        let mut command = pod_network(lab, node)?.command(program()?);
+        let mut command = network.command(program()?);
         command
             .env_clear()
             .args(arguments)
@@ -131,7 +141,7 @@ impl GoClients {
     }
 
     /// Waits until they have recovered or given up, and returns the calls of each.
-    pub(super) fn stop(mut self) -> Result<Vec<(String, Vec<Request>)>> {
+    pub(crate) fn stop(mut self) -> Result<Vec<(String, Vec<Request>)>> {
         drop(self.process.child().stdin.take());
         wait_for(self.process.child(), LIMIT)?.context("the Go clients do not end")?;
         let output = fs::read_to_string(&self.output)?;

@@ -7,7 +7,7 @@ pub(crate) mod clients;
 mod control_plane;
 mod draws;
 mod effort;
-mod go_clients;
+pub(super) mod go_clients;
 pub(crate) mod locks;
 mod many_gaps;
 mod tally;

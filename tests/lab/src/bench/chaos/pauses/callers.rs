@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
+use crate::add_on::metallb;
 use crate::api::Cluster;
 use crate::failover::Watcher;
 use crate::failover::watcher::ObjectState;
@@ -101,18 +102,7 @@ pub(super) fn lookup(name: &str) -> Result<Caller> {
 
 /// Returns the MAC address to which this machine sends the packets for an address on its network.
 pub(super) fn announcer(address: Ipv4Addr) -> Caller {
-    const COMPLETE: &str = "0x2";
-    let address = address.to_string();
-    Box::new(move || {
-        let table = std::fs::read_to_string("/proc/thread-self/net/arp")?;
-        let found = table
-            .lines()
-            .find_map(|line| match *Vec::from_iter(line.split_whitespace()) {
-                [ip, _, COMPLETE, mac, ..] if ip == address => Some(mac.to_owned()),
-                _ => None,
-            });
-        found.context("no node announces the address")
-    })
+    Box::new(move || metallb::announcer(address)?.context("no node announces the address"))
 }
 
 /// Follows the log of a pod in `default`, and returns its next line.

@@ -1,0 +1,8 @@
+# Add these fields to a Cluster of CloudNativePG 1.30 or later that has three instances. See ../all-in-one.md#databases.
+spec:
+  inheritedMetadata:
+    annotations: {node-failure-detector.io/fail-over-after: "2"}
+  postgresql:
+    synchronous: {method: any, number: 1}
+    parameters: {wal_retrieve_retry_interval: 500ms}
+  primaryLease: {leaseDurationSeconds: 3, renewDeadlineSeconds: 2, retryPeriodSeconds: 1}
