@@ -10,5 +10,5 @@ agent:
 steward:
   options:
     # In mode enforce, another scheduler then takes over within seconds if its leader dies. The price: if that server
-    # was only paused, two schedulers work for up to 12 s. See deploy/remediation.md#leaders.
+    # was only paused, two schedulers work for up to 12 s. See deploy/all-in-one.md#leaders.
     release-leases: [kube-system/kube-scheduler]
