@@ -122,7 +122,8 @@ fn recipe_fails_over_from_a_primary_that_is_cut_off_and_loses_no_commit() -> Res
 fn defaults_leave_a_primary_that_is_cut_off_to_kubernetes() -> Result<()> {
     let lab = up()?;
     database::deploy(&lab)?;
-    let cut = Database::create(&lab, Settings::Default)?.play(database::Fault::CutWithNewOperator(30))?;
+    // After 25 s, TCP's next try comes so late that etcd stalls until Kubernetes itself marks the pod.
+    let cut = Database::create(&lab, Settings::Default)?.play(database::Fault::CutWithNewOperator(20))?;
     assert_eq!((cut.has_failed_over, cut.lost), (false, 0));
     lab.down()
 }
