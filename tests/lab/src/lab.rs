@@ -7,6 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use detector_core::names::SETTINGS;
+use serde_json::json;
 
 use crate::api::{Cluster, is_ready};
 use crate::cache::Cache;
@@ -206,6 +208,20 @@ impl Lab {
         let label = "app.kubernetes.io/component=steward";
         self.kubectl(&["-n", detector::NAMESPACE, "delete", "pods", "-l", label])
             .map(drop)
+    }
+
+    /// Turns the pause switch. While it is on, Kubernetes is on its own.
+    pub fn set_paused(&self, is_paused: bool) -> Result<()> {
+        let patch = json!({"data": {"paused": is_paused.then_some("lab")}});
+        self.kubectl(&[
+            "-n",
+            detector::NAMESPACE,
+            "patch",
+            "configmap",
+            SETTINGS,
+            &format!("--patch={patch}"),
+        ])
+        .map(drop)
     }
 
     /// Gives every kube-proxy other settings, and restarts it.

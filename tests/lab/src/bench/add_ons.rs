@@ -13,7 +13,6 @@ use serde_json::json;
 use xtask_options::FailoverOptions;
 
 use super::failover::phase;
-use crate::detector::NAMESPACE;
 use crate::failover::add_ons::{self, CutResults, GangTimes};
 use crate::failover::await_alive;
 use crate::lab::{Lab, Launcher};
@@ -66,16 +65,7 @@ fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mu
         })?;
     }
     if !wanted.skip_stock {
-        let pause = r#"--patch={"data":{"paused":"Kubernetes alone"}}"#;
-        lab.kubectl(&[
-            "-n",
-            NAMESPACE,
-            "patch",
-            "configmap",
-            NAMESPACE,
-            "--type=merge",
-            pause,
-        ])?;
+        lab.set_paused(true)?;
         add_cut(report, STOCK, &add_ons::cut(&lab, phase(0), STOCK_LIMIT)?);
     }
     lab.down()

@@ -9,7 +9,7 @@ use serde_json::json;
 use xtask_options::FailoverOptions;
 
 use crate::failover::all_in_one::database::{self, Database, Settings};
-use crate::failover::all_in_one::{Machines, SHORT_ELECTIONS, outside, set_paused};
+use crate::failover::all_in_one::{Machines, SHORT_ELECTIONS, outside};
 use crate::lab::{Lab, Launcher};
 
 /// A round with a database takes minutes.
@@ -114,7 +114,7 @@ fn measure_in_one_lab(
                 .flat_map(|_| [false, true])
                 .filter(|is_stock| has_stock || !is_stock)
             {
-                set_paused(&lab, is_stock)?;
+                lab.set_paused(is_stock)?;
                 let series = format!("all_in_one/{name}/{}", if is_stock { "stock" } else { "ours" });
                 let figures = play(&lab, fault, is_stock, &mut running, report)?;
                 let words = figures

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use detector_core::names::WITHDRAWN;
+use detector_lab::failover::all_in_one::Machines;
 use detector_lab::failover::all_in_one::database::{self, Database, Settings};
 use detector_lab::failover::all_in_one::outside::{self, ADDRESS, await_announcer};
-use detector_lab::failover::all_in_one::{Machines, set_paused};
 use detector_lab::failover::await_alive;
 use detector_lab::failover::production::{SURVIVORS, VICTIM};
 use detector_lab::lab::{Lab, Launcher};
@@ -93,14 +93,14 @@ fn label_ends_after_the_pause_switch_and_with_an_uninstall() -> Result<()> {
     await_alive(&lab, LIMIT)?;
     lab.cut(VICTIM)?;
     await_withdrawn(&lab, VICTIM)?;
-    set_paused(&lab, true)?;
+    lab.set_paused(true)?;
     lab.heal(VICTIM)?;
-    set_paused(&lab, false)?;
+    lab.set_paused(false)?;
     await_withdrawn(&lab, "")?;
     await_alive(&lab, LIMIT)?;
     lab.cut(VICTIM)?;
     await_withdrawn(&lab, VICTIM)?;
-    set_paused(&lab, true)?;
+    lab.set_paused(true)?;
     lab.heal(VICTIM)?;
     lab.kubectl(&["detector", "uninstall", "--yes"])?;
     await_withdrawn(&lab, "")?;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use detector_core::gate::{GateState, Obstacle};
-use detector_core::names::{GATE, SETTINGS};
+use detector_core::names::GATE;
 use detector_lab::client::{Client, Outcome, PATIENCE, Query};
 use detector_lab::database::{Database, Engine, FIRST_NODE};
 use detector_lab::detector::NAMESPACE;
@@ -225,15 +225,7 @@ fn upgrade_rollback_and_uninstall_leave_no_host_shut() -> Result<()> {
 #[ignore = "slow: cargo xtask test --all"]
 fn paused_stewards_let_the_gate_only_count_and_commands_explain_it() -> Result<()> {
     with_gate(|lab, database| {
-        lab.kubectl(&[
-            "-n",
-            NAMESPACE,
-            "patch",
-            "configmap",
-            SETTINGS,
-            "--patch",
-            r#"{"data":{"paused":"test"}}"#,
-        ])?;
+        lab.set_paused(true)?;
         await_state(lab, FIRST_NODE, GateState::Observing)?;
         let writes = while_cut_off_from_cluster(lab, FIRST_NODE, || {
             wait(LONG)?;

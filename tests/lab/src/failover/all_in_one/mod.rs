@@ -7,8 +7,6 @@ pub mod outside;
 use std::path::Path;
 
 use anyhow::Result;
-use detector_core::names::{NAMESPACE, SETTINGS};
-use serde_json::json;
 
 use super::production::{self, ControlPlane, LEASES};
 use crate::lab::{Lab, Launcher};
@@ -62,20 +60,4 @@ impl Machines {
         };
         Lab::up(&options, launcher, &mut Progress::terminal())
     }
-}
-
-/// Turns the pause switch. While it is on, Kubernetes is on its own.
-pub fn set_paused(lab: &Lab, is_paused: bool) -> Result<()> {
-    let patch = json!({"data": {"paused": is_paused.then_some("comparison")}}).to_string();
-    lab.kubectl(&[
-        "-n",
-        NAMESPACE,
-        "patch",
-        "configmap",
-        SETTINGS,
-        "--type=merge",
-        "-p",
-        &patch,
-    ])
-    .map(drop)
 }

@@ -10,9 +10,7 @@ use detector_controller::api::{ApiEvent, Request, RequestId};
 use detector_controller::incident::Step;
 use detector_controller::verdicts::Verdicts;
 use detector_core::identity::IncidentId;
-use detector_core::names::SETTINGS;
 use detector_k8s::call::{Call, WriteKind};
-use detector_k8s::http::config_map;
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 use detector_k8s::scope::Scope;
@@ -27,7 +25,7 @@ use detector_lab::topology::STEWARDS;
 use detector_lab::wait::{runtime, until};
 use serde_json::{Value, json};
 
-use super::{MERGE, MOST_NODES, create, name};
+use super::{MOST_NODES, create, name};
 use crate::{LIMIT, eventually};
 
 const PODS_OF_A_SLICE: u32 = 4;
@@ -163,8 +161,7 @@ pub(super) fn evacuate(lab: &Lab, node: &str) -> Result<()> {
 
 /// Cuts off the node that is in all EndpointSlices. During a pause, each of the other stewards records all its patches.
 pub(super) fn check_slices(lab: &Lab, node: &str) -> Result<()> {
-    let pause = json!({"data": {"paused": "test"}});
-    lab.with_cluster(|cluster| cluster.request("PATCH", &config_map(SETTINGS), MERGE, &pause))?;
+    lab.set_paused(true)?;
     await_alive(lab, LIMIT)?;
     let check = |began| {
         let mut slices: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
