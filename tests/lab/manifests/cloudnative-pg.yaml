@@ -1,4 +1,4 @@
-# Three instances of PostgreSQL on local volumes, and a Service for the lab's clients. `add_on::cloudnative_pg` fills in the name.
+# A Service for the lab's clients, and the class of the instances' local volumes. `add_on::cloudnative_pg` fills in the name.
 apiVersion: v1
 kind: Service
 metadata: {name: postgres}
@@ -12,16 +12,3 @@ kind: StorageClass
 metadata: {name: $NAME}
 provisioner: kubernetes.io/no-provisioner
 volumeBindingMode: WaitForFirstConsumer
----
-apiVersion: postgresql.cnpg.io/v1
-kind: Cluster
-metadata: {name: $NAME}
-spec:
-  instances: 3
-  imageName: $IMAGE
-  storage: {size: 1Gi, storageClass: $NAME}
-  resources: {requests: {cpu: 200m}}
-  # By default, a deposed primary serves its open sessions for 3 minutes more.
-  smartShutdownTimeout: 5
-  postgresql:
-    pg_hba: [host all all all trust]

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use xtask_image::Layer;
 
 use super::{AddOn, apply_when_admitted};
@@ -186,13 +186,20 @@ impl<'a> Instances<'a> {
             });
             lab.apply(&volume.to_string())?;
         }
-        // Both manifests have the key `postgresql`, and ours ends with it.
-        let (others, postgresql) = match settings.split_once("spec:\n") {
-            Some((_, fields)) => fields.split_once("  postgresql:\n").unwrap_or((fields, "")),
-            None => ("", ""),
-        };
-        let manifest = include_str!("../../manifests/cloudnative-pg.yaml").replace("$NAME", name);
-        apply_when_admitted(lab, &(manifest.replace("$IMAGE", &image()) + postgresql + others))?;
+        lab.apply(&include_str!("../../manifests/cloudnative-pg.yaml").replace("$NAME", name))?;
+        let mut cluster: Value = serde_saphyr::from_str(settings)?;
+        cluster["apiVersion"] = json!("postgresql.cnpg.io/v1");
+        cluster["kind"] = json!("Cluster");
+        cluster["metadata"]["name"] = json!(name);
+        let spec = &mut cluster["spec"];
+        spec["instances"] = json!(3);
+        spec["imageName"] = json!(image());
+        spec["storage"] = json!({"size": "1Gi", "storageClass": name});
+        spec["resources"] = json!({"requests": {"cpu": "200m"}});
+        // By default, a deposed primary serves its open sessions for 3 minutes more.
+        spec["smartShutdownTimeout"] = json!(5);
+        spec["postgresql"]["pg_hba"] = json!(["host all all all trust"]);
+        apply_when_admitted(lab, &cluster.to_string())?;
         let instances = Self { lab, name };
         instances.await_health()?;
         Ok(instances)

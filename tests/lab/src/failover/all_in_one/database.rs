@@ -80,7 +80,7 @@ impl<'a> Database<'a> {
     /// Replaces the lab's database. A lab can have each of the settings only once.
     pub fn create(lab: &'a Lab, settings: Settings) -> Result<Self> {
         let instances = match settings {
-            Settings::Default => Instances::create(lab, "plain", ""),
+            Settings::Default => Instances::create(lab, "plain", "spec: {}"),
             Settings::Recipe => Instances::create(lab, "recipe", RECIPE),
             Settings::Unannotated => {
                 Instances::create(lab, "unannotated", &RECIPE.replace(FAIL_OVER_AFTER, "unused"))
