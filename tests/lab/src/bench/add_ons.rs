@@ -34,9 +34,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     let config = json!({"nodes": 4, "stewards": 3, "addons": rounds, "profile": wanted.profile, "request_limit_ms": 250,
         "requests_per_second": 100, "stock_limit_s": STOCK_LIMIT.as_secs(),
         "restart": "from the failure of the lost pod in the API until all pods of its run are Ready"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
-        measure(wanted, rounds, detector, report)
-    })
+    super::run_failover(config, wanted, |report| measure(wanted, rounds, detector, report))
 }
 
 fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mut Report) -> Result<()> {

@@ -10,7 +10,10 @@ use xtask_options::FailoverOptions;
 
 use crate::failover::all_in_one::database::{self, Database, Settings};
 use crate::failover::all_in_one::{Machines, SHORT_ELECTIONS, outside};
+use crate::failover::gap::Reaction;
+use crate::failover::production::VICTIM;
 use crate::lab::{Lab, Launcher};
+use crate::moment::Moment;
 
 /// A round with a database takes minutes.
 const DATABASE_FAULTS: u16 = 2;
@@ -73,7 +76,7 @@ pub(super) fn run(wanted: &FailoverOptions, faults: u16, detector: &Path) -> Res
         );
     }
     let config = json!({"nodes": 3, "faults": faults, "profile": wanted.profile, "calls_per_second": 100});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         let mut scenes = SCENES.to_vec();
         scenes.retain(|(name, ..)| {
             (wanted.only.is_empty() || wanted.only.iter().any(|only| only == name))
@@ -116,7 +119,9 @@ fn measure_in_one_lab(
             {
                 lab.set_paused(is_stock)?;
                 let series = format!("all_in_one/{name}/{}", if is_stock { "stock" } else { "ours" });
-                let figures = play(&lab, fault, is_stock, &mut running, report)?;
+                let began = Moment::now();
+                let figures = play(&lab, fault, is_stock, &mut running)?;
+                report.false_verdicts += Reaction::since(&lab, VICTIM, began)?.timeline.false_verdicts;
                 let words = figures
                     .iter()
                     .filter_map(|(step, _, value)| Some(format!("{step} {:.0}", (*value)?)));
@@ -139,14 +144,12 @@ fn play<'a>(
     fault: Fault,
     is_stock: bool,
     running: &mut Option<(Settings, Database<'a>)>,
-    report: &mut Report,
 ) -> Result<Vec<(String, Unit, Option<f64>)>> {
     let time = |step: &str, ms| (step.to_owned(), Unit::Ms, ms);
     let count = |step: &str, count: usize| (step.to_owned(), Unit::Count, Some(count as f64));
     Ok(match fault {
         Fault::Outside(fault) => {
             let outcome = outside::play(lab, fault, !is_stock)?;
-            report.false_verdicts += outcome.false_verdicts;
             let mut figures = vec![
                 count("moves", outcome.moved.is_some().into()),
                 time("moved", outcome.moved),

@@ -53,7 +53,7 @@ pub fn run(
     let rounds = wanted.connections.unwrap_or_default();
     let config = json!({"connections": rounds, "profile": wanted.profile, "request_limit_ms": 3_000,
                         "requests_per_second": 100, "gaps_ms": GAPS, "short_gaps_ms": SHORT_GAPS});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         if !wanted.join.is_empty() {
             return wanted.join.iter().try_for_each(|file| report.join(file));
         }

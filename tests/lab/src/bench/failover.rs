@@ -63,7 +63,7 @@ pub(super) fn run(wanted: &FailoverOptions, detector: &Path) -> Result<ExitCode>
         "stock": !wanted.skip_stock, "busy": !wanted.skip_busy, "returns": !wanted.skip_returns,
         "request_limit_ms": 250, "requests_per_second": 100,
         "cut": cuts::LEGEND, "stock_cut": "none is repeated: there it hardly matters"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         // As a part, it stays in the file when `--production` adds to it.
         report.part("failover", |report| measure_in_lab(wanted, detector, report))
     })

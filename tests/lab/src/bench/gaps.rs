@@ -54,7 +54,7 @@ pub(super) fn run(wanted: &FailoverOptions, gaps: usize, detector: &Path) -> Res
         "request_limit_ms": 250, "requests_per_second": 100,
         "failed_requests": "a number of requests, and no time",
         "observe": "a twin of the pod on the same node, in a namespace that is only observed"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         measure_in_lab(wanted, gaps, detector, report)
     })
 }

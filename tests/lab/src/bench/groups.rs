@@ -33,7 +33,7 @@ pub(super) fn run(wanted: &FailoverOptions, cuts: usize, detector: &Path) -> Res
     let config = json!({"stewards": 3, "pods": 6, "groups": cuts, "profile": wanted.profile,
         "request_limit_ms": 250, "requests_per_second": 100,
         "cut": "from the first action on the first host to the last action on the last one"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         LABS.iter().try_for_each(|(nodes, series)| {
             let options = Options::unique("groups")
                 .with_nodes(*nodes)

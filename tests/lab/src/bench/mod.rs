@@ -28,7 +28,9 @@ mod stateful;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
-use xtask_options::{Bench, BenchOptions, Echo};
+use detector_bench::Report;
+use serde_json::Value;
+use xtask_options::{Bench, BenchOptions, Echo, FailoverOptions};
 
 use crate::lab::Launcher;
 use crate::mesh::AgentView;
@@ -65,6 +67,19 @@ pub fn run(options: &BenchOptions) -> Result<ExitCode> {
     }
 }
 
+/// Runs one kind of `bench failover`. It fails after a false verdict, and still stores its samples.
+fn run_failover(
+    config: Value,
+    wanted: &FailoverOptions,
+    measure: impl FnOnce(&mut Report) -> Result<()>,
+) -> Result<ExitCode> {
+    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+        measure(report)?;
+        ensure!(report.false_verdicts == 0, "a living node was declared dead");
+        Ok(())
+    })
+}
+
 /// Fails if the agent uses another echo route than `wanted`, as its figures would be wrong.
 fn check_echo(wanted: Echo, agent: &AgentView) -> Result<()> {
     let (mode, reason) = (agent.echo_mode.as_str(), &agent.echo_reason);
@@ -75,4 +90,27 @@ fn check_echo(wanted: Echo, agent: &AgentView) -> Result<()> {
     };
     ensure!(fits, "the echo is {mode} instead of {}: {reason}", wanted.word());
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn failover_fails_after_a_false_verdict() -> Result<()> {
+        let matches = FailoverOptions::augment_args(Command::new("failover")).try_get_matches_from([""])?;
+        let wanted = FailoverOptions::from_arg_matches(&matches)?;
+        let with = |false_verdicts| {
+            run_failover(Value::Null, &wanted, |report| {
+                report.count("pods", 2);
+                report.false_verdicts = false_verdicts;
+                Ok(())
+            })
+        };
+        with(0)?;
+        assert!(with(1).is_err_and(|error| error.to_string().contains("declared dead")));
+        Ok(())
+    }
 }

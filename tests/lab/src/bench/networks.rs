@@ -31,7 +31,7 @@ pub(super) fn run(wanted: &FailoverOptions, count: usize, detector: &Path) -> Re
         "rejected": "the start of a client's first rejected connection to a dead pod; it starts one every 10 ms",
         "after_order": "from the steward's order to end open connections",
         "hung": "connections that did not end, and when their client gave up; never_rejected likewise"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         let all = Network::value_variants();
         all.iter().try_for_each(|one| network::program(*one).map(drop))?;
         all.iter().try_for_each(|&network| {

@@ -59,7 +59,7 @@ pub(super) fn run(wanted: &FailoverOptions, names: &[String], detector: &Path) -
     detector_bench::ensure_comparable(wanted.json.as_deref(), &config, &["profile"])?;
     let mut series = SERIES.to_vec();
     series.retain(|(name, _)| names.is_empty() || names.iter().any(|wanted| wanted == name));
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
+    super::run_failover(config, wanted, |report| {
         series.retain(|(name, _)| !report.has_finished(name));
         let mut failures = 0;
         for series in series.chunk_by(|(_, a), (_, b)| a.control_plane == b.control_plane) {

@@ -51,9 +51,7 @@ pub(super) fn run(wanted: &FailoverOptions, rounds: usize, detector: &Path) -> R
     let config = json!({"nodes": 4, "stewards": 3, "pods": 6, "pods_on_the_node": 2, "sick": rounds, "profile": wanted.profile,
         "request_limit_ms": 250, "requests_per_second": 100, "longest_fault_s": LONGEST.as_secs(),
         "failed_requests": "a number of requests, and no time"});
-    detector_bench::run("failover", config, wanted.json.as_deref(), |report| {
-        measure(wanted, rounds, detector, report)
-    })
+    super::run_failover(config, wanted, |report| measure(wanted, rounds, detector, report))
 }
 
 fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mut Report) -> Result<()> {

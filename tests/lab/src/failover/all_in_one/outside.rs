@@ -69,8 +69,6 @@ pub struct Outcome {
     pub elected: Option<f64>,
     /// When the address of keepalived answered again.
     pub api_address: Option<f64>,
-    /// Number of verdicts `Dead` about other nodes.
-    pub false_verdicts: usize,
 }
 
 /// Creates a LoadBalancer Service with the policy `Cluster` for the pods of nginx, and lets MetalLB follow our label.
@@ -171,7 +169,7 @@ pub fn play(lab: &Lab, fault: Fault, awaits_pods: bool) -> Result<Outcome> {
                 } else {
                     MEMBERLIST_LIMIT
                 })?;
-                (outcome.ready, outcome.false_verdicts) = (cut.timeline.ready, cut.timeline.false_verdicts);
+                outcome.ready = cut.timeline.ready;
                 if outcome.ready.is_some() {
                     await_pods(&client, survivor, NGINX_PODS, LIMIT)?;
                     outcome.forwarded = Some(Moment::now().ms_since(cut.cut.started));
