@@ -7,14 +7,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use detector_core::names::WITHDRAWN;
 use detector_lab::detector::NAMESPACE;
-use detector_lab::failover::round::heal;
+use detector_lab::failover::round::{await_recovery, heal};
 use detector_lab::failover::{Goal, Round, await_alive};
 use detector_lab::lab::Lab;
 use detector_lab::options::{DetectorOptions, Options};
 use detector_lab::process;
 use detector_lab::processes::find_role;
 use detector_lab::skip::skipped;
+use detector_lab::wait::until;
 use detector_lab::workload::{deploy_nginx, spread_nginx};
 
 use crate::{LIMIT, detector, eventually, up};
@@ -115,22 +117,60 @@ fn roll(lab: &Lab, old: &Path, program: &Path) -> Result<()> {
     await_alive(lab, LIMIT)
 }
 
-#[test]
-#[ignore = "required: .ci/run"]
-fn two_versions_work_together() -> Result<()> {
+/// Runs a test with the program of the last release.
+fn with_previous(test: fn(&Path) -> Result<()>) -> Result<()> {
     let Some(previous) = std::env::var_os("DETECTOR_PREVIOUS").map(PathBuf::from) else {
         let reason = "`cargo xtask test` builds it and sets DETECTOR_PREVIOUS; a shallow clone needs `git fetch --unshallow`";
         return skipped("previous version", reason);
     };
-    ensure!(
-        version(&previous)? != version(&detector())?,
-        "this build has the version of the last release; raise `version` in Cargo.toml"
-    );
-    let lab =
-        up(&Options::unique("upgrade").with_detector(DetectorOptions::new(&previous, "lan", "enforce")))?;
-    deploy_nginx(&lab, LIMIT)?;
-    await_alive(&lab, LIMIT)?;
-    roll(&lab, &previous, &detector()).context("upgrade")?;
-    roll(&lab, &detector(), &previous).context("rollback")?;
-    lab.down()
+    test(&previous)
+}
+
+#[test]
+#[ignore = "required: .ci/run"]
+fn two_versions_work_together() -> Result<()> {
+    with_previous(|previous| {
+        ensure!(
+            version(previous)? != version(&detector())?,
+            "this build has the version of the last release; raise `version` in Cargo.toml"
+        );
+        let lab =
+            up(&Options::unique("upgrade").with_detector(DetectorOptions::new(previous, "lan", "enforce")))?;
+        deploy_nginx(&lab, LIMIT)?;
+        await_alive(&lab, LIMIT)?;
+        roll(&lab, previous, &detector()).context("upgrade")?;
+        roll(&lab, &detector(), previous).context("rollback")?;
+        lab.down()
+    })
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn rollback_leaves_no_node_withdrawn() -> Result<()> {
+    with_previous(|previous| {
+        let lab = up(&Options::unique("rollback").with_detector(DetectorOptions::new(
+            &detector(),
+            "lan",
+            "enforce",
+        )))?;
+        let withdrawn = || lab.kubectl(&["get", "nodes", "-l", WITHDRAWN, "-o=name"]);
+        await_alive(&lab, LIMIT)?;
+        // A host that is off cannot import the image.
+        lab.install(&DetectorOptions::new(previous, "lan", "enforce"))?;
+        lab.cut(VICTIM)?;
+        until("the victim is withdrawn", LIMIT, || {
+            Ok(withdrawn()?.contains(VICTIM))
+        })?;
+        let living = format!("--field-selector=spec.nodeName!={VICTIM}");
+        lab.kubectl(&["-n", NAMESPACE, "delete", "pods", &living])?;
+        lab.heal(VICTIM)?;
+        await_recovery(&lab, VICTIM, LIMIT)?;
+        ensure!(withdrawn()?.contains(VICTIM), "the manual's step is not needed");
+        let step = format!("label nodes --all {WITHDRAWN}-");
+        ensure!(include_str!("../../../../deploy/upgrade.md").contains(&format!("`kubectl {step}`")));
+        lab.kubectl(&Vec::from_iter(step.split(' ')))?;
+        await_alive(&lab, LIMIT)?;
+        assert_eq!(withdrawn()?, "");
+        lab.down()
+    })
 }
