@@ -114,6 +114,16 @@ impl SliceIndex {
         self.dry_run_positions.clear();
     }
 
+    /// The same for the endpoints of one node.
+    pub(crate) fn forget_dry_run_on(&mut self, node: &str) {
+        for key in self.nodes.get(node).into_iter().flatten() {
+            if let Some((positions, slice)) = self.dry_run_positions.get_mut(key).zip(self.slices.get(key)) {
+                let endpoint = |position| slice.endpoints.get(position).and_then(Option::as_ref);
+                positions.retain(|&position| endpoint(position).is_some_and(|other| other.node != node));
+            }
+        }
+    }
+
     /// Removes an EndpointSlice that was deleted.
     pub(crate) fn remove(&mut self, namespace: &str, name: &str) {
         self.forget(&(namespace.to_owned(), name.to_owned()));

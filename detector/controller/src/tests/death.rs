@@ -113,6 +113,23 @@ fn pods_are_listed_after_the_taint_without_a_suspicion() {
 }
 
 #[test]
+fn dry_run_removes_the_endpoints_again_in_a_second_death() {
+    let mut harness = RemediationHarness::new(9, 1, Mode::Observe);
+    harness.run(ms(100));
+    // The third death comes before the recovery from the second.
+    for (deaths, healthy_rounds) in [(1, 50), (2, 0), (3, 0)] {
+        harness.kill_node("n0");
+        harness.run(ms(15_000));
+        let withheld = harness.stewards[0].dry_runs.iter();
+        let patches = withheld.filter(|(_, call)| kind(call) == Some("slice"));
+        assert_eq!(patches.count(), deaths);
+        harness.verdict("n0", Verdict::Alive, None);
+        harness.good("n0", healthy_rounds);
+        harness.run(ms(20_000));
+    }
+}
+
+#[test]
 fn dry_run_decides_the_same_and_writes_nothing() {
     let run = |mode| {
         let mut harness = RemediationHarness::new(9, 1, mode);
