@@ -1,6 +1,7 @@
 //! Interface of a lab for its users: start, cut the power, heal, read the state, stop.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
@@ -16,12 +17,12 @@ use crate::control::{self, Request, State, send_request};
 use crate::kubeconfig::{self, Credential};
 use crate::layout::Layout;
 use crate::machine::{Cut, Power};
-use crate::netns::Namespace;
+use crate::netns::{Namespace, add_address};
 use crate::options::{DetectorOptions, Options, ProxyOptions};
 use crate::progress::Progress;
 use crate::service::last_lines;
 use crate::supervisor::Setup;
-use crate::topology::{API_PORT, HUB};
+use crate::topology::{API_PORT, HUB, on_lan};
 use crate::{detector, helm, images, network, process, requirements, sweeper};
 
 mod etcd;
@@ -240,6 +241,14 @@ impl Lab {
     /// The network namespace of the control plane, or of its load balancer if it is stacked.
     pub fn hub(&self) -> Result<Namespace> {
         Namespace::of_process(self.state()?.supervisor)
+    }
+
+    /// Gives the client another address. For two minutes, conntrack keeps the connections that an earlier fault left without an
+    /// answer, and would send each request from one of their ports to a pod that is gone.
+    pub(crate) fn send_from(&self, address: Ipv4Addr) -> Result<()> {
+        let client = self.client()?;
+        client.exec(&["ip", "-4", "address", "flush", "dev", "eth0"])?;
+        add_address(&client, "eth0", &on_lan(address))
     }
 
     /// The network namespace of the measuring client.

@@ -244,6 +244,23 @@ impl<'a> Instances<'a> {
         })
     }
 
+    /// Replaces the pods of the replicas that have restarted. An instance restarts when it is deposed, and the kubelet would
+    /// double its wait with each fault, up to five minutes.
+    pub(crate) fn renew_replicas(&self) -> Result<()> {
+        let (selector, fields) = (
+            "--selector=cnpg.io/instanceRole=replica",
+            "-o=jsonpath={range .items[*]}{.metadata.name} {.status.containerStatuses[0].restartCount},{end}",
+        );
+        let pods = self.lab.kubectl(&["get", "pods", selector, fields])?;
+        for (pod, restarts) in pods.split(',').filter_map(|pod| pod.split_once(' ')) {
+            if restarts != "0" {
+                self.lab.kubectl(&["delete", "pod", pod])?;
+                self.await_health()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Makes the instance on this node the primary, as `kubectl cnpg promote` does.
     pub(crate) fn promote(&self, node: &str) -> Result<()> {
         let pods = self.lab.with_cluster(|cluster| cluster.pods("default"))?;

@@ -14,6 +14,7 @@ use crate::failover::gap::Reaction;
 use crate::failover::production::VICTIM;
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
+use crate::topology::spare_client;
 
 /// A round with a database takes minutes.
 const DATABASE_FAULTS: u16 = 2;
@@ -109,6 +110,7 @@ fn measure_in_one_lab(
         Fault::Outside(_) => outside::deploy(&lab).map(|()| (faults, None))?,
         Fault::Database(..) => database::deploy(&lab).map(|()| (faults.min(DATABASE_FAULTS), None))?,
     };
+    let mut rounds = 0;
     for &(name, _, fault, sides) in scenes {
         let has_stock = sides == Sides::Both && !wanted.skip_stock;
         report.part(name, |report| {
@@ -118,6 +120,8 @@ fn measure_in_one_lab(
                 .filter(|is_stock| has_stock || !is_stock)
             {
                 lab.set_paused(is_stock)?;
+                lab.send_from(spare_client(rounds))?;
+                rounds += 1;
                 let series = format!("all_in_one/{name}/{}", if is_stock { "stock" } else { "ours" });
                 let began = Moment::now();
                 let figures = play(&lab, fault, is_stock, &mut running)?;

@@ -18,11 +18,10 @@ use crate::failover::round::{await_alive, await_recovery};
 use crate::failover::sickness::{Sickness, client_beside, evacuating, serving};
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
-use crate::netns::add_address;
 use crate::options::{DetectorOptions, Options};
 use crate::pods::incidents;
 use crate::progress::Progress;
-use crate::topology::{on_lan, spare_client};
+use crate::topology::spare_client;
 use crate::wait::until;
 use crate::workload::{await_returned_pods, crowd_nginx, deploy_nginx};
 
@@ -84,7 +83,7 @@ fn series(
 ) -> Result<()> {
     let name = format!("{prefix}/{}", sickness.name());
     for (number, address) in addresses.enumerate() {
-        send_from(lab, address)?;
+        lab.send_from(address)?;
         let sample = round(lab, sickness, number)?;
         eprintln!("{name}: out after {:.0?} ms; {:?}", sample.out_ms, sample.errors);
         report.false_verdicts += sample.false_verdicts;
@@ -96,14 +95,6 @@ fn series(
         report.count(format!("{name}/failed_requests"), sample.errors.failed);
     }
     Ok(())
-}
-
-/// Gives the client another address. For two minutes, conntrack keeps the connections that an earlier fault left without an
-/// answer, and would send each request from one of their ports to a pod that is gone.
-fn send_from(lab: &Lab, address: Ipv4Addr) -> Result<()> {
-    let client = lab.client()?;
-    client.exec(&["ip", "-4", "address", "flush", "dev", "eth0"])?;
-    add_address(&client, "eth0", &on_lan(address))
 }
 
 fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {

@@ -100,7 +100,9 @@ impl<'a> Database<'a> {
         };
         cloudnative_pg::place_operator(lab, operator)?;
         self.instances.await_health()?;
+        self.instances.renew_replicas()?;
         self.instances.promote(VICTIM)?;
+        self.instances.renew_replicas()?;
         // Stewards remember silences, and wait longer for a node that has had one.
         lab.restart_stewards()?;
         await_alive(lab, LIMIT)?;
