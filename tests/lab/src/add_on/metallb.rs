@@ -2,6 +2,7 @@
 //! controller.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde_json::json;
@@ -9,6 +10,7 @@ use serde_json::json;
 use super::{AddOn, await_pods};
 use crate::go_program;
 use crate::lab::Lab;
+use crate::wait::until;
 
 /// Starts a speaker on each node. The nodes must have its image.
 pub(super) fn install(lab: &Lab) -> Result<()> {
@@ -20,7 +22,24 @@ pub(super) fn install(lab: &Lab) -> Result<()> {
     await_pods(lab, AddOn::Metallb)?;
     // A speaker lists its peers only every five minutes, and at the first start they may have had no address yet.
     lab.kubectl(&["-n", AddOn::Metallb.name(), "rollout", "restart", "daemonsets"])?;
-    await_pods(lab, AddOn::Metallb)
+    await_pods(lab, AddOn::Metallb)?;
+    await_members(lab)
+}
+
+/// Waits until all speakers know each other. After a restart that can take a minute, in which two would take over an address.
+fn await_members(lab: &Lab) -> Result<()> {
+    let kubectl = |words: &[&str]| lab.kubectl(&[&["-n", AddOn::Metallb.name()], words].concat());
+    until("all speakers know each other", Duration::from_secs(120), || {
+        let pods = kubectl(&["get", "pods", "-o=name"])?;
+        for pod in pods.lines() {
+            let log = kubectl(&["logs", pod])?;
+            let count = |event| log.matches(&format!(r#""node event":"{event}""#)).count();
+            if count("NodeJoin") != count("NodeLeave") + pods.lines().count() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    })
 }
 
 /// Gives a LoadBalancer Service in `default` an address from 10.99.0.100 to 10.99.0.149.
