@@ -272,7 +272,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::incident_list::tests::{incident, observed};
+    use crate::cluster::incident_list::tests::{incident, observed, with_defaults};
     use crate::cluster::manual::assert_shown;
     use detector_controller::decide::action::StayReason;
 
@@ -410,6 +410,6 @@ mod tests {
 
     #[test]
     fn manual_shows_an_observed_death() {
-        assert_shown("explain", &explain(find(&observed(), "node-2").unwrap()));
+        assert_shown("explain", &explain(find(&with_defaults(), "node-2").unwrap()));
     }
 }

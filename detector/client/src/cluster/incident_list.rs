@@ -207,6 +207,11 @@ pub(super) mod tests {
         IncidentList::from_text(include_str!("testdata/observed.json")).unwrap()
     }
 
+    /// The same from version 0.5.0 with its default options, for the manual: a gap of 1.5 s, and a power cut.
+    pub(in crate::cluster) fn with_defaults() -> IncidentList {
+        IncidentList::from_text(include_str!("testdata/defaults.json")).unwrap()
+    }
+
     /// A list with an incident that has these fields.
     pub(in crate::cluster) fn incident(report: Value) -> NamedIncident {
         let mut item = report;
@@ -236,8 +241,9 @@ pub(super) mod tests {
 
     #[test]
     fn real_incidents_are_read_whole() {
-        let list = observed();
-        assert_eq!(list.remark(&list.incidents), "");
+        for list in [observed(), with_defaults()] {
+            assert_eq!(list.remark(&list.incidents), "");
+        }
     }
 
     #[test]

@@ -531,7 +531,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cluster::incident_list::tests::{incident, observed};
+    use crate::cluster::incident_list::tests::{incident, observed, with_defaults};
     use crate::cluster::manual::assert_shown;
 
     fn score(reports: Vec<Value>) -> Score {
@@ -679,7 +679,7 @@ mod tests {
 
     #[test]
     fn manual_shows_the_score_of_observed_incidents() {
-        assert_shown("score", &render(&Score::new(&observed())));
+        assert_shown("score", &render(&Score::new(&with_defaults())));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 use super::{check, describe, describe_evacuation, has_result, is_back, is_of_drill, too_short};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
-use crate::cluster::incident_list::tests::observed;
+use crate::cluster::incident_list::tests::with_defaults;
 use crate::cluster::installation::Installation;
 use crate::cluster::manual::assert_shown;
 use detector_controller::node_incident::{NodeIncident, SickReport};
@@ -112,7 +112,7 @@ fn only_a_newer_state_shows_the_return() {
 
 #[test]
 fn manual_shows_a_drill_in_mode_observe() {
-    let mut incidents = observed().incidents.into_iter();
+    let mut incidents = with_defaults().incidents.into_iter();
     let found = incidents.find(|incident| incident.report.node == "node-2");
     assert_shown("drill", &describe("node-2", &found.unwrap().report));
 }
