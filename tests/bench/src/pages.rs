@@ -5,6 +5,7 @@
 mod clients;
 mod figures;
 mod full_node;
+mod outside;
 mod pauses;
 mod samples;
 
@@ -19,11 +20,12 @@ const END: &str = "<!-- end -->";
 pub type Part = (&'static str, fn() -> Result<String>);
 
 /// The pages that show the stored samples.
-pub const FIGURES: [(&str, &[Part]); 4] = [
+pub const FIGURES: [(&str, &[Part]); 5] = [
     ("README.md", &[("headline", figures::headline)]),
     ("tests/lab/measured/README.md", figures::PARTS),
     ("tests/bench/README.md", &[("runs", figures::runs)]),
     ("deploy/clients.md", &[("clients", clients::section)]),
+    ("deploy/all-in-one.md", &[("outside", outside::section)]),
 ];
 
 /// Compares a generated file with the text that it should have. Only `cargo xtask docs` sets the variable that writes it instead.
