@@ -162,6 +162,10 @@ pub(crate) struct Instances<'a> {
 
 impl<'a> Instances<'a> {
     /// Replaces the lab's database by one with a new name. `settings` is a manifest with further fields of its `spec`.
+    #[expect(
+        clippy::indexing_slicing,
+        reason = "an index adds a missing key to a JSON object"
+    )]
     pub(crate) fn create(lab: &'a Lab, name: &'static str, settings: &str) -> Result<Self> {
         lab.kubectl(&["delete", "clusters.postgresql.cnpg.io", "--all"])?;
         lab.kubectl(&[
