@@ -118,6 +118,11 @@ impl Context {
         self.lists.forget_death(member);
     }
 
+    /// Forgets the endpoint patches of a node's earlier silence. Kubernetes undoes them, but no watch shows that for withheld ones.
+    pub(crate) fn forget_patches(&mut self, node: &str) {
+        self.slices.forget_dry_run_on(node);
+    }
+
     /// Sends a request to the judge. Lists and votes have methods of their own.
     pub(crate) fn ask(&mut self, mut request: JudgeRequest) {
         if let JudgeRequest::SendGateNotices(notices) = &mut request {

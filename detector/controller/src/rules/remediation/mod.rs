@@ -384,8 +384,7 @@ impl NodeRemediation {
     fn work(&mut self, entry: &LedgerEntry, patches: &mut Patches, context: &mut Context) {
         let (node, pods) = (&mut self.node, &mut self.pods);
         let work = self.work.get_or_insert_with(|| {
-            // Kubernetes has undone the patches of an earlier silence, but no watch shows that for withheld ones.
-            context.slices.forget_dry_run_on(&node.incident().node);
+            context.forget_patches(&node.incident().node);
             pods.start_work(node, context);
             let mut work = Work::new(entry, node, context);
             work.observe(pods, node, context);
