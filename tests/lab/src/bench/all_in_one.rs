@@ -181,6 +181,8 @@ fn play<'a>(
                 time("resumed", Some(outcome.resumed)),
                 count("lost", outcome.lost),
                 count("failovers", outcome.has_failed_over.into()),
+                count("not_ready", outcome.was_not_ready.into()),
+                time("heartbeat", outcome.heartbeat),
             ]
         }
     })

@@ -61,6 +61,10 @@ pub struct Outcome {
     pub lost: usize,
     /// Whether it has another primary.
     pub has_failed_over: bool,
+    /// Whether Kubernetes itself has marked the Node as not ready, and with it the primary's pod.
+    pub was_not_ready: bool,
+    /// When Kubernetes had the Node's first heartbeat after a cut, in ms from its start.
+    pub heartbeat: Option<f64>,
 }
 
 /// Starts the operator.
@@ -115,18 +119,26 @@ impl<'a> Database<'a> {
         for writer in [&outside, &neighbour] {
             await_commit(writer, Moment::now())?;
         }
-        let began = match fault {
+        let ready = ready_since(lab)?;
+        let (began, heartbeat) = match fault {
             Fault::Cut(seconds) | Fault::CutWithNewOperator(seconds) => {
+                let mut last = String::new();
                 let gap = Gap::make(lab, VICTIM, |_| {
                     let end = Instant::now() + Duration::from_secs(seconds);
                     if matches!(fault, Fault::CutWithNewOperator(_)) {
                         cloudnative_pg::restart_operator(lab)?;
                     }
+                    last = last_heartbeat(lab)?;
                     sleep(end.saturating_duration_since(Instant::now()));
                     Ok(())
                 })?;
+                // Until then, Kubernetes can still mark the pod.
+                until("the Node renews its Lease", LIMIT, || {
+                    Ok(last_heartbeat(lab)? != last)
+                })?;
+                let heartbeat = Moment::now().ms_since(gap.began);
                 self.await_calm()?;
-                gap.began
+                (gap.began, Some(heartbeat))
             }
             Fault::Death | Fault::DeathWithOperator | Fault::ProvenDeath => {
                 let cut = lab.cut(VICTIM)?;
@@ -134,7 +146,7 @@ impl<'a> Database<'a> {
                 neighbour.stop()?;
                 lab.heal(VICTIM)?;
                 self.instances.await_health()?;
-                cut.link_down
+                (cut.link_down, None)
             }
         };
         let resumed = await_commit(&outside, began)?.ms_since(began);
@@ -145,6 +157,8 @@ impl<'a> Database<'a> {
             resumed,
             lost: outside.lost_rows(lab, ENGINE)? + neighbour.lost_rows(lab, ENGINE)?,
             has_failed_over: self.instances.primary()? != primary,
+            was_not_ready: ready_since(lab)? != ready,
+            heartbeat,
         })
     }
 
@@ -181,6 +195,16 @@ impl<'a> Database<'a> {
             Ok(since.elapsed() > CALM)
         })
     }
+}
+
+fn last_heartbeat(lab: &Lab) -> Result<String> {
+    let field = "-o=jsonpath={.spec.renewTime}";
+    lab.kubectl(&["-n", "kube-node-lease", "get", "lease", VICTIM, field])
+}
+
+fn ready_since(lab: &Lab) -> Result<String> {
+    let field = r#"-o=jsonpath={.status.conditions[?(@.type=="Ready")].lastTransitionTime}"#;
+    lab.kubectl(&["get", "node", VICTIM, field])
 }
 
 fn await_commit(writer: &Writer, since: Moment) -> Result<Moment> {
