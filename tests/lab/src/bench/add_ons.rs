@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use detector_bench::{Report, Unit};
-use detector_controller::incident::Step;
 use serde_json::json;
 use xtask_options::FailoverOptions;
 
@@ -16,7 +15,6 @@ use super::failover::phase;
 use crate::failover::add_ons::{self, CutResults, GangTimes};
 use crate::failover::await_alive;
 use crate::lab::{Lab, Launcher};
-use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::workload::while_cordoned;
 
@@ -48,13 +46,6 @@ fn measure(wanted: &FailoverOptions, rounds: usize, detector: &Path, report: &mu
         add_gangs(report, "addons/living", &add_ons::fail_pods(&lab)?);
         let cut = add_ons::cut(&lab, phase(number), OURS_LIMIT)?;
         add_cut(report, "addons", &cut);
-        let records = incidents(&lab, &lab.state()?, cut.at)?;
-        let others = records.iter().filter(|record| record.node != add_ons::victim());
-        report.false_verdicts += others
-            .filter(
-                |record| matches!(record.step, Step::Verdict { verdict, .. } if verdict.needs_remediation()),
-            )
-            .count();
         add_ons::heal(&lab)?;
         // Stewards remember deaths, and the recovery time of a node doubles with each one. None may move to the victim.
         while_cordoned(&lab, &[&add_ons::victim()], || {
@@ -86,6 +77,7 @@ fn add_gangs(report: &mut Report, prefix: &str, gangs: &BTreeMap<&str, GangTimes
 }
 
 fn add_cut(report: &mut Report, prefix: &str, cut: &CutResults) {
+    report.false_verdicts += cut.false_verdicts;
     add_gangs(report, prefix, &cut.gangs);
     for (name, ms) in [
         ("traefik/client_window", cut.ingress.last_ms),

@@ -12,7 +12,7 @@ use xtask_options::FailoverOptions;
 
 use super::cuts::{self, Cuts};
 use super::{gaps, groups, hang, returns, sick};
-use crate::client::Request;
+use crate::client::{Outcome, Request};
 use crate::failover::connections::beside_changing_service;
 use crate::failover::round::{Goal, Round, RoundResults, await_alive, heal};
 use crate::failover::timeline::Timeline;
@@ -32,6 +32,8 @@ const STOCK_ENDPOINTS_LIMIT: Duration = Duration::from_secs(90);
 const STOCK_WHOLE_LIMIT: Duration = Duration::from_secs(450);
 /// Number of cuts without the detector that are measured only until the endpoints are gone.
 const STOCK_ENDPOINTS_CUTS: usize = 5;
+/// Requests that begin later than this should not fail because of the cut. In ms from the cut.
+const LATE_MS: f64 = 350.0;
 /// Number of late failures that a round prints. Kubernetes alone causes thousands.
 const LATE_SHOWN: usize = 10;
 /// Cuts in each busy series.
@@ -166,22 +168,7 @@ impl FailoverLab<'_> {
         let found = round.cut(goal, limit)?;
         self.false_verdicts += found.timeline.false_verdicts;
         eprintln!("{:>3} {}", self.cuts, line(&found));
-        for (request, before) in found.late.iter().take(LATE_SHOWN) {
-            let began = |request: &Request| request.started.ms_since(found.cut.started);
-            let same_port = before.as_ref().map_or_else(String::new, |before| {
-                format!(", from the port of one that failed at {:.0} ms", began(before))
-            });
-            eprintln!(
-                "    began {:.0} ms after the cut, to {}: {:?} after {:.0} ms{same_port}",
-                began(request),
-                request.target,
-                request.outcome,
-                request.took_ms
-            );
-        }
-        if found.late.len() > LATE_SHOWN {
-            eprintln!("    and {} more", found.late.len() - LATE_SHOWN);
-        }
+        print_late_failures(&found);
         heal(self.lab, &victim, LIMIT)?;
         Ok(found)
     }
@@ -300,6 +287,36 @@ pub(crate) fn add(report: &mut Report, name: &str, rounds: &[Timeline]) {
             .may_be_empty_if(field == "deleted");
     }
     report.add(format!("{name}/client_window"), windows(rounds));
+}
+
+/// A late failure needs an explanation, so each one comes with the failed request before it from the same port.
+fn print_late_failures(found: &RoundResults) {
+    let began = |request: &Request| request.started.ms_since(found.cut.started);
+    let failed = || {
+        found
+            .requests
+            .iter()
+            .filter(|request| request.outcome != Outcome::Answered)
+    };
+    let mut late = failed().filter(|request| began(request) > LATE_MS);
+    for request in late.by_ref().take(LATE_SHOWN) {
+        let before = failed().rfind(|other| {
+            began(other) < began(request) && (other.port, other.target) == (request.port, request.target)
+        });
+        let same_port = before.map_or_else(String::new, |before| {
+            format!(", from the port of one that failed at {:.0} ms", began(before))
+        });
+        eprintln!(
+            "    began {:.0} ms after the cut, to {}: {:?} after {:.0} ms{same_port}",
+            began(request),
+            request.target,
+            request.outcome,
+            request.took_ms
+        );
+    }
+    if let more @ 1.. = late.count() {
+        eprintln!("    and {more} more");
+    }
 }
 
 /// Formats a round as one line.

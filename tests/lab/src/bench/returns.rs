@@ -10,7 +10,7 @@ use detector_bench::Report;
 use super::failover::FailoverLab;
 use crate::failover::round::heal;
 use crate::failover::standstill::stand_still;
-use crate::failover::{Timeline, Watcher, await_alive};
+use crate::failover::{Round, Watcher, await_alive};
 use crate::images::PAUSE;
 use crate::lab::Lab;
 use crate::moment::Moment;
@@ -109,18 +109,17 @@ fn many_pods(bench: &FailoverLab<'_>) -> Result<f64> {
     let created = while_cordoned(lab, &others, || {
         lab.apply(&many())?;
         lab.kubectl(&["rollout", "status", "deployment/many", "--timeout=180s"])?;
-        let watcher = Watcher::start(lab, "many")?;
-        let timeline = |cut| Timeline::new(victim, cut, &[], &watcher.changes(), &[]);
+        let round = Round::watching(lab, &[victim], Watcher::start(lab, "many")?);
         until("the watcher sees all pods", LIMIT, || {
-            Ok(timeline(Moment::now()).pods == MANY)
+            Ok(round.so_far(Moment::now()).pods == MANY)
         })?;
-        let cut = lab.cut(victim)?.started;
+        let cut = round.cut_power()?.started;
         let mut created = None;
         until("all pods have a replacement", LIMIT, || {
-            created = timeline(cut).created;
+            created = round.so_far(cut).created;
             Ok(created.is_some())
         })?;
-        watcher.stop()?;
+        round.stop()?;
         created.context("no pod has a replacement")
     })?;
     heal(lab, victim, LIMIT)?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use detector_bench::{Report, Unit};
-use detector_controller::incident::Step;
 use serde_json::json;
 use xtask_options::FailoverOptions;
 
@@ -16,6 +15,7 @@ use super::failover::phase;
 use crate::client::ErrorWindow;
 use crate::failover::round::{await_alive, await_recovery};
 use crate::failover::sickness::{Sickness, client_beside, evacuating, serving};
+use crate::failover::timeline::false_verdicts;
 use crate::lab::{Lab, Launcher};
 use crate::moment::Moment;
 use crate::options::{DetectorOptions, Options};
@@ -119,15 +119,10 @@ fn round(lab: &Lab, sickness: Sickness, number: usize) -> Result<Sample> {
     await_recovery(lab, VICTIM, LIMIT)?;
     await_returned_pods(lab, LIMIT)?;
     let records = incidents(lab, &lab.state()?, began)?;
-    let is_failure =
-        |step: &&Step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation());
     Ok(Sample {
         out_ms,
         errors: ErrorWindow::since(began, &requests),
-        false_verdicts: records
-            .iter()
-            .map(|record| &record.step)
-            .filter(is_failure)
-            .count(),
+        // A sick node lives, so no node is a victim.
+        false_verdicts: false_verdicts(&[], began, &records),
     })
 }

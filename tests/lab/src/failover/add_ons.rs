@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::round::{await_alive, await_recovery};
+use super::round::{Round, await_alive, await_recovery};
 use super::sickness::init;
 use crate::add_on::{self, AddOn, DNS_PORT, TRAEFIK_PORT};
 use crate::client::{self, Client, ErrorWindow, Query};
@@ -71,8 +71,8 @@ impl GangTimes {
 /// What came of one power cut.
 #[derive(Debug)]
 pub struct CutResults {
-    /// When the power was cut.
-    pub at: Moment,
+    /// See [`super::Timeline::false_verdicts`].
+    pub false_verdicts: usize,
     /// By the names in [`RUNS`].
     pub gangs: BTreeMap<&'static str, GangTimes>,
     /// The requests through Traefik that had no good answer within [`client::LIMIT`].
@@ -281,8 +281,9 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
         start(TRAEFIK_PORT, Query::PatientGet(CLIENT_TIME))?,
         start(DNS_PORT, Query::Lookup)?,
     );
+    let round = Round::of_nginx(lab, &[&victim])?;
     std::thread::sleep(phase);
-    let at = lab.cut(&victim)?.started;
+    let at = round.cut_power()?.started;
     let gangs = time_gangs(lab, BTreeMap::new(), &lost, at, limit.min(CLIENT_TIME))?;
     let passed = Duration::from_secs_f64(Moment::now().ms_since(at) / 1e3);
     std::thread::sleep(SHORTEST_CLIENT_TIME.saturating_sub(passed));
@@ -295,7 +296,7 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
     let mut errors = requests.clone();
     errors.retain(|request| request.outcome != client::Outcome::Late);
     Ok(CutResults {
-        at,
+        false_verdicts: round.read(at, &[])?.0.false_verdicts,
         gangs,
         ingress: ErrorWindow::since(at, &requests),
         ingress_errors: ErrorWindow::since(at, &errors),

@@ -7,11 +7,11 @@ use anyhow::{Context, Result};
 use detector_controller::incident::Step;
 
 use super::callers::{Callers, Calls, REQUEST_LIMIT, Task};
+use super::round::Round;
 use super::timeline::ms;
 use crate::lab::Lab;
 use crate::network::Network;
 use crate::options::{DetectorOptions, Options};
-use crate::pods::incidents;
 use crate::power::Cut;
 use crate::wait::until;
 
@@ -37,7 +37,7 @@ pub struct Death {
     pub verdict: f64,
     /// When a steward ordered the end of open connections, if one did.
     pub end_ordered: Option<f64>,
-    /// Verdicts that called for the remediation of another node.
+    /// See [`super::Timeline::false_verdicts`].
     pub false_verdicts: usize,
     /// One entry for each open connection.
     pub calls: Vec<Calls>,
@@ -46,31 +46,28 @@ pub struct Death {
 /// Opens busy and idle connections to the victim's pods of nginx, and cuts its power after `delay`. Returns when each connection
 /// has ended, or its client has given up. The victim stays off.
 pub fn cut_under_calls(lab: &Lab, victim: &str, delay: Duration) -> Result<Death> {
+    let round = Round::of_nginx(lab, &[victim])?;
     let callers = Callers::start(lab, victim, &[Task::Connect, Task::Idle])?;
     std::thread::sleep(delay);
-    let cut = lab.cut(victim)?;
+    let cut = round.cut_power()?;
     until("all clients know of the death", REQUEST_LIMIT * 2, || {
         Ok(callers.have_ended())
     })?;
     let calls = callers.stop()?.0;
-    let records = incidents(lab, &lab.state()?, cut.started)?;
-    let (own, others): (Vec<_>, Vec<_>) = records.iter().partition(|record| record.node == victim);
-    let first = |is: fn(&Step) -> bool| {
-        let found = own.iter().filter(|record| is(&record.step));
-        found.map(|record| ms(cut.started, record)).reduce(f64::min)
-    };
-    let is_verdict =
-        |step: &Step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation());
+    let (timeline, records) = round.read(cut.started, &[])?;
+    let orders = records.iter().filter(|record| {
+        let is_order = matches!(
+            record.step,
+            Step::Connections { ended: 1.., .. } | Step::Connections { ports: Some(_), .. }
+        );
+        is_order && record.node == victim
+    });
+    let times = orders.map(|record| ms(cut.started, record));
     Ok(Death {
         cut,
-        verdict: first(is_verdict).context("no verdict")?,
-        end_ordered: first(|step| {
-            matches!(
-                step,
-                Step::Connections { ended: 1.., .. } | Step::Connections { ports: Some(_), .. }
-            )
-        }),
-        false_verdicts: others.iter().filter(|record| is_verdict(&record.step)).count(),
+        verdict: timeline.verdict.context("no verdict")?,
+        end_ordered: times.filter(|ms| *ms >= 0.0).reduce(f64::min),
+        false_verdicts: timeline.false_verdicts,
         calls,
     })
 }

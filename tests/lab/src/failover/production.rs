@@ -7,14 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use detector_controller::incident::IncidentRecord;
 
-use super::round::{APP, PROXY_IDLE, await_alive, await_recovery, knows_all};
+use super::round::{Goal, PROXY_IDLE, Round, await_alive, await_recovery};
 use super::{Timeline, Watcher};
 use crate::api::Cluster;
 use crate::lab::{Lab, Launcher};
 use crate::machine::Cut;
-use crate::moment::Moment;
 use crate::options::{DetectorOptions, Options};
-use crate::pods::incidents;
 use crate::progress::Progress;
 use crate::wait::until;
 use crate::webhook::{self, FailurePolicy, Rule, Webhook};
@@ -183,15 +181,14 @@ pub(super) fn options(
     }
 }
 
-/// One death in a scenario. In contrast to a [`super::Round`], no client sends requests.
+/// One death in a scenario. No client sends requests.
 #[derive(Debug)]
 pub struct Trial<'a> {
     lab: &'a Lab,
     scenario: Scenario,
-    began: Moment,
-    nginx: Watcher,
-    /// Watches the webhook's pods, if the victim has one of them.
-    backends: Option<Watcher>,
+    nginx: Round<'a>,
+    /// The webhook's pods, if the victim has one of them.
+    backends: Option<Round<'a>>,
 }
 
 /// What came of a cut.
@@ -218,21 +215,20 @@ impl<'a> Trial<'a> {
         let trial = Self {
             lab,
             scenario,
-            began: Moment::now(),
-            nginx: Watcher::start(lab, APP)?,
+            nginx: Round::of_nginx(lab, &[VICTIM])?,
             backends: loses_backend
                 .map(|_| Watcher::in_namespace(lab, webhook::NAME, webhook::NAME))
-                .transpose()?,
+                .transpose()?
+                .map(|watcher| Round::watching(lab, &[VICTIM], watcher)),
         };
         if let Some(webhook) = &webhook {
             webhook.register(lab)?;
             trial.for_each_api_server(|server| webhook.await_calls(server, LIMIT))?;
         }
         await_alive(lab, LIMIT)?;
-        until("the watchers see all pods", LIMIT, || {
-            let mut watchers = [&trial.nginx].into_iter().chain(&trial.backends);
-            Ok(watchers.all(|watcher| knows_all(&watcher.changes(), VICTIM)))
-        })?;
+        for round in [&trial.nginx].into_iter().chain(&trial.backends) {
+            round.await_pods(LIMIT)?;
+        }
         if scenario.control_plane == ControlPlane::Distant {
             lab.set_api_delay(DISTANCE)?;
             std::thread::sleep(DISTANCE_NOTICED);
@@ -251,21 +247,16 @@ impl<'a> Trial<'a> {
             let leaders = self.lab.leaders()?;
             ensure!(leaders.all_on(VICTIM), "not all on {VICTIM}: {leaders:?}");
         }
-        let cut = self.lab.cut(VICTIM)?;
-        let timeline =
-            |watcher: &Watcher, records| Timeline::new(VICTIM, cut.started, records, &watcher.changes(), &[]);
-        let deadline = Instant::now() + limit;
-        while timeline(&self.nginx, &[]).ready.is_none() && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        let records = incidents(self.lab, &self.lab.state()?, self.began)?;
+        let cut = self.nginx.cut_power()?;
+        self.nginx.await_goal(cut.started, Goal::Replaced, limit)?;
+        let (timeline, records) = self.nginx.read(cut.started, &[])?;
         Ok(Outcome {
             cut,
-            timeline: timeline(&self.nginx, &records),
+            timeline,
             webhook_ready: self
                 .backends
                 .as_ref()
-                .and_then(|watcher| timeline(watcher, &[]).ready),
+                .and_then(|round| round.so_far(cut.started).ready),
             records,
         })
     }

@@ -1,17 +1,18 @@
-//! One round: a client sends requests, a node is cut, its pods are replaced, and the node is healed.
+//! One round: nodes have a fault, their pods are replaced, and the nodes are healed. This is the harness of a death in a
+//! cluster. A scene adds its workload and its clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use detector_controller::incident::Step;
+use detector_controller::incident::{IncidentRecord, Step};
 use detector_core::names::LEDGER;
 use detector_core::verdict::Verdict;
 use serde_json::Value;
 
 use super::timeline::Timeline;
 use super::watcher::{Change, ObjectState, Watcher};
-use crate::client::{Client, Outcome, Query, Request};
+use crate::client::{Client, Query, Request};
 use crate::detector::NAMESPACE;
 use crate::lab::Lab;
 use crate::machine::Cut;
@@ -25,13 +26,11 @@ use crate::workload::{nginx_targets, while_cordoned};
 const PACE: Duration = Duration::from_millis(25);
 /// Time for which the client runs on after the goal. kube-proxy may wait for this time between two syncs.
 const TAIL: Duration = Duration::from_millis(1_500);
-/// Requests that begin later than this should not fail because of the cut. In ms from the cut.
-pub const LATE_MS: f64 = 350.0;
 /// kube-proxy's default `minSyncPeriod` plus the duration of its last sync. If its Service has not changed
 /// for this time, kube-proxy applies a change at once.
 pub(super) const PROXY_IDLE: Duration = Duration::from_millis(1_500);
 /// Label and Service of nginx.
-pub(super) const APP: &str = "nginx";
+const APP: &str = "nginx";
 
 /// The event for which a round waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,12 +43,12 @@ pub enum Goal {
     Closed,
 }
 
-/// A cut while a client sends requests.
+/// Follows a fault of some nodes, in the API and in the stewards' records.
 #[derive(Debug)]
 pub struct Round<'a> {
     lab: &'a Lab,
     victims: Vec<String>,
-    client: Client,
+    client: Option<Client>,
     watcher: Watcher,
     began: Moment,
 }
@@ -62,10 +61,7 @@ pub struct RoundResults {
     /// The times, in milliseconds.
     pub timeline: Timeline,
     /// Records of the stewards since the round began.
-    pub entries: Vec<detector_controller::incident::IncidentRecord>,
-    /// Failed requests that began later than [`LATE_MS`] after the cut. They need an explanation. So each one
-    /// comes with the failed request before it from the same port.
-    pub late: Vec<(Request, Option<Request>)>,
+    pub entries: Vec<IncidentRecord>,
     /// The changes that the watcher received.
     pub changes: Vec<Change>,
     /// All requests of the client.
@@ -73,6 +69,22 @@ pub struct RoundResults {
 }
 
 impl<'a> Round<'a> {
+    /// Starts a round about the pods of this watcher. It has no client of its own.
+    pub(crate) fn watching(lab: &'a Lab, victims: &[impl ToString], watcher: Watcher) -> Self {
+        Self {
+            lab,
+            victims: victims.iter().map(ToString::to_string).collect(),
+            client: None,
+            watcher,
+            began: Moment::now(),
+        }
+    }
+
+    /// The same for the pods of nginx.
+    pub(crate) fn of_nginx(lab: &'a Lab, victims: &[&str]) -> Result<Self> {
+        Ok(Self::watching(lab, victims, Watcher::start(lab, APP)?))
+    }
+
     /// Starts a watcher, and a client that sends requests to the nodes that will live. Waits until no
     /// endpoint changes, so that idle proxies apply the next change at once.
     pub fn begin(lab: &'a Lab, victim: &str) -> Result<Self> {
@@ -88,83 +100,92 @@ impl<'a> Round<'a> {
     pub(crate) fn asking(lab: &'a Lab, victims: &[&str], query: Query) -> Result<Self> {
         let mut state = lab.state()?;
         state.hosts.retain(|host| !victims.contains(&host.name.as_str()));
-        let watcher = Watcher::start(lab, APP)?;
-        let client = Client::asking(lab.client()?, &nginx_targets(&state), query)?;
-        let round = Self {
-            lab,
-            victims: victims.iter().copied().map(String::from).collect(),
-            client,
-            watcher,
-            began: Moment::now(),
-        };
-        until(
-            "the watcher sees every endpoint, the victim's too, and its pod",
-            Duration::from_secs(20),
-            || {
-                Ok(victims
-                    .iter()
-                    .any(|victim| knows_all(&round.watcher.changes(), victim)))
-            },
-        )?;
+        let mut round = Self::of_nginx(lab, victims)?;
+        round.client = Some(Client::asking(lab.client()?, &nginx_targets(&state), query)?);
+        round.await_pods(Duration::from_secs(20))?;
         await_idle_proxies(&round.watcher)?;
         Ok(round)
     }
 
-    /// Cuts the victim, waits for the goal, and returns the results. If the goal is not reached in time, its
+    /// Cuts the victims, waits for the goal, and returns the results. If the goal is not reached in time, its
     /// time is missing.
-    pub fn cut(self, goal: Goal, limit: Duration) -> Result<RoundResults> {
-        let cut = self.lab.cut_together(&self.victims)?;
-        let state = self.lab.state()?;
-        let deadline = Instant::now() + limit;
+    pub fn cut(mut self, goal: Goal, limit: Duration) -> Result<RoundResults> {
+        let cut = self.cut_power()?;
+        self.await_goal(cut.started, goal, limit)?;
+        std::thread::sleep(TAIL);
+        let requests = self
+            .client
+            .take()
+            .map(Client::stop)
+            .transpose()?
+            .unwrap_or_default();
+        let (timeline, entries) = self.read(cut.started, &requests)?;
+        Ok(RoundResults {
+            cut,
+            timeline,
+            entries,
+            changes: self.stop()?,
+            requests,
+        })
+    }
+
+    pub(crate) const fn watcher(&self) -> &Watcher {
+        &self.watcher
+    }
+
+    /// Waits until the watcher has seen every endpoint, that of a victim too, and its pod.
+    pub(crate) fn await_pods(&self, limit: Duration) -> Result<()> {
+        until("the watcher sees every endpoint and its pod", limit, || {
+            let changes = self.watcher.changes();
+            Ok(self.victims.iter().any(|victim| knows_all(&changes, victim)))
+        })
+    }
+
+    pub(crate) fn cut_power(&self) -> Result<Cut> {
+        self.lab.cut_together(&self.victims)
+    }
+
+    /// What the API has shown since a fault began.
+    pub(crate) fn so_far(&self, fault: Moment) -> Timeline {
+        Timeline::of_group(&self.victims, fault, &[], &self.watcher.changes(), &[])
+    }
+
+    /// Returns at the goal, or after the limit.
+    pub(crate) fn await_goal(&self, fault: Moment, goal: Goal, limit: Duration) -> Result<()> {
+        let (state, deadline) = (self.lab.state()?, Instant::now() + limit);
         while Instant::now() < deadline {
             let reached = match goal {
-                Goal::Closed => incidents(self.lab, &state, cut.started)?
+                Goal::Closed => incidents(self.lab, &state, fault)?
                     .iter()
                     .any(|entry| entry.step == Step::Closed),
-                Goal::EndpointsGone | Goal::Replaced => {
-                    let changes = self.watcher.changes();
-                    let so_far = Timeline::of_group(&self.victims, cut.started, &[], &changes, &[]);
-                    let time = if goal == Goal::Replaced {
-                        so_far.ready
-                    } else {
-                        so_far.endpoints
-                    };
-                    time.is_some()
-                }
+                Goal::EndpointsGone => self.so_far(fault).endpoints.is_some(),
+                Goal::Replaced => self.so_far(fault).ready.is_some(),
             };
             if reached {
                 break;
             }
             std::thread::sleep(PACE);
         }
-        std::thread::sleep(TAIL);
-        let requests = self.client.stop()?;
-        let changes = self.watcher.stop()?;
-        let entries = incidents(self.lab, &state, self.began)?;
-        let timeline = Timeline::of_group(&self.victims, cut.started, &entries, &changes, &requests);
-        let is_late = |request: &Request| {
-            request.started.ms_since(cut.started) > LATE_MS && request.outcome != Outcome::Answered
-        };
-        let before = |late: &Request| {
-            requests
-                .iter()
-                .rev()
-                .filter(|request| request.started.monotonic_ns < late.started.monotonic_ns)
-                .find(|request| {
-                    (request.port, request.target) == (late.port, late.target)
-                        && request.outcome != Outcome::Answered
-                })
-                .copied()
-        };
-        let late = requests.iter().filter(|request| is_late(request));
-        Ok(RoundResults {
-            cut,
-            timeline,
-            entries,
-            late: late.map(|request| (*request, before(request))).collect(),
-            changes,
-            requests,
-        })
+        Ok(())
+    }
+
+    /// The whole timeline of a fault, and the stewards' records since the round began.
+    pub(crate) fn read(
+        &self,
+        fault: Moment,
+        requests: &[Request],
+    ) -> Result<(Timeline, Vec<IncidentRecord>)> {
+        let changes = self.watcher.changes();
+        let records = incidents(self.lab, &self.lab.state()?, self.began)?;
+        Ok((
+            Timeline::of_group(&self.victims, fault, &records, &changes, requests),
+            records,
+        ))
+    }
+
+    /// Returns the watcher's changes, or why its watches have failed.
+    pub(crate) fn stop(self) -> Result<Vec<Change>> {
+        self.watcher.stop()
     }
 }
 
@@ -183,7 +204,7 @@ pub(crate) fn await_idle_proxies(watcher: &Watcher) -> Result<()> {
 
 /// Whether the slices have an endpoint on the victim, and a Ready pod was seen for each of their endpoints. A
 /// pod that is first seen after the cut would count as a new one.
-pub(super) fn knows_all(changes: &[Change], victim: &str) -> bool {
+fn knows_all(changes: &[Change], victim: &str) -> bool {
     let (mut slices, mut pods) = (BTreeMap::new(), BTreeSet::new());
     for change in changes {
         match &change.object {

@@ -54,7 +54,7 @@ pub struct Timeline {
     pub pods: usize,
     /// Failed requests of the client.
     pub client: ErrorWindow,
-    /// Number of verdicts `Dead` about other nodes, or before the cut.
+    /// Number of verdicts that call for a remediation, about other nodes or before the cut.
     pub false_verdicts: usize,
 }
 
@@ -71,6 +71,7 @@ impl Timeline {
         let mut timeline = Self {
             victim: victim.to_owned(),
             client: ErrorWindow::since(cut, requests),
+            false_verdicts: false_verdicts(&[victim.to_owned()], cut, entries),
             ..Self::default()
         };
         timeline.read_entries(cut, entries);
@@ -100,15 +101,6 @@ impl Timeline {
             let mut times = each.iter().filter(|one| one.pods > 0 || !needs_pods).map(of);
             times.try_fold(0.0, |last: f64, time| Some(last.max(time?)))
         };
-        let is_false = |entry: &&IncidentRecord| {
-            matches!(
-                entry.step,
-                Step::Verdict {
-                    verdict: Verdict::Dead,
-                    ..
-                }
-            ) && (!victims.contains(&entry.node) || ms(cut, entry) < 0.0)
-        };
         let mut timeline = Self {
             victim: victims.join(", "),
             verdict: last(|one| one.verdict, false),
@@ -116,7 +108,7 @@ impl Timeline {
             endpoints_first: last(|one| one.endpoints_first, true),
             endpoints: last(|one| one.endpoints, true),
             client: ErrorWindow::since(cut, requests),
-            false_verdicts: entries.iter().filter(is_false).count(),
+            false_verdicts: false_verdicts(victims, cut, entries),
             ..Self::default()
         };
         timeline.read_pods(victims, cut, changes);
@@ -131,15 +123,11 @@ impl Timeline {
                     verdict: Verdict::Dead,
                     evidence,
                     ..
-                } => {
-                    if entry.node != self.victim || at < 0.0 {
-                        self.false_verdicts += 1;
-                    } else if self.verdict.is_none() {
-                        self.verdict = Some(at);
-                        self.last_echo = evidence.last_echo_us.map(|ago| at - ago as f64 / 1e3);
-                        self.first_loss = evidence.first_loss_us.map(|ago| at - ago as f64 / 1e3);
-                        self.evidence = Some(evidence.clone());
-                    }
+                } if entry.node == self.victim && at >= 0.0 && self.verdict.is_none() => {
+                    self.verdict = Some(at);
+                    self.last_echo = evidence.last_echo_us.map(|ago| at - ago as f64 / 1e3);
+                    self.first_loss = evidence.first_loss_us.map(|ago| at - ago as f64 / 1e3);
+                    self.evidence = Some(evidence.clone());
                 }
                 Step::Written {
                     write: WriteKind::Taint,
@@ -214,6 +202,15 @@ impl Timeline {
         self.scheduled = all_of(mine.len(), &scheduled);
         self.ready = all_of(mine.len(), &ready);
     }
+}
+
+/// See [`Timeline::false_verdicts`].
+pub(crate) fn false_verdicts(victims: &[String], cut: Moment, entries: &[IncidentRecord]) -> usize {
+    let is_false = |entry: &&IncidentRecord| {
+        matches!(entry.step, Step::Verdict { verdict, .. } if verdict.needs_remediation())
+            && (!victims.contains(&entry.node) || ms(cut, entry) < 0.0)
+    };
+    entries.iter().filter(is_false).count()
 }
 
 /// Returns the time from the cut to an entry, in ms.
@@ -292,9 +289,9 @@ mod tests {
         }
     }
 
-    fn dead() -> Step {
+    fn verdict(verdict: Verdict) -> Step {
         Step::Verdict {
-            verdict: Verdict::Dead,
+            verdict,
             causes: Causes::NONE,
             evidence: Evidence {
                 last_echo_us: Some(150_000),
@@ -332,9 +329,9 @@ mod tests {
     #[test]
     fn times_run_from_cut_to_last_of_several_events() {
         let entries = [
-            entry(1_140, "node-2", dead()),
-            entry(1_150, "node-2", dead()),
-            entry(1_200, "node-3", dead()),
+            entry(1_140, "node-2", verdict(Verdict::Dead)),
+            entry(1_150, "node-2", verdict(Verdict::Dead)),
+            entry(1_200, "node-3", verdict(Verdict::Dead)),
         ];
         let changes = [
             pod(500, "a", Some("node-2"), true, false),
@@ -363,6 +360,17 @@ mod tests {
             (timeline.created, timeline.scheduled, timeline.ready),
             (Some(1_190.0), Some(1_190.0), None)
         );
+    }
+
+    #[test]
+    fn verdict_is_false_if_it_would_move_the_pods_of_a_node_without_a_fault() {
+        let victims = ["node-2", "node-3"].map(String::from);
+        let count =
+            |ms, node, kind| false_verdicts(&victims, moment(1_000), &[entry(ms, node, verdict(kind))]);
+        assert_eq!(count(1_100, "node-3", Verdict::Dead), 0);
+        assert_eq!(count(1_100, "node-1", Verdict::Degraded), 0);
+        assert_eq!(count(900, "node-3", Verdict::Dead), 1);
+        assert_eq!(count(1_100, "node-1", Verdict::Deaf), 1);
     }
 
     #[test]

@@ -6,8 +6,8 @@ use anyhow::Result;
 
 use super::LIMIT;
 use crate::api::PodState;
-use crate::failover::Watcher;
 use crate::failover::watcher::{Change, ObjectState};
+use crate::failover::{Round, Watcher};
 use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::wait::until;
@@ -24,14 +24,15 @@ pub struct Turnover {
 }
 
 /// Watches that together see all pods.
-pub(super) struct Census {
-    pub(super) workload: Watcher,
+pub(super) struct Census<'a> {
+    /// It watches the workload.
+    pub(super) round: Round<'a>,
     others: Watcher,
 }
 
-impl Census {
+impl<'a> Census<'a> {
     /// Returns once both watches deliver, because a silent one would count nothing.
-    pub(super) fn start(lab: &Lab, namespace: &'static str) -> Result<Self> {
+    pub(super) fn start(lab: &'a Lab, namespace: &'static str, victims: &[String]) -> Result<Self> {
         let (workload, others) = (
             Watcher::of_all_apps(lab, namespace)?,
             Watcher::of_other_pods(lab, namespace)?,
@@ -41,12 +42,15 @@ impl Census {
                 Ok(pods(&watcher.changes()).next().is_some())
             })?;
         }
-        Ok(Self { workload, others })
+        Ok(Self {
+            round: Round::watching(lab, victims, workload),
+            others,
+        })
     }
 
     /// Also returns the changes of the workload.
     pub(super) fn stop(self, victims: &[String], began: Moment) -> Result<(Turnover, Vec<Change>)> {
-        let (workload, mut all) = (self.workload.stop()?, self.others.stop()?);
+        let (workload, mut all) = (self.round.stop()?, self.others.stop()?);
         all.extend_from_slice(&workload);
         Ok((Turnover::of(&all, victims, began), workload))
     }

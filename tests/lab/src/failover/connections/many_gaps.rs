@@ -32,7 +32,7 @@ pub(crate) struct ManyGaps {
 impl ManyGaps {
     /// Lets the network lose the scene's victim again and again. No client calls meanwhile.
     pub(crate) fn play(scene: &Scene, lab: &Lab, rules: &Path) -> Result<Self> {
-        let census = Census::start(lab, scene.workload.namespace())?;
+        let census = Census::start(lab, scene.workload.namespace(), &scene.victim_names())?;
         let prometheus = Prometheus::start(lab, rules)?;
         prometheus.await_stewards(LIMIT)?;
         let (began, clock) = (Moment::now(), Instant::now());

@@ -40,13 +40,12 @@ use super::gate::host;
 use super::round::{await_idle_proxies, await_recovery, renew_stewards};
 use super::timeline::endpoint_returns;
 use super::watcher::Change;
-use super::{Timeline, Watcher};
+use super::{Round, Timeline};
 use crate::components::API_SERVER;
 use crate::detector::NAMESPACE;
 use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::options::{Options, ProxyMode};
-use crate::pods::incidents;
 use crate::topology::Host;
 use crate::wait::until;
 
@@ -247,7 +246,7 @@ impl Scene {
     /// Causes the fault after this pause, while the clients send. They go on until all pods are replaced or have returned, and
     /// kube-proxy has caught up.
     pub fn play(&self, lab: &Lab, pause: Duration) -> Result<Results> {
-        let observe = || self.observe(lab, pause, |watcher| self.cause_fault(lab, watcher));
+        let observe = || self.observe(lab, pause, |round| self.cause_fault(lab, round));
         if self.is_busy {
             beside_changing_service(lab, observe)
         } else {
@@ -297,12 +296,14 @@ impl Scene {
         &self,
         lab: &Lab,
         pause: Duration,
-        cause: impl FnOnce(&Watcher) -> Result<Span>,
+        cause: impl FnOnce(&Round<'_>) -> Result<Span>,
     ) -> Result<Results> {
         if self.workload == Workload::Packed {
             batch::fill_nodes(lab)?;
         }
-        let (victims, started) = (self.victim_names(), Moment::now());
+        let victims = self.victim_names();
+        let census = Census::start(lab, self.workload.namespace(), &victims)?;
+        let (round, watcher) = (&census.round, census.round.watcher());
         if self.fault == Fault::CutEtcdLeader {
             lab.move_etcd_leader_to(&host(lab, victims.first().context("no victim")?)?)?;
         }
@@ -312,8 +313,6 @@ impl Scene {
                 lab.kubectl(&["cordon", &node.name])?;
             }
         }
-        let census = Census::start(lab, self.workload.namespace())?;
-        let watcher = &census.workload;
         if self.has(RealClient::Api) {
             // The connections must be able to draw the API server that has just returned.
             await_idle_proxies(watcher)?;
@@ -333,25 +332,25 @@ impl Scene {
         let meter = is_metered.then(|| Meter::start(lab)).transpose()?;
         sleep(pause);
 
-        let Span { began, lost, ended } = cause(watcher)?;
+        let Span { began, lost, ended } = cause(round)?;
         let election = if self.fault == Fault::CutEtcdLeader {
             lab.await_etcd_leader()?;
             Some(Moment::now().ms_since(began))
         } else {
             None
         };
-        self.await_outcome(lab, watcher, began, &mut rivals)?;
+        self.await_outcome(lab, round, began, &mut rivals)?;
         await_idle_proxies(watcher)?;
 
         let requests = clients.stop()?;
         let effort = meter.map(|meter| meter.stop(lab, began)).transpose()?;
+        let (timeline, _) = round.read(began, &[])?;
         let (turnover, changes) = census.stop(&victims, began)?;
         let drawn = draws.map(DrawLog::stop).transpose()?.unwrap_or_default();
         let agent_knows = self.agent_knows(lab, began)?;
         let tally = |requests: &[_]| Tally::new(requests, began, lost, agent_knows, &drawn);
-        let records = incidents(lab, &lab.state()?, started)?;
         Ok(Results {
-            timeline: Timeline::of_group(&victims, began, &records, &changes, &[]),
+            timeline,
             agent_knows,
             endpoint_returns: endpoint_returns(&victims, began, &changes),
             turnover,
@@ -367,18 +366,18 @@ impl Scene {
         })
     }
 
-    fn await_outcome(&self, lab: &Lab, watcher: &Watcher, began: Moment, rivals: &mut Rivals) -> Result<()> {
+    fn await_outcome(&self, lab: &Lab, round: &Round<'_>, began: Moment, rivals: &mut Rivals) -> Result<()> {
         let (victims, clock) = (self.victim_names(), Instant::now());
-        let timeline = || Timeline::of_group(&victims, began, &[], &watcher.changes(), &[]);
         match self.fault {
             Fault::Gap(_) => self.await_return(lab),
             Fault::Flapping => Ok(()),
             Fault::CutAfterGaps => until("the pods have moved, or will not", LIMIT, || {
-                let has_moved = timeline().endpoints.is_some() && self.unreplaced(&watcher.changes()) == 0;
+                let has_moved = round.so_far(began).endpoints.is_some()
+                    && self.unreplaced(&round.watcher().changes()) == 0;
                 Ok(has_moved || clock.elapsed() > MOVE_LIMIT)
             }),
             _ if !self.real.is_empty() => until("the failover has ended, or will not", LIMIT, || {
-                let so_far = timeline();
+                let so_far = round.so_far(began);
                 ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
                 let has_moved = so_far.endpoints.is_some() && so_far.ready.is_some();
                 // New connections are at risk for as long as the Service has the dead API server.
@@ -394,7 +393,7 @@ impl Scene {
                 "the endpoints are gone, and the new pods are there",
                 LIMIT,
                 || {
-                    let so_far = timeline();
+                    let so_far = round.so_far(began);
                     ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
                     let last_step = if self.is_cordoned {
                         so_far.created
@@ -416,15 +415,14 @@ impl Scene {
         Gap::lasting(lab, &self.victims.first().context("no victim")?.name(), length)
     }
 
-    fn cause_fault(&self, lab: &Lab, watcher: &Watcher) -> Result<Span> {
-        let victims = self.victim_names();
+    fn cause_fault(&self, lab: &Lab, round: &Round<'_>) -> Result<Span> {
         let cut = match self.fault {
-            Fault::Cut | Fault::CutAfterGaps | Fault::CutEtcdLeader => lab.cut_together(&victims)?,
+            Fault::Cut | Fault::CutAfterGaps | Fault::CutEtcdLeader => round.cut_power()?,
             Fault::CutWithoutApi => {
                 let state = lab.state()?;
                 let signal = |signal| state.programs.signal(state.supervisor, API_SERVER, signal);
                 ensure!(signal(Signal::STOP)? == 1, "one API server");
-                let cut = lab.cut_together(&victims);
+                let cut = round.cut_power();
                 sleep(API_OUTAGE);
                 signal(Signal::CONT).and(cut)?
             }
@@ -438,7 +436,7 @@ impl Scene {
                 let (began, clock) = (Moment::now(), Instant::now());
                 for second in 1..=MOVE_LIMIT.as_secs() {
                     self.make_gap(lab, FLAP)?;
-                    if self.unreplaced(&watcher.changes()) == 0 {
+                    if self.unreplaced(&round.watcher().changes()) == 0 {
                         break;
                     }
                     sleep(Duration::from_secs(second).saturating_sub(clock.elapsed()));
@@ -446,7 +444,7 @@ impl Scene {
                 return Ok(Span::lasting(began));
             }
         };
-        let lost = if victims.len() == 1 {
+        let lost = if self.victims.len() == 1 {
             cut.link_down
         } else {
             cut.ended
