@@ -2,10 +2,11 @@
 //!
 //! A page marks a generated part with the lines `<!-- generated: NAME -->` and `<!-- end -->`.
 
+mod all_in_one;
 mod clients;
+mod faults;
 mod figures;
 mod full_node;
-mod outside;
 mod pauses;
 mod samples;
 
@@ -25,7 +26,13 @@ pub const FIGURES: [(&str, &[Part]); 5] = [
     ("tests/lab/measured/README.md", figures::PARTS),
     ("tests/bench/README.md", &[("runs", figures::runs)]),
     ("deploy/clients.md", &[("clients", clients::section)]),
-    ("deploy/all-in-one.md", &[("outside", outside::section)]),
+    (
+        "deploy/all-in-one.md",
+        &[
+            ("outside", all_in_one::outside),
+            ("database", all_in_one::database),
+        ],
+    ),
 ];
 
 /// Compares a generated file with the text that it should have. Only `cargo xtask docs` sets the variable that writes it instead.

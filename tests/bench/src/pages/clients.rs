@@ -3,9 +3,9 @@
 use anyhow::Result;
 
 use self::Figure::{Events, Failed, LastFailure, Time};
+use super::faults::{Fault, fault_table};
 use super::samples::Samples;
 use super::samples::Statistic::{Happened, Seconds, SecondsAndMax, SumFor};
-use super::table;
 
 const FILE: &str = "clients.json";
 
@@ -33,51 +33,26 @@ const NGINX: Row = ("Failed through nginx", Failed("nginx"));
 const POSTS: Row = ("Failed POSTs", Failed("post"));
 const STREAMS: Row = ("Lost streams", Failed("stream"));
 const LOCKS: Row = ("Lost locks", Events("plain_lock/freed"));
+const HANGS: Row = ("client-go hangs for", Time("client_go/unblocked"));
+const CONNECTS: Row = ("Failed new connections", Failed("connect"));
+const LEASES: Row = ("Lost Leases", Failed("lease"));
+const LOOKUPS: Row = ("Lookups fail for", LastFailure("pod"));
+const FREED: Row = ("Free after", Time("plain_lock/freed"));
+const FREED_EARLY: Row = ("With the annotation at 1", Time("annotated_lock/freed"));
 
-/// Each fault, its scene, and its rows.
-const FAULTS: [(&str, &str, &[Row]); 6] = [
-    (
-        "Two of six pods die.",
-        "pools",
-        &[GRPC, FAILED_CALLS, WITH_RETRIES, GETS, NGINX, POSTS],
-    ),
-    (
-        "An API server dies with etcd's leader.",
-        "api_server",
-        &[
-            ("client-go hangs for", Time("client_go/unblocked")),
-            ("Failed new connections", Failed("connect")),
-            ("Lost Leases", Failed("lease")),
-        ],
-    ),
-    (
-        "CoreDNS dies with a control-plane node.",
-        "control_plane_dns",
-        &[("Lookups fail for", LastFailure("pod"))],
-    ),
-    (
-        "A lock's holder dies.",
-        "locks",
-        &[
-            ("Free after", Time("plain_lock/freed")),
-            ("With the annotation at 1", Time("annotated_lock/freed")),
-        ],
-    ),
-    (
-        "A node pauses for 0.8 s.",
-        "short_gap",
-        &[FAILED_CALLS, STREAMS, LOCKS],
-    ),
-    (
-        "A node pauses for 3 s.",
-        "long_gap",
-        &[FAILED_CALLS, WITH_RETRIES, POSTS, STREAMS, LOCKS],
-    ),
+#[rustfmt::skip]
+const FAULTS: [Fault<Figure, 2>; 6] = [
+    ("Two of six pods die.", ["pools/ours", "pools/observe"], &[GRPC, FAILED_CALLS, WITH_RETRIES, GETS, NGINX, POSTS]),
+    ("An API server dies with etcd's leader.", ["api_server/ours", "api_server/observe"], &[HANGS, CONNECTS, LEASES]),
+    ("CoreDNS dies with a control-plane node.", ["control_plane_dns/ours", "control_plane_dns/observe"], &[LOOKUPS]),
+    ("A lock's holder dies.", ["locks/ours", "locks/observe"], &[FREED, FREED_EARLY]),
+    ("A node pauses for 0.8 s.", ["short_gap/ours", "short_gap/observe"], &[FAILED_CALLS, STREAMS, LOCKS]),
+    ("A node pauses for 3 s.", ["long_gap/ours", "long_gap/observe"], &[FAILED_CALLS, WITH_RETRIES, POSTS, STREAMS, LOCKS]),
 ];
 
 impl Figure {
-    fn cell(self, samples: &Samples, scene: &str, variant: &str) -> Result<String> {
-        let part = format!("connections/{scene}/{variant}");
+    fn cell(self, samples: &Samples, part: &str) -> Result<String> {
+        let part = format!("connections/{part}");
         match self {
             Failed(client) => {
                 let faults = samples.series(&format!("{part}/pods"))?.samples.len();
@@ -101,22 +76,12 @@ fn last_failure(samples: &Samples, client: &str) -> Result<String> {
 
 pub(super) fn section() -> Result<String> {
     let samples = Samples::of_long_bench(FILE)?;
-    let mut lines = Vec::new();
-    for (mut fault, scene, rows) in FAULTS {
-        for &(title, figure) in rows {
-            let mut line = vec![std::mem::take(&mut fault).to_owned(), title.to_owned()];
-            for variant in ["ours", "observe"] {
-                line.push(figure.cell(&samples, scene, variant)?);
-            }
-            lines.push(line);
-        }
-    }
-    let header = ["Fault", "Figure", "With the detector", "Kubernetes alone"];
+    let sides = ["With the detector", "Kubernetes alone"];
     Ok(format!(
         "These are from {}\n\n{}\nWith API servers that list all members of etcd, **client-go hung for {}**, because \
          connections to etcd are not reset.\n",
         samples.origin("an idle machine"),
-        table(&header, lines),
-        Time("client_go/unblocked").cell(&samples, "all_etcd_members", "ours")?
+        fault_table(sides, &FAULTS, |part, figure| figure.cell(&samples, part))?,
+        HANGS.1.cell(&samples, "all_etcd_members/ours")?
     ))
 }

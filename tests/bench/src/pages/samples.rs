@@ -25,6 +25,8 @@ pub(super) enum Statistic {
     N,
     /// In how many of the samples the event happened.
     Happened,
+    /// All samples, with times in seconds.
+    Each,
 }
 
 /// The reports of one `cargo xtask figures`, or that of one long bench.
@@ -133,6 +135,14 @@ impl Samples {
                 mean => number(mean),
             },
             Statistic::N => whole_number(series.samples.len() as f64),
+            Statistic::Each => {
+                let samples = series.samples.iter();
+                let each = samples.map(|&sample| match series.unit {
+                    Unit::Count => whole_number(sample),
+                    _ => seconds(Some(sample).filter(|ms| ms.is_finite())),
+                });
+                Vec::from_iter(each).join("; ")
+            }
             Statistic::Happened => {
                 let happened = series.samples.iter().filter(|time| time.is_finite());
                 format!("{} of {}", happened.count(), series.samples.len())
@@ -199,6 +209,7 @@ mod tests {
         assert_eq!(samples.cell("mostly", Statistic::SecondsAndMax)?, "1.3 s (never)");
         assert_eq!(samples.cell("once", Statistic::SecondsAndMax)?, "never");
         assert_eq!(samples.cell("once", Statistic::Happened)?, "1 of 3");
+        assert_eq!(samples.cell("mostly", Statistic::Each)?, "1.2 s; never; 1.3 s");
         Ok(())
     }
 
