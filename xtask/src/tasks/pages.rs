@@ -17,7 +17,7 @@ use crate::command::{capture, tool};
 const BUDGETS: [(&[&str], usize); 2] = [
     // All that a user of stateless workloads reads on the way to mode `enforce`.
     (&["README.md", "deploy/README.md", "deploy/enforce.md"], 3_500),
-    (&["deploy"], 42_000),
+    (&["deploy"], 41_000),
 ];
 
 /// Checks all pages that git knows. The error lists all problems.
