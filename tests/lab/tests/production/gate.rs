@@ -160,6 +160,10 @@ fn outages_and_drills_leave_no_host_shut() -> Result<()> {
         while_dropping(lab, ("ip", "input"), "iif != lo tcp dport 6443", || wait(LONG))?;
         ensure!(armed()?.enforced.is_empty(), "shut without the API server");
 
+        // A drill needs the state that a steward publishes, which the outage has held up.
+        until("the status shows no problem", LIMIT, || {
+            Ok(lab.detector_cluster(&["status"]).is_ok())
+        })?;
         lab.detector_cluster(&["drill", FIRST_NODE, "--yes", "--seconds=6"])?;
         ensure!(armed()?.enforced.is_empty(), "shut in a drill");
 
