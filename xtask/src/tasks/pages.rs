@@ -192,9 +192,9 @@ mod tests {
             let pages = pages.map(|(page, words)| (PathBuf::from(page), "word \n".repeat(words)));
             exceeded_budgets(&BTreeMap::from(pages)).concat()
         };
-        assert_eq!(errors(1_500, 40_000), "");
-        assert!(errors(1_501, 40_000).contains("deploy/enforce.md: 3501 words"));
-        assert!(errors(1_500, 40_001).contains("deploy: 42001 words"));
+        assert_eq!(errors(1_500, 39_000), "");
+        assert!(errors(1_501, 39_000).contains("deploy/enforce.md: 3501 words"));
+        assert!(errors(1_500, 39_001).contains("deploy: 41001 words"));
     }
 
     #[test]
