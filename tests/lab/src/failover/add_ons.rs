@@ -296,7 +296,7 @@ pub fn cut(lab: &Lab, phase: Duration, limit: Duration) -> Result<CutResults> {
     let mut errors = requests.clone();
     errors.retain(|request| request.outcome != client::Outcome::Late);
     Ok(CutResults {
-        false_verdicts: round.read(at, &[])?.0.false_verdicts,
+        false_verdicts: round.read(at, &[])?.timeline.false_verdicts,
         gangs,
         ingress: ErrorWindow::since(at, &requests),
         ingress_errors: ErrorWindow::since(at, &errors),

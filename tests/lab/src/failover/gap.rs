@@ -38,12 +38,12 @@ pub struct Gap {
     pub ended: Moment,
 }
 
-/// What the stewards have done about a gap.
+/// What the stewards have done about a gap or another fault.
 #[derive(Debug)]
 pub struct Reaction {
-    /// Their records since the gap began.
+    /// Their records since the gap or the round began.
     pub records: Vec<IncidentRecord>,
-    /// Times of verdict, taint and confirmation, from the start of the gap.
+    /// Times of verdict, taint and confirmation, from the start of the fault.
     pub timeline: Timeline,
 }
 

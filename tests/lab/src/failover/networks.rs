@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use detector_controller::incident::Step;
 
 use super::callers::{Callers, Calls, REQUEST_LIMIT, Task};
+use super::gap::Reaction;
 use super::round::Round;
 use super::timeline::ms;
 use crate::lab::Lab;
@@ -54,7 +55,7 @@ pub fn cut_under_calls(lab: &Lab, victim: &str, delay: Duration) -> Result<Death
         Ok(callers.have_ended())
     })?;
     let calls = callers.stop()?.0;
-    let (timeline, records) = round.read(cut.started, &[])?;
+    let Reaction { records, timeline } = round.read(cut.started, &[])?;
     let orders = records.iter().filter(|record| {
         let is_order = matches!(
             record.step,

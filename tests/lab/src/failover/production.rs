@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use detector_controller::incident::IncidentRecord;
 
+use super::gap::Reaction;
 use super::round::{Goal, PROXY_IDLE, Round, await_alive, await_recovery};
 use super::{Timeline, Watcher};
 use crate::api::Cluster;
@@ -249,7 +250,7 @@ impl<'a> Trial<'a> {
         }
         let cut = self.nginx.cut_power()?;
         self.nginx.await_goal(cut.started, Goal::Replaced, limit)?;
-        let (timeline, records) = self.nginx.read(cut.started, &[])?;
+        let Reaction { records, timeline } = self.nginx.read(cut.started, &[])?;
         Ok(Outcome {
             cut,
             timeline,

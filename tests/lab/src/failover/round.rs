@@ -10,6 +10,7 @@ use detector_core::names::LEDGER;
 use detector_core::verdict::Verdict;
 use serde_json::Value;
 
+use super::gap::Reaction;
 use super::timeline::Timeline;
 use super::watcher::{Change, ObjectState, Watcher};
 use crate::client::{Client, Query, Request};
@@ -119,11 +120,11 @@ impl<'a> Round<'a> {
             .map(Client::stop)
             .transpose()?
             .unwrap_or_default();
-        let (timeline, entries) = self.read(cut.started, &requests)?;
+        let Reaction { records, timeline } = self.read(cut.started, &requests)?;
         Ok(RoundResults {
             cut,
             timeline,
-            entries,
+            entries: records,
             changes: self.stop()?,
             requests,
         })
@@ -170,17 +171,11 @@ impl<'a> Round<'a> {
     }
 
     /// The whole timeline of a fault, and the stewards' records since the round began.
-    pub(crate) fn read(
-        &self,
-        fault: Moment,
-        requests: &[Request],
-    ) -> Result<(Timeline, Vec<IncidentRecord>)> {
+    pub(crate) fn read(&self, fault: Moment, requests: &[Request]) -> Result<Reaction> {
         let changes = self.watcher.changes();
         let records = incidents(self.lab, &self.lab.state()?, self.began)?;
-        Ok((
-            Timeline::of_group(&self.victims, fault, &records, &changes, requests),
-            records,
-        ))
+        let timeline = Timeline::of_group(&self.victims, fault, &records, &changes, requests);
+        Ok(Reaction { records, timeline })
     }
 
     /// Returns the watcher's changes, or why its watches have failed.

@@ -344,7 +344,7 @@ impl Scene {
 
         let requests = clients.stop()?;
         let effort = meter.map(|meter| meter.stop(lab, began)).transpose()?;
-        let (timeline, _) = round.read(began, &[])?;
+        let timeline = round.read(began, &[])?.timeline;
         let (turnover, changes) = census.stop(&victims, began)?;
         let drawn = draws.map(DrawLog::stop).transpose()?.unwrap_or_default();
         let agent_knows = self.agent_knows(lab, began)?;
