@@ -4,27 +4,28 @@
 pub const SAMPLES: &str = "tests/lab/measured";
 
 /// Each file of samples, and the arguments of `cargo xtask bench` that write it. Together they must stay under 90 minutes
-/// on two cores.
-pub const FIGURES: [(&str, &str); 9] = [
-    ("echo.json", "echo --rounds 5 --seconds 1"),
+/// on two cores. The benches with a cluster come first, because they have the most ways to fail.
+pub const FIGURES: [(&str, &str); 10] = [
     (
-        "peers.json",
-        "peers --peer node-failure-detector,foca --setting tuned --row idle/9,busy/9 --kills 20",
+        "connections.json",
+        "failover --connections --scene quiet,busy,without_api,two_of_five,gaps,dns --skip-previous",
     ),
-    (
-        "stateful.json",
-        "stateful --only control,storage,default_kubelet,off,gate --kills 3",
-    ),
+    ("groups.json", "failover --groups 3"),
+    ("sick.json", "failover --sick 1"),
     (
         "production.json",
         "failover --production webhook_pods,webhook_only_pod,leaders,leaders_released --kills 3",
     ),
     ("failover.json", "failover --kills 5 --skip-busy --skip-returns"),
-    ("groups.json", "failover --groups 3"),
     (
-        "connections.json",
-        "failover --connections --scene quiet,busy,without_api,two_of_five,gaps,dns --skip-previous",
+        "stateful.json",
+        "stateful --only control,storage,default_kubelet,off,gate --kills 3",
     ),
     ("detection.json", "detection --load --echo tc --kills 20"),
+    (
+        "peers.json",
+        "peers --peer node-failure-detector,foca --setting tuned --row idle/9,busy/9 --kills 20",
+    ),
     ("overhead.json", "overhead --nodes 9,50 --seconds 10"),
+    ("echo.json", "echo --rounds 5 --seconds 1"),
 ];

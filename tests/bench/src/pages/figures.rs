@@ -23,6 +23,7 @@ pub(super) const PARTS: &[Part] = &[
     ("production", production),
     ("groups", groups),
     ("databases", databases),
+    ("sick", sick),
     ("overhead", overhead),
     ("echo", echo),
 ];
@@ -235,6 +236,28 @@ fn databases() -> Result<String> {
         samples.cell("control/second_writes", Sum)?,
         samples.cell("gate/open_gate_ns", P50)?
     ))
+}
+
+fn sick() -> Result<String> {
+    let rows = [
+        ("Its link loses 30 % of the packets", "link"),
+        ("It forwards nothing to its pods", "pods"),
+        ("All processes stop", "frozen"),
+        ("The kubelet stops", "kubelet"),
+        ("The container runtime ends", "runtime"),
+        ("No process can start", "no_pids"),
+        ("Its default route's interface is down", "interface"),
+        ("A disk turns read-only", "read_only"),
+        ("A disk hangs", "hung_disk"),
+        ("A named condition, without a wait", "condition"),
+    ];
+    let columns = [
+        ("No pod on it is Ready", "sick/{}/out", Seconds),
+        ("The same, alone", "sick/stock/{}/out", Seconds),
+        ("Failed or slow requests", "sick/{}/failed_requests", Sum),
+        ("The same, alone", "sick/stock/{}/failed_requests", Sum),
+    ];
+    grid("Fault", &rows, &columns)
 }
 
 fn overhead() -> Result<String> {
