@@ -3,8 +3,8 @@
 /// The folder of the stored samples, from the top of the repository.
 pub const SAMPLES: &str = "tests/lab/measured";
 
-/// Each file of samples, and the arguments of `cargo xtask bench` that write it. Together they must stay under 90 minutes
-/// on two cores. The benches with a cluster come first, because they have the most ways to fail.
+/// Each file of samples, and the arguments of `cargo xtask bench` that write it. The goal for all together is 90 minutes
+/// on two cores, which they already exceed. The benches with a cluster come first, because they have the most ways to fail.
 pub const FIGURES: [(&str, &str); 10] = [
     (
         "connections.json",
