@@ -11,7 +11,7 @@ use detector_lab::wait::runtime;
 use crate::net::{Net, in_a_net, v4};
 
 /// Limit for each report. The kernel's linkwatch reports up to 1 s late, and the machine may be busy.
-const LIMIT: Duration = Duration::from_secs(20);
+pub(crate) const LINKWATCH_LIMIT: Duration = Duration::from_secs(20);
 
 /// Waits until the kernel reports that the links are up, or down.
 async fn await_carrier(carrier: &mut CarrierMonitor, up: bool) -> Result<()> {
@@ -19,8 +19,8 @@ async fn await_carrier(carrier: &mut CarrierMonitor, up: bool) -> Result<()> {
         while carrier.changed().await? != up {}
         Ok(())
     };
-    let reported = tokio::time::timeout(LIMIT, reported).await;
-    reported.with_context(|| format!("no report within {} s: up {up}", LIMIT.as_secs()))?
+    let reported = tokio::time::timeout(LINKWATCH_LIMIT, reported).await;
+    reported.with_context(|| format!("no report within {} s: up {up}", LINKWATCH_LIMIT.as_secs()))?
 }
 
 fn set(namespace: &Namespace, interface: &str, state: &str) -> Result<()> {

@@ -14,9 +14,10 @@ use detector::host::rules::Problem;
 use detector::netlink::monitor::CarrierMonitor;
 use detector::signals::{KernelSignal, KernelSignals};
 use detector_lab::skip::skipped;
-use detector_lab::wait::runtime;
+use detector_lab::wait::{runtime, until};
 use rustix::process::{Pid, Signal as Kill, kill_process};
 
+use crate::carrier::LINKWATCH_LIMIT;
 use crate::net::{in_a_net, v4};
 
 /// Runs `body` with the signals of this kernel. The check is skipped if the kernel does not support them.
@@ -53,6 +54,12 @@ fn carrier_program_reports_only_carrier_changes() -> Result<()> {
                         "the carrier is not known to be down yet"
                     );
                 }
+                // The bridge confirms its own carrier when linkwatch enables the port, which can be after `ip` has ended.
+                until("the bridge has enabled the port", LINKWATCH_LIMIT, || {
+                    let port = net.hub.exec(&["ip", "-details", "link", "show", "subject"])?;
+                    Ok(port.contains("state forwarding"))
+                })?;
+                take_signals();
                 for change in ["mtu 1400", "alias uplink"] {
                     let words = ["ip", "link", "set", "subject"].into_iter();
                     let words: Vec<&str> = words.chain(change.split(' ')).collect();
