@@ -16,7 +16,7 @@ use crate::host::workspace::{Profile, Workspace};
 const EXPECTED: Duration = Duration::from_secs(4 * 60);
 
 /// The commit of the last release. Change it with each release.
-const RELEASED: &str = "f1b133c7d3cc4631c7896c3a12b701715465a300";
+const RELEASED: &str = "56691ecd91493ad8520a39cb67c7af52727db9b0";
 
 const PROGRAM: &str = "detector";
 

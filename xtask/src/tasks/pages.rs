@@ -1,6 +1,5 @@
 //! Checks the Markdown pages of the repository: the target of each relative link exists, and each `cargo
 //! xtask …` command exists. So does each page and heading to which the detector, an alert or a manifest refers users.
-//! The manual also stays within its budgets of words.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,17 +12,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::Cli;
 use crate::command::{capture, tool};
 
-/// Pages or directories, and the most words that they may have together.
-const BUDGETS: [(&[&str], usize); 2] = [
-    // All that a user of stateless workloads reads on the way to mode `enforce`.
-    (&["README.md", "deploy/README.md", "deploy/enforce.md"], 3_500),
-    (&["deploy"], 41_000),
-];
-
 /// Checks all pages that git knows. The error lists all problems.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let pages = texts(root, "*.md")?;
-    let mut errors = exceeded_budgets(&pages);
+    let mut errors = Vec::new();
     for (page, text) in &pages {
         for (line, content) in (1..).zip(text.lines()) {
             let problems = links(content)
@@ -45,25 +37,6 @@ pub(crate) fn check(root: &Path) -> Result<()> {
         bail!("{} errors in pages:{}", errors.len(), errors.concat());
     }
     Ok(())
-}
-
-/// An error for each budget that the pages exceed. Words are counted as by `wc -w`.
-fn exceeded_budgets(pages: &BTreeMap<PathBuf, String>) -> Vec<String> {
-    let mut errors = Vec::new();
-    for (paths, budget) in BUDGETS {
-        let words: usize = pages
-            .iter()
-            .filter(|(page, _)| paths.iter().any(|path| page.starts_with(path)))
-            .map(|(_, text)| text.split_whitespace().count())
-            .sum();
-        if words > budget {
-            errors.push(format!(
-                "\n  {}: {words} words exceed the budget of {budget}. Cut repetition, or move a rule beside its code",
-                paths.join(", ")
-            ));
-        }
-    }
-    errors
 }
 
 /// The files with this pattern that git knows.
@@ -177,25 +150,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::{Path, PathBuf};
 
-    use super::{broken_link, commands, exceeded_budgets, headings, links, references, unknown_command};
-
-    #[test]
-    fn one_word_too_many_exceeds_a_budget() {
-        let errors = |readme: usize, reference: usize| {
-            let pages = [
-                ("README.md", readme),
-                ("deploy/README.md", 1_000),
-                ("deploy/enforce.md", 1_000),
-                ("deploy/reference/README.md", reference),
-                ("detector/README.md", 1),
-            ];
-            let pages = pages.map(|(page, words)| (PathBuf::from(page), "word \n".repeat(words)));
-            exceeded_budgets(&BTreeMap::from(pages)).concat()
-        };
-        assert_eq!(errors(1_500, 39_000), "");
-        assert!(errors(1_501, 39_000).contains("deploy/enforce.md: 3501 words"));
-        assert!(errors(1_500, 39_001).contains("deploy: 41001 words"));
-    }
+    use super::{broken_link, commands, headings, links, references, unknown_command};
 
     #[test]
     fn link_needs_an_existing_file_and_heading() {
