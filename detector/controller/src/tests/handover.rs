@@ -272,6 +272,7 @@ fn handover_without_an_answer_is_checked_and_never_turns_into_a_delete() {
                     owner,
                     boot: BOOT,
                     incident: IncidentId(1),
+                    flaps: false,
                 });
             }
         }

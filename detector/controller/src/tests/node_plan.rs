@@ -125,6 +125,7 @@ fn pod_with_a_replacement_stays() {
         owner,
         boot: detector_core::identity::BootId(1),
         incident: detector_core::identity::IncidentId(1),
+        flaps: false,
     });
     let plan = plan(&mut harness, |_| false);
     assert_eq!(row(&plan, "web-a").0, PlannedAction::Stay);

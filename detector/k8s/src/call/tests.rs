@@ -297,6 +297,7 @@ fn pod_changes_its_controller_and_keeps_everything_else() {
         owner: owner("ReplicaSet", "set"),
         boot: BootId(1),
         incident: IncidentId(2),
+        flaps: false,
     };
     let there = PodChange::HandOver {
         deployment: owner("Deployment", "deployment"),

@@ -424,6 +424,9 @@ pub struct Handover {
     pub boot: BootId,
     /// The incident of this death.
     pub incident: IncidentId,
+    /// Whether the node had only just come back from an earlier death. The replacement then stays, and this pod goes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub flaps: bool,
 }
 
 /// The wishes of a ReplicaSet for its pods.

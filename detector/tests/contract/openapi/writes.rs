@@ -94,7 +94,7 @@ fn calls() -> Vec<Call> {
         SetReadyUnknown { at_ms },
     };
     let pod_changes = each_variant! { PodChange:
-        HandOver { deployment: Owner::default(), handover: Handover { owner: Owner::default(), boot, incident } },
+        HandOver { deployment: Owner::default(), handover: Handover { owner: Owner::default(), boot, incident, flaps: true } },
         GiveBack { controller_uid: text(), owner: Owner::default(), cost: CostChange::Keep },
         Keep {},
         EndKeeping {},

@@ -109,6 +109,7 @@ impl Script {
                         owner,
                         boot: BootId(0),
                         incident: IncidentId(0),
+                        flaps: false,
                     },
                 },
             },

@@ -52,6 +52,7 @@ pub(crate) fn hand_over(
         owner: pod.owner.clone().unwrap_or_default(),
         boot: incident.boot,
         incident: incident.id,
+        flaps: false,
     };
     let call = Call::ChangePod {
         pod: pod.id.clone(),

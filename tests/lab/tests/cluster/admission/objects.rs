@@ -200,6 +200,7 @@ pub(super) fn handover(pod: &Value, deployment: Owner) -> Result<Value> {
         owner: controller(pod)?,
         boot: BootId(1),
         incident: IncidentId(1),
+        flaps: false,
     };
     change(pod, PodChange::HandOver { deployment, handover })
 }
