@@ -176,6 +176,12 @@ pub const CONTROL_SILENT: Duration = ms(10_000);
 /// After one, it may still become `Dead`.
 pub const PARTIAL_WINDOWS: u32 = 2;
 
+/// After a silence of this length, an observer's kernel may have given up the MAC address of the subject.
+pub const NEIGHBOUR_FORGOTTEN: Duration = ms(3_000);
+
+/// It asks for it once a second, so it hears the subject again at most so much later than the others.
+pub const NEIGHBOUR_FOUND: Duration = ms(1_500);
+
 /// `Partial` ends this long after its last cause. So it does not flap while an observer rests from a long
 /// silence, or while reports are lost.
 pub const PARTIAL_LINGER: Duration = ms(8_000);

@@ -8,8 +8,8 @@ use crate::judge::records::{ObserverRecord, ObserverRecords};
 use crate::judge::thresholds::{SilenceTotals, Threshold};
 use crate::judge::weigh::WeighedEvidence;
 use crate::profile::{
-    ALIVE_BY_API_VALID, CONFIRM_REPEAT_DIVISOR, CONFIRM_WINDOWS, PARTIAL_LINGER, PARTIAL_WINDOWS, Profile,
-    TCP_PING_FRESH, TCP_PING_HOLD,
+    ALIVE_BY_API_VALID, CONFIRM_REPEAT_DIVISOR, CONFIRM_WINDOWS, LONGEST_TRY, NEIGHBOUR_FORGOTTEN,
+    NEIGHBOUR_FOUND, PARTIAL_LINGER, PARTIAL_WINDOWS, Profile, TCP_PING_FRESH, TCP_PING_HOLD,
 };
 use crate::time::Instant;
 use crate::verdict::{Evidence, Hold};
@@ -91,6 +91,8 @@ pub(super) struct DeadState {
     partial_at: Option<Instant>,
     /// Until then, one-sided losses belong to a silence that has just ended.
     returns_until: Instant,
+    /// Until then, so does the annotation `alive`.
+    late_writes_until: Instant,
 }
 
 impl DeadState {
@@ -128,13 +130,19 @@ impl DeadState {
     /// Whether some observers do not hear the subject, or a `Dead` is held back.
     #[must_use]
     pub(super) fn is_partial(&self, now: Instant) -> bool {
-        self.held_back_at.is_some() || self.can_change(now)
+        // An annotation that arrives after a return was sent in the silence, and has waited for TCP to repeat it.
+        let is_vouched = self.is_alive_by_api(now) && now >= self.late_writes_until;
+        self.held_back_at.is_some() || is_vouched || self.has_partial_cause(now)
     }
 
     /// Whether the state can change as time passes.
     #[must_use]
     pub(super) fn can_change(&self, now: Instant) -> bool {
-        self.is_alive_by_api(now) || self.partial_at.is_some_and(|at| now.since(at) < PARTIAL_LINGER)
+        self.is_alive_by_api(now) || self.has_partial_cause(now)
+    }
+
+    fn has_partial_cause(&self, now: Instant) -> bool {
+        self.partial_at.is_some_and(|at| now.since(at) < PARTIAL_LINGER)
     }
 
     /// Why a `Dead` of this subject alone is on hold.
@@ -227,13 +235,8 @@ impl DeadState {
             is_rule_met && !self.is_dead() && self.is_held_by_tcp_ping(last_sign, now);
         let is_held_back =
             self.is_alive_by_api(now) || is_excused || matches!(hold, Some(Hold::Storm | Hold::Minority));
-        if !is_rule_met
-            && self
-                .held_back_at
-                .take_if(|silent_since| last_sign > *silent_since)
-                .is_some()
-        {
-            self.note_return(&weighed.profile, now);
+        if !is_rule_met && let Some(since) = self.held_back_at.take_if(|since| last_sign > *since) {
+            self.note_return(last_sign.since(since), &weighed.profile, now);
         }
         if weighed.is_one_sided && now >= self.returns_until {
             self.partial_at = Some(now);
@@ -246,7 +249,7 @@ impl DeadState {
             if is_heard && !is_rule_met {
                 let silence = last_sign.since(verdict.silent_since);
                 self.verdict = None;
-                self.note_return(&weighed.profile, now);
+                self.note_return(silence, &weighed.profile, now);
                 return Some(silence);
             }
             if is_held_back {
@@ -286,8 +289,13 @@ impl DeadState {
 
     /// Notes that the subject is heard after a silence for all observers. Their losses were no cause for `Partial`, which
     /// would keep its pods marked. They hear it one after the other, so each gets as much time as for a new silence.
-    fn note_return(&mut self, profile: &Profile, now: Instant) {
-        (self.partial_at, self.returns_until) = (None, now + profile.settling_time() * PARTIAL_WINDOWS);
+    fn note_return(&mut self, silence: Duration, profile: &Profile, now: Instant) {
+        let mut wait = profile.settling_time() * PARTIAL_WINDOWS;
+        if silence >= NEIGHBOUR_FORGOTTEN {
+            wait = wait.max(NEIGHBOUR_FOUND);
+        }
+        (self.partial_at, self.returns_until) = (None, now + wait);
+        self.late_writes_until = now + LONGEST_TRY;
     }
 
     /// Ends the incident. `Partial` ends with it.

@@ -360,6 +360,24 @@ fn annotation_alive_makes_a_dead_host_partial_for_a_while() {
     );
 }
 
+/// The agent sent it in the silence. A `Partial` would stop the return of its pods.
+#[test]
+fn annotation_that_arrives_after_a_return_leaves_the_host_alive() {
+    let mut harness = JudgeHarness::new(9);
+    harness.crash(0, 3_050);
+    harness.awake.insert(0);
+    harness.seen.insert(0);
+    for (at, verdict) in [(6_100, Verdict::Alive), (30_100, Verdict::Partial)] {
+        harness.run_to(at);
+        assert_eq!(harness.verdict(0), Verdict::Alive);
+        harness.request(JudgeRequest::AliveByApi {
+            subject: member(0),
+            announcement: super::inbound(boot(0)),
+        });
+        assert_eq!(harness.verdict(0), verdict);
+    }
+}
+
 #[test]
 fn lost_members_hide_no_death_and_count_when_heard_again() {
     for is_back in [false, true] {

@@ -210,18 +210,18 @@ fn member_that_two_of_eight_do_not_hear_is_partial() {
     );
 }
 
-/// Member 0 is dead for a second, and is then heard. The observers in `late` go on to report its silence for `lag` ms.
-fn verdicts_after_a_return(late: &[usize], lag: u64) -> Vec<Verdict> {
+/// Member 0 is dead for `silence` ms, and is then heard. The observers in `late` go on to report its silence for `lag` ms.
+fn verdicts_after_a_return(silence: u64, late: &[usize], lag: u64) -> Vec<Verdict> {
     let mut harness = JudgeHarness::new(9);
-    let echo = harness.now;
-    harness.crash(0, 3_050);
+    let (echo, back) = (harness.now, harness.now + silence);
+    harness.crash(0, back);
     let before = harness.verdicts(0).len();
     harness.awake.insert(0);
     harness.seen.insert(0);
-    while harness.now < 4_000 {
+    while harness.now < back + lag + 400 {
         for observer in OTHERS {
-            let report = if late.contains(&observer) && harness.now < 3_050 + lag {
-                harness.report(0, echo, echo + 12, harness.now - 6)
+            let report = if late.contains(&observer) && harness.now < back + lag {
+                harness.report(0, echo, harness.now - 900, harness.now - 6)
             } else {
                 harness.report(0, harness.now - 2, 1, 0)
             };
@@ -234,11 +234,13 @@ fn verdicts_after_a_return(late: &[usize], lag: u64) -> Vec<Verdict> {
 
 #[test]
 fn returned_member_is_partial_only_if_some_observers_still_do_not_hear_it() {
-    assert_eq!(verdicts_after_a_return(&[1, 2], 160), [Verdict::Alive]);
-    assert_eq!(
-        verdicts_after_a_return(&[1, 2], 600),
-        [Verdict::Alive, Verdict::Partial]
-    );
+    for (silence, short, long) in [(1_000, 160, 600), (4_000, 1_200, 1_800)] {
+        assert_eq!(verdicts_after_a_return(silence, &[1, 2], short), [Verdict::Alive]);
+        assert_eq!(
+            verdicts_after_a_return(silence, &[1, 2], long),
+            [Verdict::Alive, Verdict::Partial]
+        );
+    }
 }
 
 #[test]
