@@ -47,7 +47,7 @@ impl Lane {
 pub(super) struct Budget {
     pub(super) ends_at: Instant,
     taken: BTreeMap<Lane, u32>,
-    /// For each Service, the clients of which a packet has used up its draws. Their next packets count only once.
+    /// For each Service, the clients of which a packet has used up its draws. Beyond the share, their next packets count only once.
     hopeless: BTreeMap<SocketAddr, BTreeSet<IpAddr>>,
 }
 
@@ -76,12 +76,20 @@ impl Budget {
         let (client, service) = (packet.tuple.from.ip(), packet.tuple.to);
         if packet.hops < MIN_HOPS {
             self.hopeless.entry(service).or_default().insert(client);
-        } else if is_tracked && packet.tuple.protocol == TCP {
+            return false;
+        }
+        if is_tracked && packet.tuple.protocol == TCP {
             // A repeated SYN has had no draw yet, and kube-proxy may know another pod by now.
             return true;
         }
         self.hopeless.get(&service).is_none_or(|clients| {
-            !clients.contains(&client) && (lane == Lane::Share || clients.len() < HOPELESS_CLIENTS)
+            let (is_new, is_in_share) = (!clients.contains(&client), lane == Lane::Share);
+            if clients.len() < HOPELESS_CLIENTS {
+                // kube-proxy may know another pod by now. Without a draw, the client would alternate between the two.
+                is_new || is_in_share
+            } else {
+                is_new && is_in_share
+            }
         })
     }
 }

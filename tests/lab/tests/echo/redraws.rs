@@ -528,6 +528,18 @@ fn hopeless_service_leaves_the_others_their_redraws() -> Result<()> {
     Ok(())
 }
 
+/// kube-proxy may learn of the pod that stays only after the redraws have begun.
+#[test]
+fn client_without_another_pod_gets_a_draw_for_its_next_connection() -> Result<()> {
+    let scene = Scene::new(&[LIVING])?;
+    scene.tell(LIVING, RefusalScope::Surplus)?;
+    let to = SocketAddr::new(SERVICE[0].parse()?, WEB);
+    for _ in 0..3 {
+        call(&scene.hosts.client, to)??;
+    }
+    scene.await_status(|status| (status.redrawn, status.exhausted) == (3 * 28, 3))
+}
+
 #[test]
 fn surplus_pod_loses_no_answer() -> Result<()> {
     for was_answered in [false, true] {
