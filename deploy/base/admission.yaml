@@ -183,11 +183,13 @@ spec:
   - {name: isUpdate, expression: "request.operation == 'UPDATE'"}
   - {name: ours, expression: "'node-failure-detector.io/handed-over'"}
   - {name: cost, expression: "'controller.kubernetes.io/pod-deletion-cost'"}
-  - {name: ourCost, expression: "'2147483646'"}
   - {name: nl, expression: "has(object.metadata.labels) ? object.metadata.labels : {}"}
   - {name: ol, expression: "variables.isUpdate && has(oldObject.metadata.labels) ? oldObject.metadata.labels : {}"}
   - {name: na, expression: "has(object.metadata.annotations) ? object.metadata.annotations : {}"}
   - {name: oa, expression: "variables.isUpdate && has(oldObject.metadata.annotations) ? oldObject.metadata.annotations : {}"}
+  # No cost, ours, and the one that stewards of 0.5.0 write.
+  - {name: ourCosts, expression: "['', '-2147483647', '2147483646']"}
+  - {name: costs, expression: "[variables.oa, variables.na].map(a, variables.cost in a ? a[variables.cost] : '')"}
   - {name: nr, expression: "has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []"}
   - {name: or, expression: "variables.isUpdate && has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : []"}
   - {name: nc, expression: "variables.nr.filter(o, has(o.controller) && o.controller)"}
@@ -199,7 +201,7 @@ spec:
   - {expression: "!variables.isUpdate || object.spec == oldObject.spec", message: "a steward does not write a pod's spec"}
   - {expression: "variables.nl.all(k, k == variables.ours || (k in variables.ol && variables.ol[k] == variables.nl[k])) && variables.ol.all(k, k == variables.ours || k in variables.nl)", message: "labels that are not ours"}
   - {expression: "variables.na.all(k, k in [variables.ours, variables.cost] || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k in [variables.ours, variables.cost] || k in variables.na)", message: "annotations that are not ours"}
-  - {expression: "(variables.cost in variables.na ? variables.na[variables.cost] : '') == (variables.cost in variables.oa ? variables.oa[variables.cost] : '') || ((variables.cost in variables.na ? variables.na[variables.cost] : variables.ourCost) == variables.ourCost && (variables.cost in variables.oa ? variables.oa[variables.cost] : variables.ourCost) == variables.ourCost)", message: "a deletion cost that is not ours"}
+  - {expression: "variables.costs[0] == variables.costs[1] || variables.costs.all(c, c in variables.ourCosts)", message: "a deletion cost that is not ours"}
   - {expression: "!variables.isUpdate || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "a steward does not write finalizers"}
   - {expression: "variables.nr.filter(o, !has(o.controller) || !o.controller) == variables.or.filter(o, !has(o.controller) || !o.controller)", message: "owners that are not the controller"}
   - {expression: "variables.nc == variables.oc || variables.isThere || variables.isBack", message: "a controller changes only from a ReplicaSet to a Deployment, and back"}

@@ -25,8 +25,8 @@
 //!
 //! Pods that must run only once stay, unless there is a proof that their host writes no more ([`rules::force`]).
 //!
-//! When the node is heard again, its pods lose our marks at once. Its [recovery](rules::remediation::recovery) removes the
-//! taint and the ledger entry. Then its pods return to their ReplicaSets ([`rules::returns`]).
+//! When the node is heard again, its pods lose our marks and return to their ReplicaSets ([`rules::returns`]). Its
+//! [recovery](rules::remediation::recovery) only keeps new pods away, and then removes the taint and the ledger entry.
 //!
 //! Each module uses only those above it in this table. The [`Remediator`] stores each input, and runs the rules.
 //!

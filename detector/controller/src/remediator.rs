@@ -21,7 +21,7 @@ use crate::rules::shared::planned;
 use crate::rules::table::ClusterRules;
 use crate::rules::{cold_start, force};
 use crate::write::queue::stalls::CallEnd;
-use crate::write::queue::{Pending, Purpose};
+use crate::write::queue::{Delivery, Pending, Purpose};
 use detector_core::agent::alive::Announcement;
 use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
@@ -301,7 +301,9 @@ impl Remediator {
                 self.context.watches.set_running(watch, is_running, now);
             }
             ApiEvent::HandedOverPod(pod) => {
-                self.remediations.note_handover(&pod);
+                if pod.handover.is_some() {
+                    self.remediations.note_handover(&pod);
+                }
                 self.cluster_rules
                     .note(Change::HandedOverPod(&pod), &self.context);
             }
@@ -620,7 +622,7 @@ impl Remediator {
     fn read_ledger(&mut self) {
         if self.context.ledger.start_reading(self.context.now) {
             self.context
-                .call_ledger(Call::Read(Read::Ledger), LedgerCall::Read);
+                .call_ledger(Call::Read(Read::Ledger), LedgerCall::Read, Delivery::Sent);
         }
     }
 
@@ -628,7 +630,8 @@ impl Remediator {
     fn write_ledger(&mut self) {
         self.observe_entries();
         let context = &mut self.context;
-        let is_dry_run = context.is_dry_run();
+        let undoes = context.is_dry_run() && context.ledger.keep_only_undoing();
+        let is_dry_run = context.is_dry_run() && !undoes;
         let (call, refused) = context
             .ledger
             .start_writing(&context.mesh.size, is_dry_run, context.now);
@@ -645,7 +648,8 @@ impl Remediator {
                 self.remediations.touch(subject);
             }
         }
-        self.context.call_ledger(call, LedgerCall::Write);
+        self.context
+            .call_ledger(call, LedgerCall::Write, Delivery::of(undoes, is_dry_run));
     }
 
     /// Handles the entries of nodes that are only observed, while others are written.

@@ -90,8 +90,11 @@ pub const RELEASE: &str = "node-failure-detector.io/release";
 /// first.
 pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
-/// Our value of [`DELETION_COST`]. A node that was only paused keeps its pods by it. It is one less than the highest,
-/// which users may set themselves.
+/// Our value of [`DELETION_COST`] for a pod that is to go when handed-over ones return. It is one more than the lowest, which
+/// users may set themselves.
+pub const SURPLUS_COST: &str = "-2147483647";
+
+/// The value of [`DELETION_COST`] that releases up to 0.5.0 have left on the pods that were to stay.
 pub const KEEP_COST: &str = "2147483646";
 
 /// The reason in each of our marks. The admission policies check it.

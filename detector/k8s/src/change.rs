@@ -68,10 +68,10 @@ pub enum PodChange {
         /// The change of the pod's deletion cost.
         cost: CostChange,
     },
-    /// The pod gets the highest deletion cost, as a sibling is about to return.
-    Keep,
-    /// The ReplicaSet has no surplus any more. The pod loses the deletion cost that kept it.
-    EndKeeping,
+    /// The pod gets the lowest deletion cost, as a handed-over pod is about to take its place.
+    LowerCost,
+    /// The pod loses our deletion cost.
+    RemoveCost,
 }
 
 impl PodChange {
@@ -94,12 +94,12 @@ impl PodChange {
     /// Undoes all that stewards have done to the metadata of a pod. None: nothing is left to undo.
     #[must_use]
     pub fn undo(pod: &Pod) -> Option<Self> {
-        let cost = if pod.is_kept() {
+        let cost = if pod.has_our_cost() {
             CostChange::Remove
         } else {
             CostChange::None
         };
-        Self::give_back(pod, cost).or_else(|| pod.is_kept().then_some(Self::EndKeeping))
+        Self::give_back(pod, cost).or_else(|| pod.has_our_cost().then_some(Self::RemoveCost))
     }
 }
 
@@ -108,8 +108,8 @@ impl PodChange {
 pub enum CostChange {
     /// The cost stays, as it is the user's or there is none.
     None,
-    /// The pod gets the highest cost.
-    Keep,
+    /// The pod gets the lowest cost.
+    Lower,
     /// The pod loses the cost that an earlier return has left.
     Remove,
 }
@@ -226,9 +226,9 @@ pub(crate) fn pod_body(uid: &str, resource_version: &str, change: &PodChange) ->
         } => {
             let (label, annotations) = match cost {
                 CostChange::None => (Value::Null, json!({names::HANDED_OVER: null})),
-                CostChange::Keep => (
+                CostChange::Lower => (
                     json!("true"),
-                    json!({names::HANDED_OVER: null, names::DELETION_COST: names::KEEP_COST}),
+                    json!({names::HANDED_OVER: null, names::DELETION_COST: names::SURPLUS_COST}),
                 ),
                 CostChange::Remove => (
                     Value::Null,
@@ -238,13 +238,15 @@ pub(crate) fn pod_body(uid: &str, resource_version: &str, change: &PodChange) ->
             (label, annotations, replace(controller_uid, owner))
         }
         // An empty list changes no owner.
-        PodChange::Keep => (
+        PodChange::LowerCost => (
             json!("true"),
-            json!({names::DELETION_COST: names::KEEP_COST}),
+            json!({names::DELETION_COST: names::SURPLUS_COST}),
             json!([]),
         ),
-        PodChange::EndKeeping => (Value::Null, json!({names::DELETION_COST: null}), json!([])),
+        PodChange::RemoveCost => (Value::Null, json!({names::DELETION_COST: null}), json!([])),
     };
+    // A pod that starts changes all the time, and the admission policy protects a cost that its owner has set meanwhile.
+    let resource_version = (*change != PodChange::LowerCost).then_some(resource_version);
     json!({"metadata": {
         "uid": uid, "resourceVersion": resource_version,
         "labels": {names::HANDED_OVER: label}, "annotations": annotations, "ownerReferences": owners,

@@ -33,7 +33,7 @@ use kubelet::Kubelet;
 use replica_set::ReplicaSetState;
 use slices::SliceController;
 use statistics::Statistics;
-use workload::set_of;
+pub(crate) use workload::set_of;
 
 pub use statistics::NodeWrites;
 pub use storage::DISKS;
@@ -77,6 +77,8 @@ pub struct Api {
     outages: Vec<Range<u64>>,
     /// Number of pods that fit on a Node. None: all do.
     capacity: Option<usize>,
+    /// The time that a bound pod needs to become Ready. None: that of a small server.
+    start_time: Option<u64>,
     /// The time for which each request occupies the API server, and when those so far have ended.
     service_time: u64,
     busy_until: u64,
@@ -150,6 +152,16 @@ impl Api {
     /// From now on, the scheduler puts at most so many pods on a Node. None: any number.
     pub const fn set_capacity(&mut self, pods: Option<usize>) {
         self.capacity = pods;
+    }
+
+    /// From now on, a bound pod needs this time to become Ready.
+    pub const fn set_start_time(&mut self, time: u64) {
+        self.start_time = Some(time);
+    }
+
+    /// Turns the pause switch on or off.
+    pub fn set_paused(&mut self, is_on: bool) {
+        self.server.set_paused(is_on.then(|| "true".to_owned()));
     }
 
     /// From now on, the API server handles one request after the other, and needs this time for each.

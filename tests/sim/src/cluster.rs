@@ -6,8 +6,8 @@
 //!                        └─────────────── oracle ◀───────────────┘◀───────────── watch ◀──────────────┘
 //! ```
 //!
-//! During the run, the simulation checks the rule for `Dead`, the limits of rates and queues, and that all which stewards
-//! put on a healthy node ends. A run that breaks one of them panics.
+//! During the run, the simulation checks the rule for `Dead`, the limits of rates and queues, that a return settles the
+//! pods, and that all which stewards put on a healthy node ends. A run that breaks one of them panics.
 
 mod checks;
 mod expiry;
@@ -20,6 +20,7 @@ mod program;
 mod refusals;
 mod remediation;
 mod results;
+mod returns;
 mod rosters;
 mod setup;
 mod steward;
@@ -122,6 +123,7 @@ pub struct Cluster {
     /// Whether the last step may have changed an object or the refusals of a host.
     has_changed: bool,
     traces: expiry::Traces,
+    returns: returns::Returns,
     results: Results,
 }
 
@@ -218,6 +220,7 @@ impl Cluster {
                 .collect(),
             pod_reach: BTreeMap::new(),
             has_changed: false,
+            returns: returns::Returns::default(),
             traces: expiry::Traces::default(),
             results: Results::default(),
             setup,
@@ -252,6 +255,7 @@ impl Cluster {
                 check(self);
             }
             self.check_expiry();
+            self.check_returns();
             let next = self.schedule.next_at().unwrap_or(u64::MAX).min(until);
             if let Some(event) = self.world.run(next) {
                 self.handle_process_event(event);

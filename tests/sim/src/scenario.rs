@@ -44,7 +44,7 @@ pub fn run_until_undone(cluster: &mut Cluster, limit: u64, mut check: impl FnMut
         let node = api.nodes().find(|node| !node.taints.is_empty());
         let pod = api
             .pods()
-            .find(|pod| pod.marked || pod.handover.is_some() || pod.is_kept());
+            .find(|pod| pod.marked || pod.handover.is_some() || pod.has_our_cost());
         if node.is_none() && pod.is_none() {
             return;
         }

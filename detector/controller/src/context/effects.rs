@@ -7,7 +7,9 @@
 //! | A list for the agents | It is not sent, and one that they have is taken back. |
 //! | The arming of a gate | The gate only counts, and its guards are not asked for votes. |
 //! | A replacement | None comes, so nothing waits for it, and it leaves no history. |
-//! | The clean-up after real writes | It waits. |
+//!
+//! **Undoing never stops.** A write that [takes back](Write::undoing) a real one is sent in a dry run too, and so is the list of
+//! surplus pods that goes with it.
 //!
 //! When a dry run ends, its results are dropped, and the rules about its nodes start again.
 
@@ -21,12 +23,11 @@ use crate::know::sick::SickNode;
 use crate::model::api::{Command, RequestId};
 use crate::model::task::{Incident, RuleId};
 use crate::write::agent_lists::AgentList;
-use crate::write::queue::{Event, Level, Pending, Purpose, Write};
+use crate::write::queue::{Delivery, Event, Level, Pending, Purpose, Write};
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, RefusedAddress};
 use detector_core::mode::Mode;
-use detector_core::names::WITHDRAWN;
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::reachable_condition;
@@ -44,11 +45,7 @@ impl Context {
     /// Sends a write, unless the same one is in flight or waits for its retry. Returns whether it does.
     pub(crate) fn ensure(&mut self, incident: &Incident, write: Write) -> bool {
         let mut all = std::iter::once(incident).chain(&write.others);
-        let is_dry_run = match write.kind {
-            // This pod was handed over for real.
-            WriteKind::GiveBack => self.is_dry_run(),
-            _ => all.any(|incident| self.is_dry_run_on(incident.subject)),
-        };
+        let is_dry_run = all.any(|incident| self.is_dry_run_on(incident.subject));
         let later = self
             .queue
             .ensure(self.task(incident), incident, write, is_dry_run, self.now);
@@ -79,9 +76,9 @@ impl Context {
             note: event.note,
             at_ms: self.wall_ms(self.now),
         };
-        let is_dry_run = self.is_dry_run_on(incident.subject);
+        let delivery = Delivery::of(event.undoes, self.is_dry_run_on(incident.subject));
         self.queue
-            .send(incident, (call, None), Purpose::Event, is_dry_run, self.now);
+            .send(incident, (call, None), Purpose::Event, delivery, self.now);
     }
 
     /// The Node of this incident, as the present rule has left it.
@@ -107,7 +104,7 @@ impl Context {
             kind,
             incident: incident.clone(),
             addresses,
-            is_sent: !self.is_dry_run_on(incident.subject),
+            is_sent: kind == ListKind::Surplus || !self.is_dry_run_on(incident.subject),
         };
         let renew_at = self.lists.set(list, &mut self.queue, self.now);
         self.wake_at(renew_at);
@@ -190,13 +187,13 @@ impl Context {
         !self.is_dry_run_on(member)
     }
 
-    /// Whether the pods of earlier handovers can return now. Otherwise a rule would record the same return again and again.
-    pub(crate) fn can_clean_up(&self) -> bool {
+    /// Whether stewards may take new steps. A rule asks if it would otherwise record the same step again and again.
+    pub(crate) fn enforces(&self) -> bool {
         !self.is_dry_run()
     }
 
-    /// The same for the marks, the fence and the old pods on this node.
-    pub(crate) fn can_clean_up_on(&self, member: MemberId) -> bool {
+    /// The same for one node.
+    pub(crate) fn enforces_on(&self, member: MemberId) -> bool {
         !self.is_dry_run_on(member)
     }
 
@@ -235,10 +232,14 @@ impl Context {
     }
 
     /// Sends a call of the ledger.
-    pub(crate) fn call_ledger(&mut self, call: Call, purpose: LedgerCall) {
-        let (purpose, is_dry_run) = (Purpose::Ledger(purpose), call.is_write() && self.is_dry_run());
-        self.queue
-            .send(&Incident::default(), (call, None), purpose, is_dry_run, self.now);
+    pub(crate) fn call_ledger(&mut self, call: Call, purpose: LedgerCall, delivery: Delivery) {
+        self.queue.send(
+            &Incident::default(),
+            (call, None),
+            Purpose::Ledger(purpose),
+            delivery,
+            self.now,
+        );
     }
 
     /// Takes back the lists of the nodes whose dry run has begun, whether their rules run or not.
@@ -246,7 +247,7 @@ impl Context {
         let lists = self
             .lists
             .sent()
-            .filter(|list| self.is_dry_run_on(list.incident.subject));
+            .filter(|list| list.kind != ListKind::Surplus && self.is_dry_run_on(list.incident.subject));
         for list in Vec::from_iter(lists.cloned()) {
             self.tell_agents(list.kind, &list.incident, list.addresses);
         }
@@ -272,21 +273,6 @@ impl Context {
                     }
                     _ => &[OwnTaint::Dead],
                 };
-                let real = written
-                    .iter()
-                    .find_map(|&own| self.nodes.get(subject)?.own_taint(own));
-                if let Some(taint) =
-                    real.filter(|_| matches!(kind, WriteKind::Untaint | WriteKind::DegradedUntaint))
-                {
-                    // Without this alarm, nobody would notice that the node never gets new pods.
-                    let key = &taint.key;
-                    let is_withdrawn = self.nodes.get(subject).is_some_and(|node| node.is_withdrawn);
-                    let unlabel = is_withdrawn.then(|| format!("kubectl label node {node} {WITHDRAWN}-; "));
-                    let unlabel = unlabel.unwrap_or_default();
-                    self.alarm(format!(
-                        "{node} is back and still has our taint; this steward writes nothing, so remove it: {unlabel}kubectl taint node {node} {key}-"
-                    ));
-                }
                 for &own in written {
                     self.nodes
                         .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));

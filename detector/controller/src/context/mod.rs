@@ -29,7 +29,7 @@ use crate::model::schedule;
 use crate::model::settings::Config;
 use crate::model::task::{Incident, Moment, RuleId, Task};
 use crate::write::agent_lists::AgentLists;
-use crate::write::queue::{Event, Purpose, Queue};
+use crate::write::queue::{Delivery, Event, Purpose, Queue};
 use crate::write::shadows::Shadows;
 use detector_core::agent::alive::Announcement;
 use detector_core::caps::CapCounts;
@@ -311,7 +311,8 @@ impl Context {
                 self.nodes.start_reading(incident.subject);
             }
             let (call, purpose) = (Call::Read(read.clone()), Purpose::Read(read.clone(), write));
-            self.queue.send(incident, (call, None), purpose, false, self.now);
+            self.queue
+                .send(incident, (call, None), purpose, Delivery::Sent, self.now);
             self.cache.start(read.clone(), self.moment(), reader);
         }
         None

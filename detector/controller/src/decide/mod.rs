@@ -8,5 +8,6 @@ pub(crate) mod owner;
 pub mod policy;
 pub(crate) mod release;
 pub(crate) mod release_request;
+pub(crate) mod surplus;
 pub(crate) mod survey;
 pub(crate) mod volumes;

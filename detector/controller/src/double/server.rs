@@ -85,6 +85,8 @@ pub struct ApiServer {
     pub leases: BTreeMap<LeaseName, Lease>,
     /// The faults that a try meets on its arrival. [`Self::execute`] comes after them.
     pub faults: Faults,
+    /// The value of the pause switch.
+    paused: Option<String>,
     events: Vec<ApiEvent>,
 }
 
@@ -121,7 +123,10 @@ impl ApiServer {
             .values()
             .filter(|pod| has_label(pod))
             .map(Self::pod_event);
-        let config_maps = [ApiEvent::Ledger(self.ledger.clone()), ApiEvent::Paused(None)];
+        let config_maps = [
+            ApiEvent::Ledger(self.ledger.clone()),
+            ApiEvent::Paused(self.paused.clone()),
+        ];
         let services = self.services.clone().into_iter();
         let services = services.map(|(name, routing)| ApiEvent::Service { name, routing });
         let namespaces = self
@@ -143,6 +148,12 @@ impl ApiServer {
             .chain(namespaces)
             .chain(watches)
             .collect()
+    }
+
+    /// Sets the pause switch.
+    pub fn set_paused(&mut self, value: Option<String>) {
+        self.events.push(ApiEvent::Paused(value.clone()));
+        self.paused = value;
     }
 
     /// Returns the watch events since the last call.
@@ -534,7 +545,11 @@ impl ApiServer {
     }
 
     fn change_pod(&mut self, id: &PodRef, version: &str, change: &PodChange) -> Executed {
-        self.require_version(id, version)?;
+        if *change == PodChange::LowerCost {
+            require(self.pod_named(id)?.id == *id, OTHER_UID)?;
+        } else {
+            self.require_version(id, version)?;
+        }
         self.patch_pod(id, |pod| match change {
             PodChange::HandOver { deployment, handover } => {
                 (pod.owner, pod.handover) = (Some(deployment.clone()), Some(handover.clone()));
@@ -543,12 +558,12 @@ impl ApiServer {
                 (pod.owner, pod.handover) = (Some(owner.clone()), None);
                 match cost {
                     CostChange::None => {}
-                    CostChange::Keep => pod.deletion_cost = Some(names::KEEP_COST.to_owned()),
+                    CostChange::Lower => pod.deletion_cost = Some(names::SURPLUS_COST.to_owned()),
                     CostChange::Remove => pod.deletion_cost = None,
                 }
             }
-            PodChange::Keep => pod.deletion_cost = Some(names::KEEP_COST.to_owned()),
-            PodChange::EndKeeping => pod.deletion_cost = None,
+            PodChange::LowerCost => pod.deletion_cost = Some(names::SURPLUS_COST.to_owned()),
+            PodChange::RemoveCost => pod.deletion_cost = None,
         })
     }
 
@@ -592,7 +607,7 @@ fn require(holds: bool, otherwise: Rejection) -> Executed<()> {
 
 /// Whether the pod has the label [`names::HANDED_OVER`].
 fn has_label(pod: &Pod) -> bool {
-    pod.handover.is_some() || pod.is_kept()
+    pod.handover.is_some() || pod.has_our_cost()
 }
 
 fn gone(pod: &Pod) -> ApiEvent {

@@ -38,6 +38,8 @@ pub(crate) struct Mesh {
     pub(crate) suspected: Vec<(MemberId, Instant)>,
     /// When the judge last began to suspect each member.
     pub(crate) suspected_at: BTreeMap<MemberId, Instant>,
+    /// When each member was last heard in the boot in which its pods had been handed over.
+    pub(crate) returned_at: BTreeMap<MemberId, Instant>,
     /// The members that only the API server hears, each with the time at which its word expires.
     vouched: Vec<(MemberId, Instant)>,
     /// Until then, verdicts may date from before a pause of this steward.
@@ -71,8 +73,9 @@ impl Mesh {
             *self.size.zones.entry(member.zone.clone()).or_default() += 1;
         }
         let members = &self.members;
-        self.suspected_at
-            .retain(|subject, _| members.contains_key(subject));
+        for times in [&mut self.suspected_at, &mut self.returned_at] {
+            times.retain(|subject, _| members.contains_key(subject));
+        }
     }
 
     /// Stores the members that are not heard well, and calculates the rank of this steward.

@@ -154,11 +154,16 @@ impl Nodes {
 
     /// Notes that a dry run has added or removed this taint of ours.
     pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, has_taint: bool) {
+        // Nothing must hide a later change of the real taint.
+        let is_real = self
+            .get(subject)
+            .is_some_and(|node| node.own_taint(own).is_some());
+        let has_taint = (has_taint != is_real).then_some(has_taint);
         let written = self.dry_run.entry(subject).or_default();
         match own {
-            OwnTaint::Dead => written.dead = Some(has_taint),
-            OwnTaint::Degraded => written.degraded = Some(has_taint),
-            OwnTaint::Evacuation => written.evacuation = Some(has_taint),
+            OwnTaint::Dead => written.dead = has_taint,
+            OwnTaint::Degraded => written.degraded = has_taint,
+            OwnTaint::Evacuation => written.evacuation = has_taint,
         }
     }
 

@@ -1,7 +1,7 @@
 //! The current verdict about each member, and the pause switch. The remediation reads them for each decision,
 //! and the writer before each try.
 //!
-//! The pause switch stops all writes of the remediation in the whole cluster. This command sets it:
+//! The pause switch stops all new steps of the remediation in the whole cluster. This command sets it:
 //!
 //! ```sh
 //! kubectl -n node-failure-detector patch configmap node-failure-detector --type merge -p '{"data":{"paused":"true"}}'
@@ -252,12 +252,16 @@ impl Verdicts {
         starts_no_pod(row.verdict, row.causes)
     }
 
-    /// Whether a request with this precondition may be tried now. A member without a verdict fulfils no
-    /// precondition.
+    /// Whether a request with this precondition may be tried now.
     #[must_use]
     pub fn allow(&self, precondition: &Precondition, now: Instant) -> bool {
+        !self.is_paused() && self.fulfil(precondition, now)
+    }
+
+    /// The same for a request that the pause switch does not stop. A member without a verdict fulfils no precondition.
+    pub(crate) fn fulfil(&self, precondition: &Precondition, now: Instant) -> bool {
         let table = self.table();
-        if table.is_paused || now > precondition.not_after {
+        if now > precondition.not_after {
             return false;
         }
         let Some(

@@ -46,6 +46,8 @@ pub struct Request {
     pub incident: IncidentId,
     /// Checked again before each try, and during a long one. None: the call is always valid.
     pub precondition: Option<Precondition>,
+    /// Whether it only takes back what stewards have written, so that the pause switch does not stop it.
+    pub undoes: bool,
     /// The call to execute.
     pub call: Call,
 }

@@ -50,6 +50,9 @@ pub const KUBERNETES_NOTICES_AFTER: Duration = Duration::from_secs(40);
 /// After a Node has been Ready for this time, the word of Kubernetes counts more than our doubts. Our agent may never return.
 pub const PATIENCE: Duration = Duration::from_mins(5);
 
+/// A node *flaps* if its pods are handed over within this time after it has come back for others.
+pub const FLAPS_WITHIN: Duration = Duration::from_mins(5);
+
 /// Time from the verdict to the mark of an operator's pod without data. An operator may act on it at once, and restart a whole gang.
 pub const OPERATOR_WAIT: Duration = Duration::from_secs(10);
 

@@ -122,7 +122,7 @@ fn needs_taint_again(member: MemberId, context: &Context) -> bool {
 
 fn missing_write(member: MemberId, context: &Context) -> Option<(OwnTaint, TaintChange)> {
     let has = |own| context.nodes.has_taint(member, own);
-    if !context.can_clean_up_on(member) {
+    if !context.enforces_on(member) {
         return None;
     }
     if !is_waived(member, context) {

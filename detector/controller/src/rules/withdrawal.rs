@@ -111,7 +111,12 @@ impl Withdrawal {
         let taints = brings_taint.then(|| OwnTaint::Dead.add_to(&node.taints, incident.id));
         let write = Write::new(kind, node.change(NodeChange::Label { taints, is_withdrawn }));
         let precondition = required.map(|required| incident.requires(required, Instant::NEVER));
-        if context.ensure(incident, write.only_if(precondition)) {
+        let undoes = !is_withdrawn
+            && context
+                .nodes
+                .get(incident.subject)
+                .is_some_and(|real| real.is_withdrawn);
+        if context.ensure(incident, write.only_if(precondition).undoing(undoes)) {
             self.sent = (context.now, node.resource_version.clone());
             if brings_taint {
                 context.wake_at(context.now + pace);

@@ -48,6 +48,11 @@ impl RemediationHarness {
 
     /// Adds an EndpointSlice of the Service with this name, in which these pods (`NODE-NAME`) are ready.
     pub(super) fn add_slice(&mut self, service: &str, name: &str, pods: &[&str]) {
+        self.api.put_slice(self.slice_of(service, name, pods));
+        self.show_changes();
+    }
+
+    pub(super) fn slice_of(&self, service: &str, name: &str, pods: &[&str]) -> EndpointSlice {
         let endpoint = |name: &&str| {
             let pod = &self.api.pods[&uid(name)];
             Some(Endpoint {
@@ -59,7 +64,7 @@ impl RemediationHarness {
                 ending: false,
             })
         };
-        self.api.put_slice(EndpointSlice {
+        EndpointSlice {
             namespace: "shop".into(),
             name: name.into(),
             port: None,
@@ -70,8 +75,7 @@ impl RemediationHarness {
             has_hostnames: false,
             service: service.into(),
             endpoints: pods.iter().map(endpoint).collect(),
-        });
-        self.show_changes();
+        }
     }
 
     /// The conditions `ready` and `serving` of the first endpoint in an EndpointSlice of `shop`.

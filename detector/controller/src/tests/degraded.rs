@@ -301,7 +301,7 @@ fn dry_run_and_pause_switch_write_no_taint() {
 
 /// The mode was changed from `enforce` to `observe`.
 #[test]
-fn dry_run_raises_an_alarm_for_a_leftover_taint() {
+fn dry_run_removes_a_leftover_taint() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
     let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Degraded.add_to(&node.taints, super::judge::INCIDENT);
@@ -309,15 +309,8 @@ fn dry_run_raises_an_alarm_for_a_leftover_taint() {
     harness.run(ms(100));
     harness.verdict("n0", Verdict::Alive, None);
     harness.run(ms(60_000));
-    let alarms = &harness.stewards[0].alarms;
-    assert_eq!(alarms.len(), 1, "{alarms:?}");
-    assert!(
-        alarms[0].contains(&format!(
-            "kubectl taint node n0 {}-",
-            detector_core::names::DEGRADED_TAINT
-        )),
-        "{alarms:?}"
-    );
+    assert!(!is_tainted(&harness));
+    assert_eq!(harness.stewards[0].alarms, [""; 0]);
 }
 
 #[test]

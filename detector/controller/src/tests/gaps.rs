@@ -4,15 +4,12 @@ use std::net::IpAddr;
 
 use super::judge::{BOOT, changed};
 use super::rejections::told;
-use super::world::{Post, RemediationHarness, id, kind, ms, uid};
+use super::world::{Post, RemediationHarness, id, ms, uid};
 use crate::double::{ApiFault, Effect, Resource};
 use detector_core::identity::BootId;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Verdict};
-use detector_k8s::call::Call;
-use detector_k8s::objects::{Owner, Pod};
-use detector_k8s::read::Read;
-use detector_k8s::reply::Outcome;
+use detector_k8s::objects::Pod;
 
 const DATABASE: &str = "n0-db";
 const ADDRESS: [u8; 4] = [10, 1, 0, 3];
@@ -321,100 +318,4 @@ fn mark_that_a_late_restore_has_undone_is_written_again() {
     });
     harness.run(ms(3_000));
     assert!(!pod(&harness, DATABASE).ready);
-}
-
-#[test]
-fn replacement_that_was_handed_over_too_returns_without_our_cost() {
-    return_from_two_gaps(&mut cluster(), |_| {});
-}
-
-#[test]
-fn return_from_two_gaps_lists_only_the_pods_of_its_replica_sets() {
-    let mut harness = cluster();
-    return_from_two_gaps(&mut harness, RemediationHarness::label_pods);
-    let lists = harness.tries.iter().filter_map(|(.., call)| match call {
-        Call::Read(Read::PodsIn { namespace, hashes }) => Some(hashes.iter().eq([namespace])),
-        _ => None,
-    });
-    let lists: Vec<bool> = lists.collect();
-    assert!(!lists.is_empty() && !lists.contains(&false), "{lists:?}");
-}
-
-/// The second node with a gap runs a replacement for the first. `label` is called whenever there are new pods.
-fn return_from_two_gaps(harness: &mut RemediationHarness, label: fn(&mut RemediationHarness)) {
-    label(harness);
-    let of_set =
-        |pod: &&Pod| pod.id.namespace == "shop" && pod.owner.as_ref().is_some_and(Owner::is_replica_set);
-    harness.replica_set().replicas = harness
-        .api
-        .pods
-        .values()
-        .filter(of_set)
-        .count()
-        .try_into()
-        .unwrap();
-    let pause = |harness: &mut RemediationHarness, node| {
-        harness.kill_node(node);
-        harness.run(ms(400));
-        harness.verdict(node, Verdict::Alive, None);
-        harness.run(ms(1_000));
-    };
-    pause(harness, "n0");
-    harness.add_pod("n1", "young", "ReplicaSet").created_ms = 1_000;
-    label(harness);
-    pause(harness, "n1");
-    harness.good("n0", 50);
-    harness.run(ms(40_000));
-    assert!(pod(harness, "n1-young").handover.is_some());
-    assert!(pod(harness, "n0-web-a").is_kept(), "a surplus is still to come");
-    harness.good("n1", 50);
-    harness.run(ms(5_000));
-    let young = pod(harness, "n1-young");
-    assert_eq!((&young.handover, &young.deletion_cost), (&None, &None));
-    assert!(pod(harness, "n1-web-a").is_kept());
-}
-
-#[test]
-fn sibling_that_was_not_handed_over_is_protected_before_the_return() {
-    let mut harness = cluster();
-    harness.fault = |call, _| match call {
-        Call::ChangePod { pod, .. } if pod.name == "n0-web-b" => Some(Outcome::GaveUp("no answer".into())),
-        _ => None,
-    };
-    harness.kill_node("n0");
-    harness.run(ms(400));
-    harness.verdict("n0", Verdict::Alive, None);
-    harness.good("n0", 50);
-    harness.run(ms(15_000));
-    assert!(
-        pod(&harness, "n0-web-a").handover.is_some(),
-        "its return would cost its sibling"
-    );
-    harness.fault = |_, _| None;
-    harness.replica_set().has_surplus = true;
-    harness.run(ms(15_000));
-    let changes = harness.writes.iter().filter_map(|(.., call)| kind(call));
-    let changes: Vec<_> = changes
-        .filter(|kind| ["keep", "give back"].contains(kind))
-        .collect();
-    assert_eq!(changes, ["keep", "give back"]);
-    assert!(pod(&harness, "n0-web-b").is_kept() && pod(&harness, "n0-web-b").ready);
-    harness.replica_set().has_surplus = false;
-    harness.run(ms(30_000));
-    assert_eq!(pod(&harness, "n0-web-b").deletion_cost, None);
-}
-
-#[test]
-fn sibling_on_an_observed_node_gets_no_deletion_cost() {
-    let mut harness = cluster();
-    harness.change_node("n1", |node| node.is_observed = true);
-    for node in ["n0", "n1"] {
-        harness.kill_node(node);
-        harness.run(ms(400));
-        harness.verdict(node, Verdict::Alive, None);
-        harness.run(ms(1_000));
-    }
-    harness.good("n0", 50);
-    harness.run(ms(5_000));
-    assert_eq!(["give back", "keep"].map(|kind| harness.count(kind)), [2, 0]);
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use super::judge::BOOT;
 use super::world::{RemediationHarness, SET, kind, ms, steps};
 use crate::double::key;
-use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::message::GoodbyeReason;
@@ -32,6 +31,19 @@ fn bring_back(harness: &mut RemediationHarness) {
     harness.good("n0", 50);
     harness.run(ms(1_000));
     set_ready(harness);
+}
+
+/// The same in another boot than that of the handover.
+fn reboot(harness: &mut RemediationHarness) {
+    for uid in ["uid-n0-web-a", "uid-n0-web-b"] {
+        harness.api.update_pod(uid, |pod| {
+            let handover = pod.handover.as_mut().unwrap();
+            assert_eq!(handover.boot, BOOT);
+            (handover.boot, pod.ready_in) = (BootId(1), None);
+        });
+    }
+    harness.show_changes();
+    bring_back(harness);
 }
 
 fn set_ready(harness: &mut RemediationHarness) {
@@ -81,11 +93,10 @@ fn node_that_was_only_paused_keeps_its_pods() {
     let mut harness = dead_node(3);
     harness.run(ms(3_000));
     bring_back(&mut harness);
-    harness.replica_set().has_surplus = true;
     harness.run(ms(30_000));
     assert_eq!(harness.terminating("n0"), [""; 0]);
     assert_eq!(owners(&harness), ["ReplicaSet"; 2]);
-    assert_eq!(costs(&harness), [CostChange::Keep; 2]);
+    assert_eq!(costs(&harness), [CostChange::None; 2]);
     let events = harness.writes.iter().filter_map(|(.., call)| match call {
         Call::Event { object, reason, .. } => Some((object.kind.as_str(), *reason)),
         _ => None,
@@ -96,39 +107,26 @@ fn node_that_was_only_paused_keeps_its_pods() {
             .count(),
         1
     );
-    assert_eq!(
-        harness.count("end keeping"),
-        0,
-        "the ReplicaSet still has a surplus"
-    );
-    harness.replica_set().has_surplus = false;
-    harness.run(ms(30_000));
-    assert_eq!(harness.api.pods["uid-n0-web-a"].deletion_cost, None);
 }
 
 #[test]
 fn pod_returns_after_a_reboot_without_a_deletion_cost() {
     let mut harness = dead_node(1);
+    harness.replica_set().replicas = 18;
     harness.run(ms(3_000));
-    for pod in harness.api.pods.values_mut() {
-        if let Some(handover) = &mut pod.handover {
-            assert_eq!(handover.boot, BOOT);
-            handover.boot = BootId(1);
-        }
-    }
-    bring_back(&mut harness);
+    reboot(&mut harness);
     harness.run(ms(20_000));
     assert_eq!(costs(&harness), [CostChange::None; 2]);
 }
 
 #[test]
-fn pod_returns_late() {
+fn pod_returns_late_after_a_reboot() {
     let is_back = |change: fn(&mut RemediationHarness)| {
         let mut harness = dead_node(1);
         harness.run(ms(3_000));
         change(&mut harness);
         harness.run(ms(6_000));
-        bring_back(&mut harness);
+        reboot(&mut harness);
         harness.run(ms(20_000));
         owners(&harness) == ["ReplicaSet"; 2]
     };
@@ -325,25 +323,6 @@ fn another_steward_gives_pods_back() {
     bring_back(&mut harness);
     harness.run(ms(30_000));
     assert_eq!(owners(&harness), ["ReplicaSet"; 2]);
-}
-
-#[test]
-fn paused_steward_reports_pods_that_wait() {
-    let mut harness = dead_node(1);
-    harness.run(ms(3_000));
-    // Only the kubelet makes the pods ready.
-    harness.api.has_old_policies = true;
-    harness.verdict("n0", Verdict::Alive, None);
-    harness.good("n0", 50);
-    harness.run(ms(1_000));
-    harness.show(&ApiEvent::Paused(Some("uninstall".into())));
-    harness.run(ms(10));
-    set_ready(&mut harness);
-    harness.run(ms(90_000));
-    assert_eq!(owners(&harness), ["Deployment"; 2]);
-    let alarms = harness.stewards[0].alarms.iter();
-    let alarms = alarms.filter(|alarm| alarm.contains("detector give-back"));
-    assert_eq!(alarms.count(), 1);
 }
 
 #[test]

@@ -331,41 +331,9 @@ fn dry_run_needs_no_ledger() {
     assert_eq!(deletes.count(), 2);
 }
 
-/// The mode was changed from `enforce` to `observe`, so no steward removes the taint. Without an alarm,
-/// nobody would notice that the node never gets new pods.
+/// The mode was changed from `enforce` to `observe`.
 #[test]
-fn dry_run_raises_an_alarm_for_a_leftover_taint() {
-    let run = |tainted: bool| {
-        let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
-        if tainted {
-            let node = harness.api.nodes.get_mut("n0").unwrap();
-            node.taints = OwnTaint::Dead.add_to(&node.taints, INCIDENT);
-        }
-        harness.add_steward();
-        harness.run(ms(100));
-        harness.kill_node("n0");
-        harness.run(ms(3_000));
-        harness.verdict("n0", Verdict::Alive, None);
-        harness.good("n0", 50);
-        harness.run(ms(5_000));
-        harness.stewards[0].alarms.clone()
-    };
-    assert_eq!(run(false), [""; 0]);
-    let alarms = run(true);
-    assert_eq!(alarms.len(), 1, "{alarms:?}");
-    assert!(
-        alarms[0].contains(&format!(
-            "kubectl taint node n0 {}-",
-            detector_core::names::DEAD_TAINT
-        )),
-        "{alarms:?}"
-    );
-}
-
-/// A dry run only records that it removes the taint. So the taint stays on the Node, and each update of the
-/// Node shows it again. This is no new incident.
-#[test]
-fn leftover_taint_in_a_dry_run_is_one_incident() {
+fn dry_run_removes_a_leftover_taint_in_one_incident() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Observe);
     let node = harness.api.nodes.get_mut("n0").unwrap();
     node.taints = OwnTaint::Dead.add_to(&node.taints, INCIDENT);
@@ -373,21 +341,16 @@ fn leftover_taint_in_a_dry_run_is_one_incident() {
     harness.run(ms(100));
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 50);
-    harness.run(ms(20_000));
-    for _ in 0..5 {
-        harness.show(&ApiEvent::Node(harness.api.nodes["n0"].clone()));
-        harness.run(ms(10_000));
-    }
-    assert!(harness.api.nodes["n0"].is_tainted());
+    harness.run(ms(60_000));
+    assert!(!harness.api.nodes["n0"].is_tainted());
     let ends = steps(&harness.stewards[0]).into_iter();
     assert_eq!(ends.filter(|step| *step == Step::Closed).count(), 1);
-    assert_eq!(harness.stewards[0].alarms.len(), 1);
+    assert_eq!(harness.stewards[0].alarms, [""; 0]);
 }
 
-/// During the pause, the removal of taints and the write of a condition were only recorded. No Node changes
-/// afterwards.
+/// During the pause, the write of a condition was only recorded. Its Node does not change afterwards.
 #[test]
-fn nodes_are_corrected_when_a_pause_ends() {
+fn taints_end_during_a_pause_and_conditions_are_corrected_after_it() {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
     for (name, own) in [("n0", OwnTaint::Dead), ("n1", OwnTaint::Degraded)] {
         let node = harness.api.nodes.get_mut(name).unwrap();
@@ -402,19 +365,11 @@ fn nodes_are_corrected_when_a_pause_ends() {
     }
     harness.verdict("n2", Verdict::Partial, None);
     harness.run(ms(60_000));
-    assert_eq!(harness.writes, []);
-    assert_eq!(
-        harness.stewards[0].alarms.len(),
-        2,
-        "{:?}",
-        harness.stewards[0].alarms
-    );
-    harness.show(&ApiEvent::Paused(None));
-    harness.run(ms(100));
-    harness.good("n0", 50);
-    harness.run(ms(20_000));
     for own in [OwnTaint::Dead, OwnTaint::Degraded] {
         assert_eq!(harness.tainted(own), [""; 0]);
     }
+    assert_eq!(harness.api.nodes["n2"].reachable, None);
+    harness.show(&ApiEvent::Paused(None));
+    harness.run(ms(20_000));
     assert_eq!(harness.api.nodes["n2"].reachable.as_deref(), Some("PartlyHeard"));
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::judge::{BOOT, changed};
+use super::surplus::single_pod;
 use super::world::{RemediationHarness, WALL, id, ms, steps, uid};
 use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
@@ -13,7 +14,10 @@ use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::roster::PublicKey;
 use detector_core::verdict::{Cause, Causes, Verdict};
+use detector_k8s::call::Call;
 use detector_k8s::objects::{OwnTaint, Pod};
+use detector_k8s::read::Read;
+use detector_k8s::reply::Outcome;
 
 type Change = fn(&mut RemediationHarness);
 
@@ -136,19 +140,19 @@ fn pods_return_although_their_rollout_never_ends() {
 
 /// A drain may spare these pods for days, and a ReplicaSet asks no disruption budget.
 #[test]
-fn pod_returns_with_our_deletion_cost_to_a_node_that_is_being_drained() {
+fn pod_stays_on_a_node_that_is_being_drained() {
     let plans: [Change; 3] = [
         |_| {},
         |harness| harness.taint_for_removal("n0"),
         |harness| harness.change_node("n0", |node| node.is_cordoned = true),
     ];
     for plan in plans {
-        let mut harness = after_gap(plan);
-        harness.good("n0", 50);
-        harness.run(ms(5_000));
+        let mut harness = single_pod(true);
+        plan(&mut harness);
+        harness.come_back("n0", 2_000);
         assert_eq!(
-            [is_handed_over, Pod::is_kept].map(|has| harness.pods_with(has)),
-            [0, 2]
+            (harness.chosen(), harness.handed_over()),
+            (vec!["n1-new"], vec![])
         );
     }
 }
@@ -157,33 +161,27 @@ fn pod_returns_with_our_deletion_cost_to_a_node_that_is_being_drained() {
 #[test]
 fn only_pods_of_an_earlier_boot_return_to_a_node_without_a_verdict() {
     for (boot, waiting) in [(BOOT, 2), (BootId(2), 0)] {
-        let mut harness = after_gap(|harness| harness.deployment().min_ready = Duration::from_secs(5));
+        // The pods wait for a ReplicaSet that cannot be read.
+        let mut harness = cluster(|_| {});
+        harness.kill_node("n0");
+        harness.run(ms(3_000));
+        harness.fault = |call, _| {
+            matches!(call, Call::Read(Read::ReplicaSet { .. })).then(|| Outcome::GaveUp("down".into()))
+        };
+        harness.verdict("n0", Verdict::Alive, None);
         harness.good("n0", 50);
         harness.run(ms(3_000));
         assert!(harness.tainted(OwnTaint::Dead).is_empty() && harness.entries().is_empty());
-        assert_eq!(harness.pods_with(is_handed_over), 2);
         harness.change_node("n0", |node| node.boot = Some(boot));
         let unknown = changed("n0", boot, Verdict::Unknown, Causes::NONE, None, harness.now);
         harness.judge(&unknown);
-        harness.run(ms(10_000));
+        harness.fault = |_, _| None;
+        harness.run(ms(15_000));
         assert_eq!(harness.pods_with(is_handed_over), waiting, "{boot}");
         harness.verdict("n0", Verdict::Alive, None);
-        harness.run(ms(7_000));
-        assert_eq!(
-            [is_handed_over, Pod::is_kept].map(|has| harness.pods_with(has)),
-            [0, waiting]
-        );
+        harness.run(ms(2_000));
+        assert_eq!(harness.pods_with(is_handed_over), 0);
     }
-}
-
-#[test]
-fn deletion_cost_ends_although_the_surplus_does_not() {
-    let mut harness = after_gap(|harness| harness.replica_set().has_surplus = true);
-    harness.good("n0", 50);
-    harness.live(590);
-    assert_eq!(harness.pods_with(Pod::is_kept), 2);
-    harness.live(30);
-    assert_eq!(harness.pods_with(Pod::is_kept), 0);
 }
 
 #[test]

@@ -37,6 +37,7 @@ mod surplus;
 mod suspects;
 mod takeover;
 mod traffic;
+mod undoing;
 mod webhooks;
 mod withdrawal;
 mod world;

@@ -8,7 +8,7 @@ use super::judge::changed;
 use super::rejections::told;
 use super::slow_api::handed_over;
 use super::webhooks::{WEBHOOK_PORT, add_backend, add_webhook};
-use super::world::{RemediationHarness, ms, steps, uid};
+use super::world::{RemediationHarness, kind, ms, steps, uid};
 use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
 use detector_core::identity::BootId;
@@ -18,6 +18,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::{Causes, Verdict};
 use detector_k8s::objects::webhook::{Phase, STEWARDS_EXEMPTION};
 use detector_k8s::objects::{Routing, Tie};
+use detector_k8s::reply::Outcome;
 
 const WINDOW: u64 = 120;
 
@@ -394,6 +395,8 @@ fn cancelled_shutdown_adds_no_silence() {
 #[test]
 fn pause_deletes_no_pod_that_an_earlier_silence_has_handed_over() {
     let mut harness = cluster(60_000);
+    // The pods stay handed over.
+    harness.fault = |call, _| (kind(call) == Some("give back")).then_some(Outcome::Conflict);
     harness.pause(61_000, 61_000);
     harness.kill_node("n0");
     harness.run(ms(45_000));

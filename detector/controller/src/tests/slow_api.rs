@@ -466,14 +466,14 @@ fn failing_recovery_is_reported() {
     harness.run(ms(20_000));
     assert_eq!(stalls(&harness), [(WriteKind::Untaint, true)]);
     harness.api.faults.clear();
+    harness.run(ms(20_000));
+    harness.kill_node("n0");
+    harness.run(ms(1_000));
     harness
         .api
         .faults
         .add(ApiFault::new(Resource::Pods, Effect::Fail));
-    for uid in ["uid-n0-web-a", "uid-n0-web-b"] {
-        harness.api.update_pod(uid, |pod| pod.ready = true);
-    }
-    harness.show_changes();
+    harness.verdict("n0", Verdict::Alive, None);
     harness.run(ms(40_000));
     assert_eq!(
         stalls(&harness)[1..],

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::double::{Access, ApiServer, Effect, Namespace, TryEnd, key};
 use crate::model::api::{ApiEvent, Command, Request, RequestId};
 use crate::model::incident::{IncidentRecord, Step};
+use crate::write::writer::permission::may_start;
 use crate::{Config, Force, Remediator, Settings, Sickness};
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
@@ -110,7 +111,8 @@ pub(super) struct RemediationHarness {
     pub(super) observed_by: BTreeSet<(usize, String)>,
     /// Whether the scene lets stewards work on a node without our taint.
     pub(super) waives_taints: bool,
-    mode: Mode,
+    /// The mode of the next stewards.
+    pub(super) mode: Mode,
 }
 
 /// The name of each ReplicaSet, and the hash with which its Deployment `web` has made it.
@@ -543,10 +545,7 @@ impl RemediationHarness {
         let Some(steward) = self.stewards.get(n).filter(|steward| steward.alive) else {
             return;
         };
-        let allowed = request
-            .precondition
-            .is_none_or(|guard| steward.remediator.verdicts().allow(&guard, self.now));
-        if !allowed {
+        if !may_start(&request, steward.remediator.verdicts(), self.now) {
             return self.answer(n, &request, tried, Outcome::Stale, Duration::ZERO);
         }
         let call = &request.call;
@@ -647,8 +646,8 @@ pub(super) fn kind(call: &Call) -> Option<&'static str> {
         Call::ChangePod { change, .. } => Some(match change {
             PodChange::HandOver { .. } => "hand over",
             PodChange::GiveBack { .. } => "give back",
-            PodChange::Keep => "keep",
-            PodChange::EndKeeping => "end keeping",
+            PodChange::LowerCost => "lower cost",
+            PodChange::RemoveCost => "remove cost",
         }),
         Call::Delete { .. } => Some("delete"),
         Call::Evict { .. } => Some("evict"),

@@ -63,8 +63,8 @@ impl ListKind {
     #[must_use]
     pub const fn is_renewed(self) -> bool {
         match self {
-            Self::Reject | Self::ApiServer | Self::Reset => true,
-            Self::Redraw | Self::Surplus => false,
+            Self::Reject | Self::ApiServer | Self::Reset | Self::Surplus => true,
+            Self::Redraw => false,
         }
     }
 

@@ -328,9 +328,9 @@ fn pod_changes_its_controller_and_keeps_everything_else() {
     for (cost, label, annotations) in [
         (CostChange::None, json!(null), json!({names::HANDED_OVER: null})),
         (
-            CostChange::Keep,
+            CostChange::Lower,
             json!("true"),
-            json!({names::HANDED_OVER: null, cost: names::KEEP_COST}),
+            json!({names::HANDED_OVER: null, cost: names::SURPLUS_COST}),
         ),
         (
             CostChange::Remove,

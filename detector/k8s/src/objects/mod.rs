@@ -438,8 +438,6 @@ pub struct ReplicaSet {
     pub owner: Option<Owner>,
     /// Number of wanted pods.
     pub replicas: u32,
-    /// Whether it has more pods than that.
-    pub has_surplus: bool,
     /// Number of its ready pods.
     pub ready: u32,
     /// Why it cannot create a pod, in the words of the API server.
@@ -812,10 +810,19 @@ impl Pod {
         }
     }
 
-    /// Whether the pod has our deletion cost, which keeps it after its return.
+    /// Whether stewards have set its deletion cost.
     #[must_use]
-    pub fn is_kept(&self) -> bool {
-        self.deletion_cost.as_deref() == Some(names::KEEP_COST)
+    pub fn has_our_cost(&self) -> bool {
+        matches!(
+            self.deletion_cost.as_deref(),
+            Some(names::SURPLUS_COST | names::KEEP_COST)
+        )
+    }
+
+    /// Whether stewards have chosen it as a surplus of its ReplicaSet.
+    #[must_use]
+    pub fn is_chosen(&self) -> bool {
+        self.deletion_cost.as_deref() == Some(names::SURPLUS_COST)
     }
 
     /// The controller that the pod belongs to, or returns to after its handover.
@@ -823,6 +830,12 @@ impl Pod {
     pub fn own_controller(&self) -> Option<&Owner> {
         let former = self.handover.as_ref().map(|handover| &handover.owner);
         former.or(self.owner.as_ref())
+    }
+
+    /// Whether the pod is ready, or was ready until our mark and has reported nothing else since.
+    #[must_use]
+    pub fn works(&self) -> bool {
+        self.ready || self.ready_in.is_some_and(|boot| self.is_restorable_in(boot))
     }
 
     /// Whether only our mark keeps the pod from being ready, as long as this boot of its node runs.

@@ -136,7 +136,6 @@ impl ReplicaSetView {
             uid: self.metadata.uid.clone(),
             owner: self.metadata.controller(),
             replicas: self.spec.replicas,
-            has_surplus: self.status.replicas > self.spec.replicas,
             ready: self.status.ready_replicas,
             create_failure: self
                 .status
@@ -252,15 +251,15 @@ mod tests {
     }
 
     #[test]
-    fn replica_set_has_a_surplus_and_an_owner() {
+    fn replica_set_has_counts_and_an_owner() {
         let set: ReplicaSetView = read(&json!({
             "metadata": {"uid": "u", "annotations": {"node-failure-detector.io/move-with-volumes": "yes"},
                 "ownerReferences": [{"apiVersion": "apps/v1", "kind": "Deployment", "name": "web", "uid": "d", "controller": true}]},
             "spec": {"replicas": 2}, "status": {"replicas": 3, "readyReplicas": 1},
         }));
         let set = set.replica_set();
-        assert_eq!(set.ready, 1);
-        assert!(set.has_surplus && set.owner.is_some_and(|owner| owner.name == "web"));
+        assert_eq!((set.replicas, set.ready), (2, 1));
+        assert!(set.owner.is_some_and(|owner| owner.name == "web"));
         assert_eq!(set.moves_with_volumes, Some(false), "only `true` allows it");
     }
 }

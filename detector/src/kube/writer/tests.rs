@@ -52,6 +52,7 @@ fn mark(not_after: Instant) -> Request {
             required: RequiredVerdict::Dead,
             not_after,
         }),
+        undoes: false,
         call: Call::Mark {
             pod: PodRef {
                 namespace: "d".into(),

@@ -95,9 +95,9 @@ fn calls() -> Vec<Call> {
     };
     let pod_changes = each_variant! { PodChange:
         HandOver { deployment: Owner::default(), handover: Handover { owner: Owner::default(), boot, incident, flaps: true } },
-        GiveBack { controller_uid: text(), owner: Owner::default(), cost: CostChange::Keep },
-        Keep {},
-        EndKeeping {},
+        GiveBack { controller_uid: text(), owner: Owner::default(), cost: CostChange::Lower },
+        LowerCost {},
+        RemoveCost {},
     };
     let mut calls = Vec::new();
     for of_node in &node_changes {

@@ -136,7 +136,7 @@ pub(super) fn written() -> String {
             names::DELETION_COST,
             "Annotation",
             "Pod",
-            "Keeps the pod of a node that was only paused, so that its replacement is deleted.",
+            "Marks the pods that their ReplicaSet should delete when handed-over pods return.",
         ],
         [
             names::SUBCHART,

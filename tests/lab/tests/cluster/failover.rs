@@ -436,6 +436,9 @@ pub(crate) fn stands_still(lab: &Lab) -> Result<()> {
 
 fn stands_still_with(lab: &Lab, pods: usize) -> Result<()> {
     let victim = "node-3";
+    // Stewards that know of an earlier return would find that the node flaps.
+    lab.restart_stewards()?;
+    await_alive(lab, LIMIT)?;
     crowd_nginx(lab, victim, pods, LIMIT)?;
     let before = nginx_on(lab, victim)?;
     ensure!(before.len() == pods, "{before:?} are on {victim}");

@@ -165,12 +165,8 @@ fn rollback_leaves_no_node_withdrawn() -> Result<()> {
         lab.kubectl(&["-n", NAMESPACE, "delete", "pods", &living])?;
         lab.heal(VICTIM)?;
         await_recovery(&lab, VICTIM, LIMIT)?;
-        ensure!(withdrawn()?.contains(VICTIM), "the manual's step is not needed");
-        let step = format!("label nodes --all {WITHDRAWN}-");
-        ensure!(include_str!("../../../../deploy/upgrade.md").contains(&format!("`kubectl {step}`")));
-        lab.kubectl(&Vec::from_iter(step.split(' ')))?;
         await_alive(&lab, LIMIT)?;
-        assert_eq!(withdrawn()?, "");
+        until("the label is gone", LIMIT, || Ok(withdrawn()?.is_empty()))?;
         lab.down()
     })
 }

@@ -88,15 +88,15 @@ fn address_keeps_an_announcer_through_an_outage_and_a_cold_start() -> Result<()>
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
-fn label_ends_after_the_pause_switch_and_with_an_uninstall() -> Result<()> {
+fn label_ends_despite_the_pause_switch_and_with_an_uninstall() -> Result<()> {
     let lab = up()?;
     await_alive(&lab, LIMIT)?;
     lab.cut(VICTIM)?;
     await_withdrawn(&lab, VICTIM)?;
     lab.set_paused(true)?;
     lab.heal(VICTIM)?;
-    lab.set_paused(false)?;
     await_withdrawn(&lab, "")?;
+    lab.set_paused(false)?;
     await_alive(&lab, LIMIT)?;
     lab.cut(VICTIM)?;
     await_withdrawn(&lab, VICTIM)?;

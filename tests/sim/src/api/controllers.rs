@@ -124,12 +124,15 @@ impl Api {
             })
             .min_by_key(|node| load.get(node.name.as_str()))
             .map(|node| node.name.clone());
-        let work = if node.is_some() { Work::Started } else { Work::Bind };
+        let (work, time) = match node {
+            Some(_) => (Work::Started(uid.to_owned()), self.start_time.unwrap_or(START)),
+            None => (Work::Bind(uid.to_owned()), START),
+        };
         let bound = self.server.update_pod(uid, |pod| {
             (pod.node, pod.bound_ms) = (node.unwrap_or_default(), timestamp(now));
         });
         if bound.is_some() {
-            self.work.push(now + START, work(uid.to_owned()));
+            self.work.push(now + time, work);
         }
     }
 

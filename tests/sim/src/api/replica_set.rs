@@ -63,6 +63,27 @@ impl Api {
             .collect()
     }
 
+    /// Whether the ReplicaSet of this pod counts more pods than it wants.
+    pub(crate) fn has_surplus(&self, pod: &PodRef) -> bool {
+        self.claimed(set_of(pod)).len() > self.workload(set_of(pod)).replicas
+    }
+
+    /// The pods that the ReplicaSet of this pod counts.
+    pub(crate) fn claimed_beside(&self, pod: &PodRef) -> Vec<&Pod> {
+        self.claimed(set_of(pod))
+    }
+
+    /// Changes the number of pods that a workload wants.
+    pub fn scale(&mut self, set: &str, replicas: usize, now: u64) {
+        let workload = &mut self.set_mut(set).workload;
+        workload.replicas = replicas;
+        let key = key(workload.namespace, &workload.set_name());
+        if let Some(set) = self.server.replica_sets.get_mut(&key) {
+            set.replicas = replicas as u32;
+        }
+        self.work.push(now + REPLACE, Work::Replace(set.to_owned()));
+    }
+
     fn set_mut(&mut self, set: &str) -> &mut ReplicaSetState {
         self.sets.get_mut(set).expect("a workload")
     }
@@ -182,7 +203,6 @@ impl Api {
         let (key, pods) = (|name: &str| key(workload.namespace, name), self.claimed(set));
         let (count, ready) = (pods.len(), pods.iter().filter(|pod| pod.ready).count());
         if let Some(set) = self.server.replica_sets.get_mut(&key(&workload.set_name())) {
-            set.has_surplus = count > workload.replicas;
             set.ready = ready as u32;
         }
         if let Some(deployment) = self.server.deployments.get_mut(&key(set)) {

@@ -231,7 +231,7 @@ impl Workload {
 }
 
 /// Name of the workload of a pod.
-pub(super) fn set_of(pod: &PodRef) -> &str {
+pub(crate) fn set_of(pod: &PodRef) -> &str {
     name_and_number(pod).0
 }
 

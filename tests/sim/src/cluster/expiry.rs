@@ -131,7 +131,7 @@ impl Cluster {
             [
                 (pod.marked, Trace::Mark),
                 (pod.handover.is_some(), Trace::Handover),
-                (pod.is_kept(), Trace::DeletionCost),
+                (pod.has_our_cost(), Trace::DeletionCost),
                 (
                     pod.addresses.iter().any(|address| rejected.contains(address)),
                     Trace::Rejection,
@@ -148,7 +148,7 @@ impl Cluster {
     }
 
     /// The host of a Node that Kubernetes finds healthy, and that is neither fenced nor evacuated.
-    fn healthy_host(&self, node: &Node) -> Option<u32> {
+    pub(super) fn healthy_host(&self, node: &Node) -> Option<u32> {
         let host = self.host_of(MemberId::of_node(&node.uid))?;
         let is_exempt = node.fence.is_some() || node.own_taint(OwnTaint::Evacuation).is_some();
         (self.is_connected(host) && !node.is_lost && !node.is_not_ready && !is_exempt).then_some(host)

@@ -73,6 +73,12 @@ pub enum Fault {
     Capacity(Option<usize>),
     /// From now on, the API server is short of CPU: it handles one request after the other, and needs this time for each.
     ServiceTime(u64),
+    /// From now on, a pod that is bound to a Node is Ready after this time.
+    StartTime(u64),
+    /// A user scales this workload.
+    Scale(&'static str, usize),
+    /// A user turns the pause switch on (true) or off.
+    PauseSwitch(bool),
     /// All faults of [`Self::ApiFault`] end.
     EndApiFaults,
     /// The steward with this index is killed by SIGKILL.
@@ -194,6 +200,15 @@ impl Cluster {
             Fault::ApiFault(fault) => self.api_mut().faults().add(*fault),
             Fault::ServiceTime(time) => self.api_mut().set_service_time(time),
             Fault::Capacity(pods) => self.api_mut().set_capacity(pods),
+            Fault::StartTime(time) => self.api_mut().set_start_time(time),
+            Fault::Scale(workload, replicas) => {
+                self.api_mut().scale(workload, replicas, now);
+                self.send_watch_events();
+            }
+            Fault::PauseSwitch(is_on) => {
+                self.api_mut().set_paused(is_on);
+                self.send_watch_events();
+            }
             Fault::EndApiFaults => self.api_mut().faults().clear(),
             Fault::KillSteward(steward) => self.kill_steward(steward),
             Fault::StartSteward(steward) => self.replace_steward(steward),

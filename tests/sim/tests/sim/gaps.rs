@@ -1,8 +1,8 @@
-//! A gap costs a healthy host nothing. If it is silent for less than the confirmation's wait, it loses no pod, and no
+//! A gap costs a healthy host nothing. If it is silent for less than the confirmation's wait, it loses no pod unless it flaps, and no
 //! Service loses its last ready endpoint. After a longer gap, its pods serve again within a second. A silence that is shorter than
 //! `move-after` moves no pod at all.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use detector_controller::double::{ApiFault, Effect, Resource, Verb};
@@ -11,7 +11,7 @@ use detector_core::message::refusal_list::RefusalScope;
 use detector_core::profile::Profile;
 use detector_core::time::nanos;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::{PodRef, Tie};
+use detector_k8s::objects::{Pod, PodRef, Tie};
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::members::name;
@@ -226,8 +226,16 @@ fn check_short_gaps(seed_count: u64, trouble: impl Fn(&mut Cluster, &mut Rng, u6
     seeds::each(seed_count, |seed| {
         let mut rng = Rng::new(seed, 0x6761);
         let mut cluster = cluster(seed);
-        let before = pods(&cluster);
-        let check = |cluster: &Cluster| assert_nothing_is_lost(cluster, &before);
+        let before = RefCell::new(pods(&cluster));
+        let check = |cluster: &Cluster| {
+            // The handed-over pods of a host that flaps may give way to their replacements.
+            let flaps = |pod: &&Pod| pod.handover.as_ref().is_some_and(|handover| handover.flaps);
+            let nodes = Vec::from_iter(cluster.api().pods().filter(flaps).map(|pod| &pod.node));
+            let may_go = |pod: &Pod| pod.handover.is_some() && nodes.contains(&&pod.node);
+            let mut before = before.borrow_mut();
+            before.retain(|id| !cluster.api().pod(id).is_some_and(may_go));
+            assert_nothing_is_lost(cluster, &before);
+        };
         for _ in 0..4 {
             let at = cluster.world().now();
             let end = random_gaps(&mut cluster, &mut rng, at);
@@ -297,7 +305,7 @@ fn host_keeps_the_pods_that_were_not_handed_over() {
         cluster.at(SETTLED + SECOND, Fault::EndApiFaults);
         schedule(&mut cluster, gap(A, SETTLED, 600 * MS, false));
         let check = |cluster: &Cluster| assert_nothing_is_lost(cluster, &before);
-        cluster.run_checked(SETTLED + SECOND, check);
+        cluster.run_checked(SETTLED + 600 * MS, check);
         let handed_over = cluster.api().pods().filter(|pod| pod.handover.is_some());
         assert_eq!(handed_over.filter(|pod| pod.id.namespace == "packed").count(), 2);
         run_until_undone(&mut cluster, SETTLED + 40 * SECOND, check);

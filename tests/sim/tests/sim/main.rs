@@ -27,6 +27,7 @@ mod profiles;
 mod protected;
 mod refusals;
 mod replays;
+mod returns;
 mod rules;
 mod sick;
 mod silences;

@@ -201,6 +201,8 @@ fn host_that_stays_ready_loses_all_of_ours_after_five_minutes() {
             cause(&mut cluster, [Fault::KillAgent(2)], 290 * SECOND);
             assert_eq!(tainted(&cluster), ["n2"]);
             assert_undone_within(&mut cluster, 70);
+            // The verdict becomes `Degraded` in these seconds.
+            cause(&mut cluster, [], 10 * SECOND);
             let writes = cluster.api().writes();
             cause(&mut cluster, [], 30 * SECOND);
             assert_eq!(cluster.api().writes(), writes);

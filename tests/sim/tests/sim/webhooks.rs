@@ -57,7 +57,7 @@ fn is_tainted(cluster: &Cluster) -> bool {
 /// Whether nothing is left of a remediation.
 fn is_undone(cluster: &Cluster) -> bool {
     let mut pods = cluster.api().pods();
-    !is_tainted(cluster) && serves(cluster) && pods.all(|pod| pod.handover.is_none() && !pod.is_kept())
+    !is_tainted(cluster) && serves(cluster) && pods.all(|pod| pod.handover.is_none() && !pod.has_our_cost())
 }
 
 /// Runs until the condition holds. Panics if it does not hold at this time after [`SETTLED`].

@@ -1,7 +1,7 @@
 //! This steward's copy of the ledger, and its writes. Only one write is in flight at a time. The next one
 //! contains all changes that were queued meanwhile.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::know::ledger::budget::{self, ClusterSize};
 use crate::know::ledger::history_store::HistoryStore;
@@ -13,7 +13,7 @@ use detector_core::names;
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::is_older;
-use detector_k8s::objects::ledger::{Ledger, LedgerEntry, LedgerError, LedgerObject};
+use detector_k8s::objects::ledger::{Ledger, LedgerEntry, LedgerError, LedgerObject, Progress};
 use detector_k8s::read::Answer;
 use detector_k8s::reply::Outcome;
 
@@ -210,6 +210,23 @@ impl LedgerStore {
     /// The members with queued changes.
     pub(crate) fn members_queued(&self) -> Vec<MemberId> {
         self.queued.keys().copied().collect()
+    }
+
+    /// Prepares a real write during a dry run, if a queued change revokes or removes a real entry. Returns whether one does.
+    /// The other changes are decided again after that write.
+    pub(crate) fn keep_only_undoing(&mut self) -> bool {
+        let undoes = |(subject, change): &(&MemberId, &LedgerChange)| {
+            self.has_written(**subject)
+                && !matches!(change, LedgerChange::Put(entry) if entry.progress != Progress::Revoked)
+        };
+        let undoing = BTreeSet::from_iter(self.queued.iter().filter(undoes).map(|(subject, _)| *subject));
+        if !undoing.is_empty() {
+            self.queued.retain(|subject, _| undoing.contains(subject));
+            self.dry_run_changes
+                .retain(|subject, _| !undoing.contains(subject));
+            self.update_current();
+        }
+        !undoing.is_empty()
     }
 
     /// Applies the queued change of a member that is only observed, as if it had been written.
@@ -410,6 +427,9 @@ impl LedgerStore {
 
     fn apply_dry_run(&mut self, changes: BTreeMap<MemberId, LedgerChange>) -> LedgerNews {
         self.dry_run_changes.extend(changes.clone());
+        // Only entries of a dry run are removed here. The removal must not hide one that another steward writes later.
+        self.dry_run_changes
+            .retain(|_, change| *change != LedgerChange::Remove);
         self.update_current();
         LedgerNews {
             is_new: true,

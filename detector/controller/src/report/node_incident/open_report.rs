@@ -23,6 +23,18 @@ use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::{Node, Pod};
 use detector_k8s::read::{Answer, Read};
 
+/// The kinds of writes that may only take back earlier ones.
+const UNDOING: [WriteKind; 8] = [
+    WriteKind::Ledger,
+    WriteKind::Untaint,
+    WriteKind::DegradedUntaint,
+    WriteKind::Reinstate,
+    WriteKind::Restore,
+    WriteKind::GiveBack,
+    WriteKind::Condition,
+    WriteKind::Event,
+];
+
 /// Time from the first verdict to the first write. Most steps have happened by then.
 const FIRST_WRITE_AFTER: Duration = Duration::from_millis(500);
 
@@ -279,7 +291,9 @@ impl OpenReport {
                 object,
                 enforced,
             } => {
-                if self.report.mode != Some(Mode::Enforce) {
+                // A dry run really undoes what was written before it.
+                let may_undo = UNDOING.contains(write) && self.report.mode.is_some();
+                if self.report.mode != Some(Mode::Enforce) && !may_undo {
                     self.report.mode = Some(if *enforced { Mode::Enforce } else { Mode::Observe });
                 }
                 // With a takeover, another steward acts than the first in the order.

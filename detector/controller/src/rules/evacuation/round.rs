@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::action::StayReason;
+use crate::decide::surplus::{self, serves};
 use crate::decide::survey::Survey;
 use crate::know::cache::{Fresh, Reading};
 use crate::model::schedule::ANSWER_VALID;
@@ -235,11 +236,6 @@ fn sick_nodes(context: &Context) -> BTreeSet<&str> {
     nodes.map(|node| node.name.as_str()).collect()
 }
 
-/// Whether a pod is ready, and on none of these nodes.
-fn serves(pod: &Pod, doubtful: &BTreeSet<&str>) -> bool {
-    pod.ready && !pod.terminating && !doubtful.contains(pod.node.as_str())
-}
-
 impl Decisions<'_> {
     /// Takes out the handed-over pods that their ReplicaSets do not need any more. Each comes with the wanted number of pods.
     fn take_out(
@@ -262,7 +258,7 @@ impl Decisions<'_> {
                 .or_default()
                 .push(pod);
         }
-        for ((set, replicas), mut old) in by_set {
+        for ((set, replicas), old) in by_set {
             let is_of_set =
                 |pod: &&Pod| pod.owner.as_ref().map(|owner| &owner.uid) == set.map(|set| &set.uid);
             let own = running.pods().unwrap_or_default().iter().filter(is_of_set);
@@ -272,15 +268,13 @@ impl Decisions<'_> {
             let counts = |pod: &&Pod| {
                 serves(pod, &doubtful) && !(self.is_new(pod) && sick.contains(pod.node.as_str()))
             };
-            let missing = (replicas as usize).saturating_sub(own.clone().filter(counts).count());
+            let needed = surplus::still_needed(&old, own.clone().filter(counts).count(), replicas);
             own.for_each(|pod| self.note_receiver(pod));
-            // All stewards keep the same pods, and prefer those that serve.
-            old.sort_by_key(|pod| (!pod.ready, &pod.id));
-            for (nth, pod) in old.into_iter().enumerate() {
+            for pod in old {
                 if replicas == 0 {
                     self.findings.unwanted.insert(pod.id.clone());
                 }
-                let action = if nth < missing || self.last_endpoints.contains(&pod.id.uid) {
+                let action = if needed.contains(&pod.id) || self.last_endpoints.contains(&pod.id.uid) {
                     None
                 } else if !cause.rules().is_kubelet_silent {
                     Some(Action::Evict)

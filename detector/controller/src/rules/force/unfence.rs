@@ -151,7 +151,7 @@ impl Next {
 
 /// Without the option, the admission policies allow none of these writes.
 fn may_write(subject: MemberId, context: &Context) -> bool {
-    context.config.settings.force.is_some() && context.can_clean_up_on(subject)
+    context.config.settings.force.is_some() && context.enforces_on(subject)
 }
 
 /// Whether the Node has something that this steward must remove some day.

@@ -31,9 +31,19 @@ pub(crate) fn is_outdated(member: MemberId, context: &Context) -> bool {
         .get(member)
         .filter(|_| context.mesh.members.contains_key(&member));
     verdict.is_some_and(|(_, verdict)| match context.nodes.reachable(member) {
+        _ if verdict == Verdict::Alive && is_misleading(member, context) => true,
         None => !matches!(verdict, Verdict::Unknown | Verdict::Alive | Verdict::Away),
         Some(reason) => reason != reachable_condition(verdict).0,
     })
+}
+
+/// Whether the real condition, and not that of a dry run, is wrong for a healthy node.
+fn is_misleading(member: MemberId, context: &Context) -> bool {
+    let reason = context
+        .nodes
+        .get(member)
+        .and_then(|node| node.reachable.as_deref());
+    reason.is_some_and(|reason| reason != reachable_condition(Verdict::Alive).0)
 }
 
 /// The rule that writes the condition.
@@ -78,6 +88,7 @@ impl Rule for Condition {
         {
             return false;
         }
+        let undoes = verdict == Verdict::Alive && is_misleading(member, context);
         self.sent = Some((verdict, node.resource_version.clone()));
         let call = Call::Condition {
             node: node.name.clone(),
@@ -87,7 +98,13 @@ impl Rule for Condition {
         };
         let precondition = incident.requires(RequiredVerdict::Exactly(verdict), Instant::NEVER);
         let event = event(verdict, incident, context);
-        context.ensure(incident, Write::new(kind, call).only_if(precondition).then(event))
+        context.ensure(
+            incident,
+            Write::new(kind, call)
+                .only_if(precondition)
+                .then(event)
+                .undoing(undoes),
+        )
     }
 }
 

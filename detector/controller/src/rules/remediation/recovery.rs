@@ -172,7 +172,8 @@ impl Recovery {
         } else {
             "its observers hear it again: the taint is removed"
         };
-        context.create_event(node.incident(), Event::normal("NodeReturned", note));
+        let event = Event::normal("NodeReturned", note).undoing(context.ledger.has_written(node.subject()));
+        context.create_event(node.incident(), event);
     }
 
     /// Raises an alarm if pods are ready and their endpoints are not. Stewards cannot repair this: only the

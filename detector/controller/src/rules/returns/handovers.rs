@@ -1,5 +1,6 @@
-//! The end of each handover. A pod that was handed over returns to its ReplicaSet when its node has recovered. The
-//! ReplicaSet then has too many pods and deletes some. If the node stays dead, this steward deletes the pod, but not
+//! The end of each handover. **The return settles the pods; the recovery only keeps new pods away.** When a node is heard in the
+//! same boot, each of its ReplicaSets gets its pods back in a [settlement](super::settlement). After a reboot, the pods must
+//! start first, so they wait for the recovery. If the node stays dead, this steward deletes the pod, but not
 //! before Kubernetes itself has noticed the death. Until then, the node may only be paused. Only two kinds of pods go
 //! after 10 s: those with old code, and those that a cloud load balancer keeps until they are deleted.
 //!
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::owner::PodOwner;
+use crate::decide::surplus::Keep;
 use crate::know::cache::Fresh;
 use crate::know::ledger::budget;
 use crate::model::api::RequiredVerdict;
@@ -18,10 +20,9 @@ use crate::model::schedule::ANSWER_VALID;
 use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
 use crate::model::task::Incident;
 use crate::rules::returns::handover_steps::{
-    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_starting_again,
-    last_outcome, next_after_recovery, outcome_as_of, preferred_boot, state_of,
+    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_sick, is_starting_again,
+    is_unwanted, next_after_reboot, outcome_as_of, paused_boot, state_of,
 };
-use crate::rules::returns::siblings::{LabelledPods, Siblings};
 use crate::rules::returns::surplus::Surplus;
 use crate::rules::rule::{Change, ClusterRule};
 use crate::rules::shared::confirmation::Confirmation;
@@ -35,18 +36,17 @@ use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
-use detector_k8s::change::{CostChange, PodChange};
+use detector_k8s::change::PodChange;
 use detector_k8s::objects::{EventObject, Owner, Pod};
 
 /// Interval at which all these pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A ReplicaSet has noticed its surplus after this time.
-const SURPLUS_AFTER: Duration = Duration::from_secs(10);
+/// A pod that has our deletion cost for so long has stayed. A ReplicaSet deletes its surplus within seconds.
+const COST_LASTS: Duration = Duration::from_secs(30);
 
-/// A steward that writes nothing reports pods that have waited for this time. Before, another steward may give them
-/// back.
-const ALARM_AFTER: Duration = Duration::from_secs(60);
+/// Delay from one steward to the next for returns. The third must still be in time.
+const SETTLE_TURN: Duration = Duration::from_millis(300);
 
 /// The kinds of the writes to these pods. One pod gets one at a time.
 const KINDS: [WriteKind; 3] = [WriteKind::GiveBack, WriteKind::Mark, WriteKind::Delete];
@@ -64,16 +64,17 @@ struct NodeHandovers {
     state: (NodeState, Instant),
     /// When this steward last saw the node fail, or first saw these pods.
     back_at: Instant,
+    /// The boot that the observers heard at the last step, and the [`paused_boot`].
+    heard: Option<BootId>,
+    paused: Option<BootId>,
     /// The next step of each pod, and when it is due.
     next: BTreeMap<String, (NextStep, Instant)>,
-    siblings: Siblings,
     surplus: Surplus,
     confirmation: Option<Confirmation>,
     /// Since when no confirmation has found the node dead.
     unconfirmed_since: Option<Instant>,
     /// The returns that no Event about their Deployment has told yet: UID of the pod, and its incident.
     returns: BTreeMap<EventObject, Vec<(String, Incident)>>,
-    has_alarm: bool,
     /// When its next step is due.
     timer: Instant,
 }
@@ -82,7 +83,6 @@ struct NodeHandovers {
 #[derive(Debug, Default)]
 pub(crate) struct Handovers {
     by_node: BTreeMap<String, NodeHandovers>,
-    by_set: LabelledPods,
     /// The nodes to check again.
     dirty: BTreeSet<String>,
     /// The nodes whose pods are being deleted, and since when. They share a budget, like those in the ledger.
@@ -96,7 +96,7 @@ impl ClusterRule for Handovers {
         match change {
             Change::HandedOverPod(pod) => self.handle_pod(pod.clone()),
             Change::HandedOverPodGone { node, uid } => self.handle_pod_gone(node, uid),
-            Change::Slice(slice) => self.touch(|node| node.surplus.concerns(slice)),
+            Change::Slice(slice) => self.touch(|node| node.surplus.handle_slice(slice)),
             Change::Answered(member) => self.touch(|node| node.subject.unwrap_or_default() == member),
             Change::Node(..) | Change::NodeGone(_) | Change::Switched => {}
         }
@@ -111,14 +111,10 @@ impl ClusterRule for Handovers {
         self.deleting
             .retain(|_, since| context.now.since(*since) < BUDGET_KEPT);
         self.by_node.retain(|name, node| {
-            if checks_all
-                || dirty.contains(name)
-                || node.surplus.must_end(context)
-                || context.now >= node.timer
-            {
+            if checks_all || dirty.contains(name) || node.has_news(context) || context.now >= node.timer {
                 let has_place = self.deleting.contains_key(name)
                     || self.deleting.len() < budget::limit(context.mesh.size.members);
-                if node.advance(name, &self.by_set, has_place, context) {
+                if node.advance(name, has_place, context) {
                     self.deleting.entry(name.clone()).or_insert(context.now);
                 }
                 node.timer = context.take_timer();
@@ -134,42 +130,43 @@ impl ClusterRule for Handovers {
 impl Handovers {
     /// Handles a new state of a pod.
     fn handle_pod(&mut self, pod: Pod) {
-        if pod.handover.is_none() && !pod.is_kept() {
+        if pod.handover.is_none() && !pod.has_our_cost() {
             // Somebody else has set the label.
             self.handle_pod_gone(&pod.node, &pod.id.uid);
             return;
         }
         self.dirty.insert(pod.node.clone());
         let node = self.by_node.entry(pod.node.clone()).or_default();
-        if let Some(old) = node.pods.get(&pod.id.uid) {
-            self.by_set.remove(old);
-        }
-        self.by_set.insert(&pod);
         node.pods.insert(pod.id.uid.clone(), pod);
     }
 
     /// Handles that a pod was deleted or has lost our label.
     fn handle_pod_gone(&mut self, name: &str, uid: &str) {
         if let Some(node) = self.by_node.get_mut(name) {
-            if let Some(old) = node.pods.remove(uid) {
-                self.by_set.remove(&old);
-            }
-            if node.pods.is_empty() {
-                self.dirty.insert(name.to_owned());
-            }
+            node.pods.remove(uid);
+            self.dirty.insert(name.to_owned());
         }
     }
 
     /// Schedules the pods of these nodes to be checked.
-    fn touch(&mut self, selects: impl Fn(&NodeHandovers) -> bool) {
-        let nodes = self.by_node.iter().filter(|(_, node)| selects(node));
-        self.dirty.extend(nodes.map(|(name, _)| name.clone()));
+    fn touch(&mut self, mut selects: impl FnMut(&mut NodeHandovers) -> bool) {
+        let nodes = self.by_node.iter_mut();
+        self.dirty
+            .extend(nodes.filter_map(|(name, node)| selects(node).then(|| name.clone())));
     }
 }
 
 impl NodeHandovers {
+    /// Whether the node has come back or has failed again since the last step. Neither can wait for the next check.
+    fn has_news(&self, context: &Context) -> bool {
+        let subject = self.subject.unwrap_or_default();
+        (self.surplus.is_open() && is_failing(subject, context))
+            || self.heard != context.verdicts.heard_boot(subject)
+            || self.paused != paused_boot(subject, context)
+    }
+
     /// Does what is due, but deletes pods only with `has_place`. Returns whether it uses that place.
-    fn advance(&mut self, name: &str, by_set: &LabelledPods, has_place: bool, context: &mut Context) -> bool {
+    fn advance(&mut self, name: &str, has_place: bool, context: &mut Context) -> bool {
         if self
             .subject
             .is_none_or(|subject| context.nodes.get(subject).is_none())
@@ -184,21 +181,26 @@ impl NodeHandovers {
         let state = state_of(subject, handovers, self.back_at, context);
         if self.state.0 != state {
             self.state = (state, context.now);
-            (self.has_alarm, self.confirmation, self.unconfirmed_since) = (false, None, None);
-            self.siblings = Siblings::default();
-            self.next.clear();
+            (self.confirmation, self.unconfirmed_since) = (None, None);
+            self.next.retain(|_, (step, _)| {
+                matches!(step, NextStep::Settle(_)) && matches!(state, NodeState::Recovered(_))
+            });
+        }
+        let was_paused = self.paused.is_some();
+        (self.heard, self.paused) = (
+            context.verdicts.heard_boot(subject),
+            paused_boot(subject, context),
+        );
+        if was_paused && self.paused.is_none() && self.pods.values().any(|pod| pod.handover.is_some()) {
+            // Its old pods may not be able to serve after all.
+            self.surplus.stop(context);
         }
         self.observe_confirmation(context);
         self.read_owners(subject, context);
-        self.update_next_steps(subject, by_set, context);
-        let mut is_deleting = false;
-        if context.can_clean_up() {
-            self.give_back(by_set, context);
-            is_deleting = has_place && self.delete(context);
-        } else {
-            self.report_waiting_pods(name, context);
-        }
-        self.surplus.update(context);
+        self.update_next_steps(subject, context);
+        self.settle(name, subject, context);
+        self.give_back(context);
+        let is_deleting = has_place && self.delete(context);
         self.report_returns(name, context);
         is_deleting
     }
@@ -234,7 +236,12 @@ impl NodeHandovers {
                     "{name} is back, and {} of its pods belong to their ReplicaSet again",
                     returns.len()
                 );
-                context.create_event(incident, Event::normal("PodsGivenBack", note).about(deployment));
+                context.create_event(
+                    incident,
+                    Event::normal("PodsGivenBack", note)
+                        .about(deployment)
+                        .undoing(true),
+                );
             }
         }
     }
@@ -244,7 +251,7 @@ impl NodeHandovers {
         let handover = pod.handover.as_ref();
         let id = handover.map_or(IncidentId(0), |handover| handover.incident);
         let boot = match self.state.0 {
-            NodeState::Dead(boot) | NodeState::Recovered(boot) => boot,
+            NodeState::Dead(boot) | NodeState::Heard(boot) | NodeState::Recovered(boot) => boot,
             NodeState::Other => BootId(0),
         };
         let mut incident = context.incident(id, self.subject.unwrap_or_default(), boot);
@@ -257,34 +264,43 @@ impl NodeHandovers {
     fn reading_period(&self, context: &Context) -> Duration {
         match self.state.0 {
             NodeState::Dead(_) => DELETE_TURN * context.mesh.rank.saturating_add(1),
-            NodeState::Recovered(_) | NodeState::Other => ANSWER_VALID,
+            NodeState::Heard(_) | NodeState::Recovered(_) | NodeState::Other => ANSWER_VALID,
         }
     }
 
-    /// Reads the ReplicaSets that decide about these pods, as users may change them at any time.
+    /// Reads the ReplicaSets that decide about these pods, as users may change them at any time. A settlement has its own reads.
     fn read_owners(&self, subject: MemberId, context: &mut Context) {
         let period = self.reading_period(context);
         for pod in self.pods.values() {
+            let Some(handover) = pod
+                .handover
+                .as_ref()
+                .filter(|handover| Some(handover.boot) != self.paused)
+            else {
+                continue;
+            };
             let age = match self.state {
-                _ if is_starting_again(pod, subject, context) => ANSWER_VALID,
+                (_, since) if is_starting_again(pod, subject, context) || is_living(subject, context) => {
+                    ANSWER_VALID.min(context.now.since(since))
+                }
                 (NodeState::Recovered(_), _) => period,
                 (NodeState::Dead(_), since) if context.reached(since + period) => period,
-                (NodeState::Dead(_) | NodeState::Other, _) => continue,
+                _ => continue,
             };
-            if let Some(owner) = pod.own_controller() {
-                let (incident, fresh) = (
-                    self.incident(pod, context),
-                    Fresh::Within { age, of: context.now },
+            let (incident, of) = (self.incident(pod, context), context.now);
+            PodOwner::of(&pod.id.namespace, &handover.owner, |read| {
+                context.read(
+                    read,
+                    Fresh::Within { age, of },
+                    Some(WriteKind::HandOver),
+                    &incident,
                 );
-                PodOwner::of(&pod.id.namespace, owner, |read| {
-                    context.read(read, fresh, Some(WriteKind::HandOver), &incident);
-                    last_outcome(read, context)
-                });
-            }
+                outcome_as_of(read, of.before(ANSWER_VALID), context)
+            });
         }
     }
 
-    fn update_next_steps(&mut self, subject: MemberId, by_set: &LabelledPods, context: &Context) {
+    fn update_next_steps(&mut self, subject: MemberId, context: &Context) {
         let is_lost = context.nodes.get(subject).is_some_and(|node| node.is_lost);
         let dead_for = context.now.since(self.state.1);
         // Without an entry, this steward does not know yet whether the host announced a reboot.
@@ -302,7 +318,7 @@ impl NodeHandovers {
         let may_be_pause = dead_for + context.config.profile.window < Stage::GivenUp.silence(&context.config)
             && !planned::of(subject, context).is_shutdown();
         let state = self.state.0;
-        let (preferred, back_for) = (preferred_boot(subject, context), context.now.since(self.back_at));
+        let back_for = context.now.since(self.back_at);
         // The recovery of a flapping node takes minutes itself.
         let is_overdue = context.now.since(self.back_at.max(self.state.1)) >= LONGEST_WAIT;
         // No owner counts that was read long before this state began.
@@ -315,28 +331,39 @@ impl NodeHandovers {
                 })
             };
             let Some(handover) = &pod.handover else {
-                // It has returned, and is only kept.
-                let set = pod.owner.as_ref()?;
-                let is_over = is_overdue
-                    || (!by_set.is_surplus_to_come(&set.uid)
-                        && matches!(owner(set)?, PodOwner::Known(set, _) if !set.has_surplus));
-                return Some(is_over.then_some((NextStep::EndKeeping, SURPLUS_AFTER)));
+                return Some((!pod.terminating).then_some((NextStep::RemoveCost, COST_LASTS)));
             };
-            if pod.terminating {
+            let at_once = |step| Some(Some((step, Duration::ZERO)));
+            if pod.terminating || (pod.finished && is_living(subject, context)) {
                 // Otherwise the ReplicaSet could wait for its deletion for five minutes, and create nothing.
-                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+                return at_once(NextStep::GiveBackUnready);
+            }
+            if is_overdue && state != NodeState::Other {
+                return at_once(NextStep::GiveBackUnready);
+            }
+            if Some(handover.boot) == self.paused {
+                return at_once(NextStep::Settle(if handover.flaps {
+                    Keep::Replacements
+                } else {
+                    Keep::Oldest
+                }));
+            }
+            if is_living(subject, context) && owner(&handover.owner).is_some_and(|known| is_unwanted(&known))
+            {
+                return at_once(if pod.ready {
+                    NextStep::Settle(Keep::Spread)
+                } else {
+                    NextStep::GiveBackUnready
+                });
             }
             if is_starting_again(pod, subject, context)
                 && owner(&handover.owner).is_some_and(|known| has_its_only_pod(&known))
             {
                 // Its ReplicaSet deletes the pod that is not ready, so the two do not run side by side until the recovery.
-                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
+                return at_once(NextStep::GiveBackUnready);
             }
-            if state == NodeState::Other {
+            if matches!(state, NodeState::Heard(_) | NodeState::Other) {
                 return Some(None);
-            }
-            if is_overdue {
-                return Some(Some((NextStep::GiveBackUnready, Duration::ZERO)));
             }
             let is_harmful = |is_so| is_so && dead_for >= CONFIRMATION_WAIT_MAX;
             let delete = (!may_be_pause).then_some((NextStep::Delete, Duration::ZERO));
@@ -347,8 +374,8 @@ impl NodeHandovers {
             let known = owner(&handover.owner).filter(|known| *known != PodOwner::Unreadable)?;
             Some(match state {
                 NodeState::Dead(_) => delete.filter(|_| is_harmful(is_outdated(&known))),
-                NodeState::Recovered(_) => next_after_recovery(pod, handover, &known, preferred, back_for),
-                NodeState::Other => None,
+                NodeState::Recovered(_) => next_after_reboot(pod, &known, back_for),
+                NodeState::Heard(_) | NodeState::Other => None,
             })
         };
         let mut old = std::mem::take(&mut self.next);
@@ -373,10 +400,10 @@ impl NodeHandovers {
     /// The pods whose next step is due for this steward, and whose last write has ended and had its pause.
     fn due(&self, context: &Context) -> Vec<(Pod, NextStep)> {
         let due = self.next.iter().filter(|(_, (step, due_at))| {
-            let turn = if *step == NextStep::Delete {
-                DELETE_TURN
-            } else {
-                SLOW_TURN
+            let turn = match step {
+                NextStep::Delete => DELETE_TURN,
+                NextStep::RemoveCost => SLOW_TURN,
+                NextStep::Settle(_) | NextStep::GiveBackUnready => SETTLE_TURN,
             };
             context.now >= *due_at + turn * context.mesh.rank
         });
@@ -390,39 +417,52 @@ impl NodeHandovers {
         .collect()
     }
 
-    fn give_back(&mut self, by_set: &LabelledPods, context: &mut Context) {
-        for (pod, step) in self.due(context) {
-            let incident = self.incident(&pod, context);
-            // The ReplicaSet would delete the replacements while the node falls silent again.
-            if matches!(step, NextStep::GiveBack(_))
-                && !context.reached(context.verdict_expected_until(incident.subject))
-            {
-                continue;
-            }
-            let change = match step {
-                NextStep::GiveBack(CostChange::Keep) => self
-                    .siblings
-                    .prepare_return(&pod, self.pods.values(), by_set, &incident, context)
-                    .and_then(|cost| PodChange::give_back(&pod, cost)),
-                NextStep::GiveBack(cost) => PodChange::give_back(&pod, cost),
-                NextStep::GiveBackUnready | NextStep::EndKeeping => PodChange::undo(&pod),
-                NextStep::Delete => None,
-            };
-            let Some(change) = change else { continue };
-            let is_prepared = match (step, &change) {
-                (NextStep::GiveBack(_), PodChange::GiveBack { cost, .. }) => {
-                    self.surplus
-                        .prepare_return(&pod, *cost, self.pods.values(), by_set, &incident, context)
+    /// Continues the settlements of all pods that are due for one.
+    fn settle(&mut self, name: &str, subject: MemberId, context: &mut Context) {
+        if is_failing(subject, context) {
+            return self.surplus.stop(context);
+        }
+        // The steward on this node has been cut off too, and its watches can lag for as long again.
+        let turn = SETTLE_TURN * context.mesh.rank_beside(name);
+        let mut pods = Vec::new();
+        for (uid, (step, due_at)) in &self.next {
+            if let (NextStep::Settle(keep), Some(pod)) = (step, self.pods.get(uid)) {
+                let mut due_at = *due_at;
+                if *keep != Keep::Spread {
+                    context.mesh.returned_at.insert(subject, context.now);
+                    // This steward may have waited for its turn already, to revoke the entry.
+                    due_at = due_at.min(self.state.1);
                 }
-                _ => true,
-            };
-            if is_prepared {
-                self.change(pod, change, &incident, context);
+                pods.extend(context.reached(due_at + turn).then_some((pod, *keep)));
+            }
+        }
+        let incident = pods
+            .first()
+            .map(|(pod, _)| self.incident(pod, context))
+            .unwrap_or_default();
+        for (pod, cost) in self.surplus.step(&pods, turn, &incident, context) {
+            // The ReplicaSet would delete the replacements while the node falls silent again.
+            if context.reached(context.verdict_expected_until(subject))
+                && let Some(change) = PodChange::give_back(&pod, cost)
+            {
+                self.change(pod, change, context);
             }
         }
     }
 
-    fn change(&mut self, pod: Pod, change: PodChange, incident: &Incident, context: &mut Context) {
+    /// Undoes all changes of the pods that need no settlement.
+    fn give_back(&mut self, context: &mut Context) {
+        for (pod, step) in self.due(context) {
+            if matches!(step, NextStep::GiveBackUnready | NextStep::RemoveCost)
+                && let Some(change) = PodChange::undo(&pod)
+            {
+                self.change(pod, change, context);
+            }
+        }
+    }
+
+    fn change(&mut self, pod: Pod, change: PodChange, context: &mut Context) {
+        let incident = &self.incident(&pod, context);
         // A pod that is being deleted returns in any case.
         let is_return = !pod.terminating && pod.handover.is_some();
         // The write may be repeated for seconds. Meanwhile nobody may reach the node any more.
@@ -434,7 +474,7 @@ impl NodeHandovers {
             resource_version: pod.resource_version,
             change,
         };
-        let mut write = Write::new(WriteKind::GiveBack, call);
+        let mut write = Write::new(WriteKind::GiveBack, call).undoing(true);
         if is_return {
             if let Some(deployment) = pod.owner.filter(Owner::is_deployment) {
                 let deployment = EventObject::controller(pod.id.namespace.clone(), deployment);
@@ -472,7 +512,7 @@ impl NodeHandovers {
         let incident = self.incident(first, context);
         let is_given_up = |since: Instant| context.now.since(since) >= CONFIRMATION_GIVEN_UP;
         let is_left_alone =
-            context.hold_of(incident.subject).is_some() || !context.can_clean_up_on(incident.subject);
+            context.hold_of(incident.subject).is_some() || !context.enforces_on(incident.subject);
         if is_left_alone || self.unconfirmed_since.is_some_and(is_given_up) {
             // Kubernetes deletes these pods later.
             return false;
@@ -504,22 +544,9 @@ impl NodeHandovers {
         }
         true
     }
+}
 
-    /// Raises an alarm about pods that wait for a steward that may write.
-    fn report_waiting_pods(&mut self, name: &str, context: &mut Context) {
-        if !matches!(self.state.0, NodeState::Recovered(_)) {
-            return;
-        }
-        let is_late = |due_at: Instant| context.now >= due_at + ALARM_AFTER;
-        let waiting = self
-            .next
-            .values()
-            .filter(|(step, due_at)| *step != NextStep::EndKeeping && is_late(*due_at));
-        let pods = waiting.count();
-        if pods > 0 && !std::mem::replace(&mut self.has_alarm, true) {
-            context.alarm(format!(
-                "{name} is back, and {pods} of its pods still have a replacement; this steward writes nothing, so run in its pod: detector give-back"
-            ));
-        }
-    }
+/// Whether the observers or the API server hear the node, and no evacuation decides about its pods.
+fn is_living(subject: MemberId, context: &Context) -> bool {
+    context.verdicts.living_boot(subject, context.now).is_some() && !is_sick(subject, context)
 }

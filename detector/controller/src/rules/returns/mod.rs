@@ -4,5 +4,5 @@ mod handover_steps;
 pub(crate) mod handovers;
 pub(crate) mod rebalance;
 pub(crate) mod restore;
-mod siblings;
+mod settlement;
 mod surplus;

@@ -124,7 +124,7 @@ impl Rebalancer {
             .entries()
             .iter()
             .any(|entry| entry.progress != Progress::Done);
-        if !context.can_clean_up() || context.mesh.rank != 0 || is_busy {
+        if !context.enforces() || context.mesh.rank != 0 || is_busy {
             return;
         }
         if self.current.is_none() {

@@ -2,12 +2,14 @@
 //! too, but only at its next round, up to 10 s later.
 //!
 //! A pod is restored only if our mark says that it was ready in this very boot, and nothing else speaks against it. Each
-//! steward looks in its turn, so the one that wrote the marks may be gone.
+//! steward looks in its turn, so the one that wrote the marks may be gone. A handed-over pod may have to go, so its
+//! [settlement](super::settlement) decides about its mark.
 
 use crate::context::Context;
-use crate::model::api::RequiredVerdict;
+use crate::model::api::{Precondition, RequiredVerdict};
 use crate::model::schedule::{self, RETRY};
 use crate::model::task::{Incident, Moment};
+use crate::rules::returns::handover_steps::{heard_boot, paused_boot};
 use crate::rules::rule::{Rule, Subject};
 use crate::write::queue::Write;
 use detector_core::identity::{BootId, MemberId};
@@ -15,7 +17,6 @@ use detector_core::profile::TAKEOVER;
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::Pod;
-use detector_k8s::objects::ledger::Progress;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -23,26 +24,12 @@ const KIND: WriteKind = WriteKind::Restore;
 
 /// Whether the boot that the ledger names is back.
 pub(crate) fn is_needed(member: MemberId, context: &Context) -> bool {
-    let entry = context.ledger.get(member);
-    entry.is_some_and(|entry| heard_boot(member, context) == Some(entry.boot))
-}
-
-/// The boot whose pods may be ready.
-fn heard_boot(member: MemberId, context: &Context) -> Option<BootId> {
-    // On a Node that is not ready, the pods would not be ready without us either.
-    let is_ready = context
-        .nodes
+    // A dry run has left no marks.
+    let entry = context
+        .ledger
         .get(member)
-        .is_some_and(|node| !node.is_lost && !node.is_not_ready);
-    // While the entry stands, another steward finds the node dead, and this one may only lag behind.
-    let entry = context.ledger.get(member);
-    let is_revoked = entry.is_none_or(|entry| entry.progress == Progress::Revoked);
-    // Only its observers can show that a fenced host is back. Without them, a gate shuts.
-    let heard = match context.nodes.get(member) {
-        Some(node) if node.is_fenced() || node.gate.is_some() => context.verdicts.heard_boot(member),
-        _ => context.verdicts.living_boot(member, context.now),
-    };
-    heard.filter(|_| is_ready && is_revoked && context.can_clean_up_on(member))
+        .filter(|_| context.enforces_on(member) || context.ledger.has_written(member));
+    entry.is_some_and(|entry| heard_boot(member, context) == Some(entry.boot))
 }
 
 /// The rule that undoes the marks on one node.
@@ -79,6 +66,7 @@ impl Rule for Restore {
             return due.is_some() || context.queue.is_writing(task, &[KIND]);
         };
         self.listed = list.sent;
+        let is_first = !self.has_listed;
         self.due = match list.pods() {
             Some(_) => (!std::mem::replace(&mut self.has_listed, true)).then(|| context.after(RETRY)),
             None if matches!(list.outcome, Outcome::Refused(_)) => None,
@@ -87,21 +75,23 @@ impl Rule for Restore {
                 Some(context.after(schedule::retry_pause(self.failed_lists)))
             }
         };
-        for pod in list
-            .pods()
-            .unwrap_or_default()
-            .iter()
-            .filter(|pod| pod.is_restorable_in(boot))
-        {
-            let write = restore(pod, &incident, context).based_on(list.sent);
-            context.ensure(&incident, write);
+        // The first list can come before a settlement has begun, or before the ReplicaSet has deleted its surplus.
+        let is_settling = is_first || paused_boot(incident.subject, context) == Some(boot);
+        let may_go = |pod: &Pod| (is_settling && pod.handover.is_some()) || (is_first && pod.is_chosen());
+        let pods = list.pods().into_iter().flatten();
+        for pod in pods.filter(|pod| pod.is_restorable_in(boot) && !may_go(pod)) {
+            context.ensure(
+                &incident,
+                write(pod, boot, &incident, context).based_on(list.sent),
+            );
         }
         // A write may have failed while the list was on its way.
         self.step(subject, context)
     }
 }
 
-fn restore(pod: &Pod, incident: &Incident, context: &Context) -> Write {
+/// The write that undoes the mark of a pod that was ready in this boot.
+pub(super) fn write(pod: &Pod, boot: BootId, incident: &Incident, context: &Context) -> Write {
     let call = Call::Restore {
         pod: pod.id.clone(),
         resource_version: pod.resource_version.clone(),
@@ -109,5 +99,9 @@ fn restore(pod: &Pod, incident: &Incident, context: &Context) -> Write {
         with_containers: pod.containers_marked,
         with_disruption: pod.marked,
     };
-    Write::new(KIND, call).only_if(incident.requires(RequiredVerdict::Lives, Instant::NEVER))
+    let precondition = Precondition {
+        boot,
+        ..incident.requires(RequiredVerdict::Lives, Instant::NEVER)
+    };
+    Write::new(KIND, call).only_if(precondition).undoing(true)
 }

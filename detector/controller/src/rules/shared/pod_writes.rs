@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::model::api::RequiredVerdict;
+use crate::model::schedule::FLAPS_WITHIN;
 use crate::model::task::Incident;
 use crate::write::queue::Write;
 use detector_core::time::Instant;
@@ -48,11 +49,13 @@ pub(crate) fn hand_over(
     incident: &Incident,
     context: &mut Context,
 ) {
+    let returned_at = context.mesh.returned_at.get(&incident.subject);
     let handover = Handover {
         owner: pod.owner.clone().unwrap_or_default(),
         boot: incident.boot,
         incident: incident.id,
-        flaps: false,
+        flaps: required == RequiredVerdict::Dead
+            && returned_at.is_some_and(|at| context.now < *at + FLAPS_WITHIN),
     };
     let call = Call::ChangePod {
         pod: pod.id.clone(),

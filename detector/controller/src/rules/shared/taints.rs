@@ -76,6 +76,13 @@ pub(crate) fn write(
     {
         taint.time_added = Some(http::time(context.wall_ms(context.now)));
     }
+    // An evacuation keeps its taint as long as its cause.
+    let undoes = change != TaintChange::Add
+        && taints != node.taints
+        && context
+            .sick
+            .get(incident.subject)
+            .is_none_or(|_| own == OwnTaint::Dead);
     let call = Call::Taints {
         node: node.name.clone(),
         uid: node.uid.clone(),
@@ -83,7 +90,13 @@ pub(crate) fn write(
         taints,
     };
     let precondition = required.map(|required| incident.requires(required, Instant::NEVER));
-    context.ensure(incident, Write::new(kind, call).only_if(precondition).then(event));
+    context.ensure(
+        incident,
+        Write::new(kind, call)
+            .only_if(precondition)
+            .then(event)
+            .undoing(undoes),
+    );
 }
 
 /// Reads the Node after a conflict, and returns whether that is over. Somebody has changed it, perhaps the host to say that it

@@ -28,7 +28,7 @@ use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 use detector_k8s::tries::Latency;
 
-pub(crate) use write::{Ended, Event, Level, Write};
+pub(crate) use write::{Delivery, Ended, Event, Level, Write};
 
 /// Why a call has failed whose precondition ended while a try had no answer.
 const NO_ANSWER: &str = "no answer in time";
@@ -156,9 +156,10 @@ impl Queue {
         incident: &Incident,
         (call, precondition): (Call, Option<Precondition>),
         purpose: Purpose,
-        is_dry_run: bool,
+        delivery: Delivery,
         now: Instant,
     ) {
+        let is_dry_run = delivery == Delivery::Withheld;
         self.last_call.0 += 1;
         let (id, name) = (self.last_call, call.object_name());
         if let Some(write) = purpose.write_kind() {
@@ -175,6 +176,7 @@ impl Queue {
             id,
             incident: incident.id,
             precondition,
+            undoes: delivery == Delivery::Undoing,
             call,
         };
         self.commands.push_back(if is_dry_run {
@@ -222,14 +224,14 @@ impl Queue {
             kind,
             object: object.clone(),
             pod: write.call.pod().cloned(),
-            event: write.event.map(Box::new),
+            event: write.event.map(|event| Box::new(event.undoing(write.undoes))),
             others: write.others,
         };
         self.send(
             incident,
             (write.call, write.precondition),
             purpose,
-            is_dry_run,
+            Delivery::of(write.undoes, is_dry_run),
             now,
         );
         for task in tasks {

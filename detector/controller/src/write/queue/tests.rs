@@ -66,7 +66,7 @@ fn write_that_rests_on_a_list_is_repeated_only_by_a_later_one() {
     let (mut queue, kind) = (queue(), WriteKind::Restore);
     let list = |queue: &mut Queue| {
         let call = (Call::Read(Read::Leases), None);
-        queue.send(&Incident::default(), call, Purpose::Event, false, START);
+        queue.send(&Incident::default(), call, Purpose::Event, Delivery::Sent, START);
         queue.moment(START)
     };
     let first = list(&mut queue);

@@ -9,6 +9,27 @@ use detector_k8s::objects::{EventObject, Pod, PodRef};
 use detector_k8s::read::Answer;
 use detector_k8s::reply::Outcome;
 
+/// What becomes of a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// It is sent, but the pause switch stops its tries.
+    Sent,
+    /// It is sent whatever the switch says.
+    Undoing,
+    /// A dry run only records it.
+    Withheld,
+}
+
+impl Delivery {
+    pub(crate) const fn of(undoes: bool, is_dry_run: bool) -> Self {
+        match (undoes, is_dry_run) {
+            (true, _) => Self::Undoing,
+            (false, true) => Self::Withheld,
+            (false, false) => Self::Sent,
+        }
+    }
+}
+
 /// A write that a rule wants.
 #[derive(Debug)]
 pub(crate) struct Write {
@@ -17,6 +38,7 @@ pub(crate) struct Write {
     pub(super) precondition: Option<Precondition>,
     pub(super) list: Option<Moment>,
     pub(super) event: Option<Event>,
+    pub(crate) undoes: bool,
     pub(crate) others: Vec<Incident>,
 }
 
@@ -28,6 +50,7 @@ impl Write {
             precondition: None,
             list: None,
             event: None,
+            undoes: false,
             others: Vec::new(),
         }
     }
@@ -47,6 +70,12 @@ impl Write {
     /// This Event is created when the write has succeeded.
     pub(crate) fn then(mut self, event: impl Into<Option<Event>>) -> Self {
         self.event = event.into();
+        self
+    }
+
+    /// Says whether it only takes back what stewards have really written. Neither a dry run nor the pause switch then stops it.
+    pub(crate) const fn undoing(mut self, undoes: bool) -> Self {
+        self.undoes = undoes;
         self
     }
 
@@ -80,6 +109,7 @@ pub(crate) struct Event {
     pub(crate) level: Level,
     pub(crate) reason: &'static str,
     pub(crate) note: String,
+    pub(crate) undoes: bool,
 }
 
 impl Event {
@@ -90,6 +120,7 @@ impl Event {
             level: Level::Normal,
             reason,
             note: note.into(),
+            undoes: false,
         }
     }
 
@@ -107,6 +138,12 @@ impl Event {
             level: Level::Alarm,
             ..Self::normal(reason, note)
         }
+    }
+
+    /// Says whether it tells of an [undoing](Write::undoing), which also happens in a dry run.
+    pub(crate) const fn undoing(mut self, undoes: bool) -> Self {
+        self.undoes = undoes;
+        self
     }
 
     /// The same Event about another object.

@@ -10,7 +10,7 @@
 //! [`tries`] has the time limits and the pauses. The verdict and the pause switch are checked right before each try, and
 //! again every half second during a wait for the request limit or a long try.
 
-mod permission;
+pub(crate) mod permission;
 mod places;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -3,11 +3,11 @@
 use crate::know::verdicts::Verdicts;
 use crate::model::api::{Precondition, Request};
 use detector_core::time::Instant;
-use detector_k8s::call::Call;
 
-/// Whether a try of this request may start now. The pause switch stops each write, also one without a precondition.
-pub(super) fn may_start(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
-    is_allowed(&request.call, request.precondition, verdicts, now)
+/// Whether a try of this request may start now. The pause switch stops each write that undoes nothing, also one without a
+/// precondition.
+pub(crate) fn may_start(request: &Request, verdicts: &Verdicts, now: Instant) -> bool {
+    is_allowed(request, request.precondition, verdicts, now)
 }
 
 /// Whether a running try may go on. The time limit of a precondition is only for its start.
@@ -16,12 +16,18 @@ pub(super) fn may_go_on(request: &Request, verdicts: &Verdicts, now: Instant) ->
         not_after: Instant::NEVER,
         ..precondition
     });
-    is_allowed(&request.call, precondition, verdicts, now)
+    is_allowed(request, precondition, verdicts, now)
 }
 
-fn is_allowed(call: &Call, precondition: Option<Precondition>, verdicts: &Verdicts, now: Instant) -> bool {
+fn is_allowed(
+    request: &Request,
+    precondition: Option<Precondition>,
+    verdicts: &Verdicts,
+    now: Instant,
+) -> bool {
     match precondition {
+        Some(precondition) if request.undoes => verdicts.fulfil(&precondition, now),
         Some(precondition) => verdicts.allow(&precondition, now),
-        None => !(call.is_write() && verdicts.is_paused()),
+        None => request.undoes || !(request.call.is_write() && verdicts.is_paused()),
     }
 }

@@ -18,6 +18,7 @@ fn writer(calls: impl IntoIterator<Item = Call>) -> Writer {
             id,
             incident: IncidentId(1),
             precondition: None,
+            undoes: false,
             call,
         };
         writer.handle_request(request, START);
@@ -119,6 +120,23 @@ fn call_beyond_the_cap_is_counted_and_a_pause_answers_all_others() {
     let stale = (0..MAX_OPEN as u64).map(|id| (id, Outcome::Stale));
     assert_eq!(take(&mut writer), (vec![], stale.collect()));
     assert_eq!(writer.poll_timeout(), Instant::NEVER);
+}
+
+#[test]
+fn pause_stops_no_write_that_undoes() {
+    let mut writer = writer([]);
+    writer.verdicts.set_paused(true);
+    for (id, undoes) in [(0, false), (1, true)] {
+        let request = Request {
+            id: RequestId(id),
+            incident: IncidentId(1),
+            precondition: None,
+            undoes,
+            call: evict(0),
+        };
+        writer.handle_request(request, START);
+    }
+    assert_eq!(take(&mut writer), (vec![1], vec![(0, Outcome::Stale)]));
 }
 
 #[test]

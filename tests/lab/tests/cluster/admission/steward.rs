@@ -262,7 +262,12 @@ fn pod_owners(account: &mut Account<'_>, pods: &Pods) -> Result<()> {
     let deployment = controller(&pods.moved)?;
     let there = handover(&pods.plain, deployment.clone())?;
     account.allowed("PATCH", &plain, STRATEGIC, &there);
-    account.allowed("PATCH", &plain, STRATEGIC, &change(&pods.plain, PodChange::Keep)?);
+    account.allowed(
+        "PATCH",
+        &plain,
+        STRATEGIC,
+        &change(&pods.plain, PodChange::LowerCost)?,
+    );
     let handed_over = text(
         &pods.moved,
         "/metadata/annotations/node-failure-detector.io~1handed-over",
@@ -277,7 +282,7 @@ fn pod_owners(account: &mut Account<'_>, pods: &Pods) -> Result<()> {
         change(&pods.moved, give_back)
     };
     let own = handed_over.owner;
-    for cost in [CostChange::None, CostChange::Keep, CostChange::Remove] {
+    for cost in [CostChange::None, CostChange::Lower, CostChange::Remove] {
         account.allowed("PATCH", &moved, STRATEGIC, &back(own.clone(), cost)?);
     }
     let other = Owner {

@@ -118,6 +118,7 @@ async fn count_pods(kubeconfig: &std::path::Path, reads: &[Read]) -> Result<Vec<
             id,
             incident: IncidentId(0),
             precondition: None,
+            undoes: false,
             call: Call::Read(read.clone()),
         });
         match answers.recv().await {
