@@ -135,11 +135,7 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
                 let servers = Servers::connect(kubeconfig.as_deref()).await?;
                 give_back::run(&*servers).await
             })?;
-            daemon::print_line(&if lines.is_empty() {
-                "no pod is handed over".to_owned()
-            } else {
-                lines.join("\n")
-            })
+            daemon::print_line(&give_back::text(&lines))
         }
         Action::Plan(config) => print_plan(&config),
         Action::Cluster(matches) => return daemon::small_runtime()?.block_on(cluster::run(&matches)),

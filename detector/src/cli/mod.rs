@@ -202,7 +202,7 @@ pub fn command() -> Command {
         )
         .subcommand(
             Command::new("give-back")
-                .about("Give all pods back to their ReplicaSets that stewards have handed over. Run it before you remove the stewards.")
+                .about(detector_client::kube::give_back::ABOUT)
                 .args(flags(|option| GIVE_BACK.contains(&option.name))),
         )
         .subcommand(plan::command())

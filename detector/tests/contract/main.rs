@@ -25,5 +25,6 @@ mod plans;
 mod platforms;
 mod queries;
 mod saved_files;
+mod status;
 mod texts;
 mod wire;

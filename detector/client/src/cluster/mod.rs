@@ -11,7 +11,9 @@ mod fence;
 #[cfg(test)]
 mod fixture;
 mod gates;
+mod give_back;
 mod host_reports;
+mod impact;
 mod incident_list;
 mod incident_parts;
 mod installation;
@@ -38,6 +40,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use crate::access;
 use api::ClusterApi;
 use detector_support::text;
+pub use impact::{Reason, State as NodeState};
 pub use story::advice;
 pub use uninstall::hosts::daemon_set as cleanup_daemon_set;
 
@@ -56,6 +59,7 @@ pub fn command() -> Command {
         .subcommand(drill::command())
         .subcommand(explain::command())
         .subcommand(fence::command())
+        .subcommand(give_back::command())
         .subcommand(plan::command())
         .subcommand(report::command())
         .subcommand(score::command())
@@ -81,7 +85,10 @@ pub fn arguments(mut words: Vec<std::ffi::OsString>) -> Vec<std::ffi::OsString> 
 /// The API server does not answer, or refuses the request.
 pub async fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let ended = run_subcommand(matches).await;
-    let changes_cluster = matches!(matches.subcommand_name(), Some("drill" | "fence" | "uninstall"));
+    let changes_cluster = matches!(
+        matches.subcommand_name(),
+        Some("drill" | "fence" | "give-back" | "uninstall")
+    );
     if !changes_cluster && ended.as_ref().is_err_and(is_closed_pipe) {
         return Ok(ExitCode::SUCCESS);
     }
@@ -106,6 +113,7 @@ async fn run_subcommand(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         Some(("check", options)) => check::run(&api?, options).await,
         Some(("drill", options)) => drill::run(&api?, options).await,
         Some(("fence", options)) => fence::run(&api?, options).await,
+        Some(("give-back", _)) => give_back::run(&api?).await,
         // These can read a file instead, so a missing configuration is their error.
         Some(("explain", options)) => explain::run(api, options).await,
         Some(("report", options)) => report::run(api, options).await,

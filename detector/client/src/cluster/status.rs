@@ -1,4 +1,4 @@
-//! `detector cluster status`: the verdict of each node, and problems of the installation itself.
+//! `detector cluster status`: the verdict of each node, the workloads that suffer, and problems of the installation itself.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,6 +11,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
 use super::api::ClusterApi;
+use super::impact::{self, Impact};
 use super::incident_list::IncidentList;
 use super::installation::{Component, Installation, Workload};
 use super::paragraph::hang;
@@ -40,7 +41,7 @@ const LATE: Duration = Duration::from_secs(20);
 
 pub(super) fn command() -> Command {
     Command::new("status")
-        .about("Print the verdict of each node, and problems of the installation. The exit code is 1 if something is wrong.")
+        .about("Print the verdict of each node, the workloads that are short of pods or have too many, and problems of the installation. The exit code is 1 if something is wrong.")
         .arg(
             Arg::new("watch")
                 .long("watch")
@@ -63,6 +64,12 @@ struct StatusReport {
     unobserved: Vec<String>,
     /// Our taints, and why each stays.
     taints: Vec<StayingTaint>,
+    /// The affected nodes, their workloads, and the handed-over pods.
+    #[serde(flatten)]
+    impact: Impact,
+    /// The time of the API server, in ms since the epoch.
+    #[serde(skip)]
+    now_ms: u64,
     /// Age of `mesh` in seconds.
     age_s: Option<u64>,
     /// The state of the mesh, as a steward sees it.
@@ -145,11 +152,14 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
         mesh: mesh.as_ref(),
         now_ms,
     };
+    let (taints, impact) = tokio::join!(taints::read_all(api, &situation), impact::read(api, &situation));
     Ok(StatusReport {
         problems,
         outage,
         unobserved,
-        taints: taints::read_all(api, &situation).await,
+        taints,
+        impact,
+        now_ms,
         age_s: mesh.as_ref().map(|mesh| age(mesh, now_ms).as_secs()),
         mesh,
     })
@@ -278,7 +288,7 @@ impl StatusReport {
     /// problems has it.
     fn has_problem(&self) -> bool {
         let mut nodes = self.mesh.iter().flat_map(|mesh| mesh.nodes.values());
-        !self.problems.is_empty() || nodes.any(MemberStatus::has_problem)
+        !self.problems.is_empty() || self.impact.overdue().is_some() || nodes.any(MemberStatus::has_problem)
     }
 
     fn text(&self) -> String {
@@ -288,6 +298,7 @@ impl StatusReport {
             .map(|problem| format!("PROBLEM  {}\n", problem.replace('\n', " ")))
             .collect();
         text.extend(self.outage.iter().map(|outage| hang("OUTAGE   ", outage)));
+        text.push_str(&self.impact.text(self.now_ms));
         let taints = self.taints.iter().map(|taint| format!("{taint}\n"));
         let Some(mesh) = &self.mesh else {
             return text + &taints.collect::<String>();

@@ -52,7 +52,7 @@ impl fmt::Display for StayingTaint {
     }
 }
 
-/// What decides about all taints.
+/// What decides about all taints and handed-over pods.
 pub(super) struct Situation<'a> {
     pub(super) installation: &'a Installation,
     pub(super) mesh: Option<&'a MeshStatus>,
@@ -121,7 +121,12 @@ fn or_warn(result: anyhow::Result<Vec<StayingTaint>>) -> Vec<StayingTaint> {
     })
 }
 
-impl Situation<'_> {
+impl<'a> Situation<'a> {
+    /// The state of the mesh, unless the stewards have stopped to write it.
+    pub(super) fn fresh_mesh(&self) -> Option<&'a MeshStatus> {
+        self.mesh.filter(|mesh| !is_stale(mesh, self.now_ms))
+    }
+
     pub(super) fn decode(&self, nodes: &[NodeView]) -> Vec<Node> {
         let scope = self.installation.settings().unwrap_or_default().scope;
         nodes.iter().map(|view| view.node(&scope)).collect()
@@ -152,20 +157,22 @@ impl Situation<'_> {
 
     /// The reason why even a healthy host keeps this taint. None: only its recovery decides.
     fn obstacle(&self, node: &Node, own: OwnTaint) -> Option<&'static str> {
-        let mesh = self.mesh.filter(|mesh| !is_stale(mesh, self.now_ms));
+        let mesh = self.fresh_mesh();
+        let is_dry_run = self.installation.paused.is_some()
+            || node.is_observed
+            || mesh.is_some_and(|mesh| mesh.mode == Mode::Observe);
         Some(if own == OwnTaint::Dead && node.is_fenced() {
             "it is fenced. Reset the machine, without a clean shutdown, and remove no taint before: see \
              deploy/databases.md#bring-the-node-back"
-        } else if self.installation.paused.is_some() {
-            "the pause switch is on, so no steward removes it"
         } else if mesh.is_none() {
             "no steward reports its state, so none may be there to remove it"
-        } else if node.is_observed || mesh.is_some_and(|mesh| mesh.mode == Mode::Observe) {
-            "the stewards only observe this node. Remove it yourself: see deploy/troubleshooting.md#a-taint-stays-or-is-missing"
         } else if own == OwnTaint::Degraded && node.own_taint(OwnTaint::Evacuation).is_some() {
             "it was evacuated because it is sick, and `explain` tells the cause. The taint goes 10 s after the cause, if its agent runs"
         } else if own == OwnTaint::Degraded {
             "it goes 10 s after the kubelet and the container runtime work again"
+        } else if node.fence.is_some() && is_dry_run {
+            "it has a fence, which no steward lifts in mode observe or while the pause switch is on: see \
+             deploy/operate.md#remove-a-fence-by-hand"
         } else if node.fence.is_some() {
             "it was reset after a fence, and waits until its old volumes are detached: see `kubectl get volumeattachments`"
         } else {
@@ -304,6 +311,16 @@ mod tests {
     }
 
     #[test]
+    fn pause_switch_and_mode_observe_keep_no_taint() {
+        let usual = told(|_| ());
+        assert_eq!(
+            told(|cluster| cluster.installation.paused = Some(String::new())),
+            usual
+        );
+        assert_eq!(told(|cluster| cluster.mesh.mode = Mode::Observe), usual);
+    }
+
+    #[test]
     fn short_pause_does_not_lengthen_the_wait() {
         let text = told(|cluster| cluster.incidents[1].report.short_pause = Some(true));
         assert!(
@@ -341,13 +358,19 @@ mod tests {
                 "dead: it was reset after a fence",
             ),
             (
-                |cluster| cluster.installation.paused = Some(String::new()),
-                "dead: the pause switch",
+                |cluster| {
+                    fence(cluster, "earlier");
+                    cluster.installation.paused = Some(String::new());
+                },
+                "dead: it has a fence, which no steward lifts",
             ),
             (|cluster| cluster.mesh.written_ms = 0, "dead: no steward reports"),
             (
-                |cluster| cluster.mesh.mode = Mode::Observe,
-                "dead: the stewards only observe",
+                |cluster| {
+                    fence(cluster, "earlier");
+                    cluster.mesh.mode = Mode::Observe;
+                },
+                "dead: it has a fence, which no steward lifts",
             ),
             (
                 |cluster| cluster.mesh.nodes.get_mut("n1").unwrap().heard_by = 1,

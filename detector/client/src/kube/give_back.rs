@@ -10,16 +10,33 @@ use detector_k8s::scope::Scope;
 use detector_k8s::view::{Page, PodView};
 use detector_support::operator::OperatorApi;
 
+/// The help text of `detector give-back` and of `kubectl detector give-back`.
+pub const ABOUT: &str = "Give all handed-over pods back to their ReplicaSets, also those of nodes that are still dead. Use it while no steward runs.";
+
+/// Path of the list of the pods with our label.
+pub(crate) fn path() -> String {
+    format!(
+        "/api/v1/pods?labelSelector={}",
+        names::HANDED_OVER.replace('/', "%2F")
+    )
+}
+
+/// What both commands print, from the lines of [`run`].
+#[must_use]
+pub fn text(lines: &[String]) -> String {
+    if lines.is_empty() {
+        "no pod is handed over".to_owned()
+    } else {
+        lines.join("\n")
+    }
+}
+
 /// Gives the pods back. Returns one line for each pod.
 ///
 /// # Errors
 /// The pods cannot be listed, or some could not be given back.
 pub async fn run(api: &impl OperatorApi) -> anyhow::Result<Vec<String>> {
-    let list = http::get(format!(
-        "/api/v1/pods?labelSelector={}",
-        names::HANDED_OVER.replace('/', "%2F")
-    ));
-    let reply = api.exchange(&list).await;
+    let reply = api.exchange(&http::get(path())).await;
     let reply = reply.map_err(|reason| anyhow::anyhow!("cannot list the pods: {reason}"))?;
     anyhow::ensure!(reply.code == 200, "cannot list the pods: status {}", reply.code);
     let pods: Page<PodView> = serde_json::from_slice(&reply.body)?;

@@ -18,6 +18,7 @@ fn bash_completes_commands_and_options() {
         echo "${COMPREPLY[@]}""#;
     for (typed, expected) in [
         ("un", "uninstall"),
+        ("gi", "give-back"),
         ("status --w", "--watch"),
         ("check --as-g", "--as-group"),
     ] {

@@ -9,6 +9,7 @@
 mod authorities;
 mod completion;
 mod credentials;
+mod impact;
 mod impersonation;
 #[path = "../../src/cluster/manual.rs"]
 mod manual;

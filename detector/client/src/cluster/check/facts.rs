@@ -7,6 +7,7 @@ use super::force::ForceFacts;
 use super::metallb::Advertisement;
 use super::rehearsal::Rehearsal;
 use super::webhooks::ConfiguredWebhook;
+use crate::cluster::impact::Impact;
 use crate::cluster::installation::{Installation, Workload};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::steward::silences::WindowAdvice;
@@ -30,6 +31,8 @@ pub(super) struct Facts {
     pub(super) policies: Option<BTreeSet<String>>,
     /// The state of the mesh. None: no steward has written it.
     pub(super) mesh: Option<MeshStatus>,
+    /// The handed-over pods, as `status` judges them.
+    pub(super) impact: Impact,
     /// The time of the API server, in ms since the epoch.
     pub(super) now_ms: u64,
     /// Time in ms that the clock of each Node is ahead of the API server's. Negative if it is behind. None: the user may

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::facts::Facts;
 use super::finding::Finding;
 use super::nodes::platform_without_agent;
+use crate::cluster::impact::GIVE_BACK;
 use crate::cluster::installation::{Workload, option_text, option_value};
 use crate::cluster::status::{age, is_stale, partial_refusals};
 use detector_core::agent::alive::Blocked;
@@ -45,6 +46,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         .iter()
         .map(|clocks| check_clocks(facts, clocks))
         .collect();
+    findings.extend(handed_over(facts));
     if facts.installation.agents.is_none() && facts.installation.stewards.is_none() {
         let install = "deploy/README.md#install";
         findings.push(Finding::fine("installation", "nothing is installed yet", install));
@@ -88,6 +90,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// Nothing is said while no pod is overdue. Pods can outlast the installation.
+fn handed_over(facts: &Facts) -> Option<Finding> {
+    const CHECK: &str = "handed-over pods";
+    const DOCS: &str = "deploy/troubleshooting.md#a-pod-stays-handed-over";
+    let overdue = facts.impact.overdue();
+    let problem = overdue.map(|found| Finding::new(CHECK, Level::Degraded, found, GIVE_BACK, DOCS));
+    problem.or_else(|| Some(Finding::fine(CHECK, facts.impact.unchecked.first()?, DOCS)))
+}
+
 fn workloads(facts: &Facts) -> Finding {
     const DOCS: &str = "deploy/troubleshooting.md#an-agent-or-steward-does-not-start";
     let installation = &facts.installation;
@@ -102,15 +113,16 @@ fn workloads(facts: &Facts) -> Finding {
     let counts = parts.iter().map(count);
     let (texts, are_ready): (Vec<String>, Vec<bool>) = counts.unzip();
     let found = texts.join(", ");
-    if are_ready.iter().all(|is_ready| *is_ready) {
-        return Finding::fine("installation", found, DOCS);
-    }
     let mesh = facts.mesh.iter().filter(|mesh| !is_stale(mesh, facts.now_ms));
     let left = Vec::from_iter(mesh.clone().flat_map(|mesh| &mesh.left_nodes));
     let dead = mesh
         .flat_map(|mesh| &mesh.nodes)
         .filter(|(_, node)| node.verdict == Verdict::Dead);
     let dead: Vec<&String> = dead.map(|(name, _)| name).collect();
+    // The agent of a dead node stays ready until Kubernetes notices the death, if the stewards do not mark it.
+    if dead.is_empty() && are_ready.iter().all(|is_ready| *is_ready) {
+        return Finding::fine("installation", found, DOCS);
+    }
     let gone = [("dead nodes", dead), ("nodes that have left", left)];
     if let Some((which, nodes)) = gone.iter().find(|(_, nodes)| !nodes.is_empty()) {
         return Finding::new(

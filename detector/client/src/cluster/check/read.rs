@@ -15,9 +15,11 @@ use super::metallb;
 use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
+use crate::cluster::impact;
 use crate::cluster::incident_list::IncidentList;
 use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
 use crate::cluster::score::move_after;
+use crate::cluster::taints::Situation;
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
@@ -139,7 +141,13 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
     )?;
     let released = installation.option(table::RELEASE_LEASES).unwrap_or_default();
     let window_advice = window_advice(api).await?;
+    let situation = Situation {
+        installation: &installation,
+        mesh: mesh.as_ref(),
+        now_ms,
+    };
     Ok(Facts {
+        impact: impact::read(api, &situation).await,
         version: version.unwrap_or_default().git_version,
         forbidden,
         nodes,

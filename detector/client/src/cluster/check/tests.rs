@@ -258,7 +258,10 @@ fn lost_paths_are_closed_ports_unless_the_host_is_dead() {
         let mesh = facts.mesh.as_mut().unwrap();
         mesh.nodes.get_mut("n2").unwrap().heard_by = 1;
     });
-    assert_eq!(problems(|facts| close(facts, Verdict::Dead)), []);
+    // The death is the only problem.
+    assert_problem("installation", Level::Degraded, "dead nodes: n1", |facts| {
+        close(facts, Verdict::Dead);
+    });
 }
 
 #[test]

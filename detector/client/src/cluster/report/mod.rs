@@ -78,8 +78,8 @@ fn page(list: &IncidentList, score: &Score) -> String {
     );
     if let Some(mesh) = &list.mesh {
         let mode = match mesh.mode {
-            _ if mesh.paused => "The stewards are paused: they decide, but change nothing.",
-            Mode::Observe => "The stewards only observe: they decide, but change nothing.",
+            _ if mesh.paused => "The stewards are paused: they decide, but only undo their earlier steps.",
+            Mode::Observe => "The stewards only observe: they decide, but move no pod.",
             Mode::Enforce => "The stewards move the pods of dead nodes.",
         };
         html.add("<p>State of {}. {}</p>\n", &[&date(mesh.written_ms), &mode]);

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{StatusReport, are_on_dead_nodes, installation_problems, mesh_problems, missing_pods};
 use crate::cluster::fixture::{WRITTEN_MS, mesh};
+use crate::cluster::impact::Impact;
 use crate::cluster::installation::{Component, Installation, Workload};
 use detector_core::long_window::{LongWindow, WindowReason};
 use detector_core::mesh_status::MeshStatus;
@@ -15,6 +16,8 @@ fn report(mesh: MeshStatus) -> StatusReport {
         outage: None,
         unobserved: Vec::new(),
         taints: Vec::new(),
+        impact: Impact::default(),
+        now_ms: WRITTEN_MS,
         age_s: Some(4),
         mesh: Some(mesh),
     }

@@ -16,7 +16,7 @@ pub struct Advice {
 }
 
 impl Advice {
-    pub(super) fn new(why: impl Into<String>, cure: impl Into<String>) -> Self {
+    pub(in crate::cluster) fn new(why: impl Into<String>, cure: impl Into<String>) -> Self {
         Self {
             why: why.into(),
             cure: cure.into(),

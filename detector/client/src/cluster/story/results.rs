@@ -5,7 +5,7 @@ use detector_controller::node_incident::{
 };
 use detector_core::mode::Mode;
 
-use super::{Moment, count, duration};
+use super::{Advice, Moment, count, duration};
 
 /// Says in one sentence whether the workloads have recovered. A write that was accepted is no result.
 pub(in crate::cluster) fn summary(report: &NodeIncident) -> String {
@@ -48,7 +48,8 @@ pub(in crate::cluster) fn workloads(report: &NodeIncident) -> Vec<String> {
     let paragraphs = workloads.into_iter().map(|(name, workload)| {
         let mut text = format!("{}: {}", title(name, workload), state(workload));
         if let Some(obstacle) = workload.reason {
-            text.push_str(&explain_obstacle(obstacle, workload.message.as_deref()));
+            let Advice { why, cure } = explain_obstacle(obstacle, workload.message.as_deref());
+            text.push_str(&format!(" {why} {cure}"));
         } else if workload.forced {
             text.push_str(explain_forced(workload.state));
         }
@@ -67,7 +68,7 @@ pub(in crate::cluster) fn workloads(report: &NodeIncident) -> Vec<String> {
 }
 
 /// People know a ReplicaSet by its Deployment.
-fn title(name: &str, workload: &WorkloadReport) -> String {
+pub(in crate::cluster) fn title(name: &str, workload: &WorkloadReport) -> String {
     match (name.split_once('/'), &workload.deployment) {
         (Some((namespace, _)), Some(deployment)) => format!("{namespace}/{deployment}"),
         _ => name.to_owned(),
@@ -127,7 +128,7 @@ pub(in crate::cluster) fn name_obstacle_of(workload: &WorkloadReport) -> Option<
 }
 
 /// The cause, and what an operator can do.
-fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> String {
+pub(in crate::cluster) fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> Advice {
     let (cause, fix) = match obstacle {
         Obstacle::NotReleased => (
             "The old pod could not be handed over or deleted",
@@ -164,7 +165,7 @@ fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> String {
         ),
     };
     let message = message.map(|message| format!(": {}", message.trim_end_matches('.')));
-    format!(" {cause}{}. {fix}", message.unwrap_or_default())
+    Advice::new(format!("{cause}{}.", message.unwrap_or_default()), fix)
 }
 
 const fn name_obstacle(obstacle: Obstacle) -> &'static str {

@@ -74,6 +74,8 @@ fn healthy_cluster() {
 fn emergency_stop() {
     let mut cluster = Cluster::new(3);
     cluster.installation.paused = Some("emergency".to_owned());
+    let node = cluster.node("node-2");
+    (node.verdict, node.heard_by) = (Verdict::Dead, 0);
     cluster.taint("node-2", names::DEAD_TAINT);
     cluster.assert_shown_as("status after the emergency stop");
 }
