@@ -18,6 +18,7 @@ const ROUNDS: &[&str] = &[
     "chaos --minutes 1",
     "chaos --maintenance --only rollout --rounds 1",
     "chaos --pauses --gaps 4 --death",
+    "chaos --pauses --long --gaps 5",
     "cost --pairs 1",
     "detection --kills 1",
     "echo --rounds 1 --seconds 1",

@@ -29,7 +29,7 @@ const PACE: Duration = Duration::from_millis(25);
 const TAIL: Duration = Duration::from_millis(1_500);
 /// kube-proxy's default `minSyncPeriod` plus the duration of its last sync. If its Service has not changed
 /// for this time, kube-proxy applies a change at once.
-pub(super) const PROXY_IDLE: Duration = Duration::from_millis(1_500);
+pub(crate) const PROXY_IDLE: Duration = Duration::from_millis(1_500);
 /// Label and Service of nginx.
 const APP: &str = "nginx";
 
@@ -230,7 +230,7 @@ pub fn heal(lab: &Lab, victim: &str, limit: Duration) -> Result<f64> {
     returned.context("it has not returned")
 }
 
-/// Waits until a node has neither a taint nor an entry in the ledger. The taint of a control plane may stay.
+/// Waits until a node has neither a taint nor an entry in the ledger. The taints of a control plane and of the lab may stay.
 pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
     // A list, because there is no ledger before the first write.
     let ledger = format!("/api/v1/namespaces/{NAMESPACE}/configmaps?fieldSelector=metadata.name={LEDGER}");
@@ -245,7 +245,8 @@ pub fn await_recovery(lab: &Lab, node: &str, limit: Duration) -> Result<()> {
             entries = read(&ledger, "/items/0/data/ledger")?;
             let mut all = taints.iter().filter_map(Value::as_array).flatten();
             let text = entries.as_ref().and_then(Value::as_str).unwrap_or_default();
-            Ok(all.all(|taint| taint["key"] == CONTROL_PLANE_ROLE) && !text.contains(node))
+            let may_stay = |key: &str| key == CONTROL_PLANE_ROLE || key.starts_with("lab.local/");
+            Ok(all.all(|taint| taint["key"].as_str().is_some_and(may_stay)) && !text.contains(node))
         })
     })
     .with_context(|| format!("taints {taints:?}, ledger {entries:?}"))

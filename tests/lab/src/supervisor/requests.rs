@@ -164,8 +164,8 @@ impl Supervisor {
     }
 
     fn reconfigure(&mut self, options: &DetectorOptions) -> Result<Value> {
-        if self.options().detector.is_none() {
-            bail!("this lab was brought up without agents and stewards");
+        if !detector::image(&self.layout).is_file() {
+            bail!("this lab has no image of agents and stewards");
         }
         self.setup.options.detector = Some(options.clone());
         detector::apply(&self.setup.programs, &self.layout, Some(options))?;

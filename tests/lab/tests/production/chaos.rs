@@ -50,7 +50,28 @@ fn three_minutes_of_random_faults() -> Result<()> {
     Ok(())
 }
 
-/// Without this, the other test could pass because its judges see nothing.
+/// The first five gaps are a node that flaps and a rollout after it, an emergency stop, and a stuck rollout.
+#[test]
+#[ignore = "required: .ci/run"]
+fn return_from_a_long_gap_settles_the_pods() -> Result<()> {
+    let (printed, gaps) = chaos(&["--pauses", "--long", "--gaps=5", "--seed=1"])?;
+    eprintln!("{}", printed?);
+    let situations = Vec::from_iter(gaps.iter().filter_map(|gap| gap.get("situation")?.as_str()));
+    ensure!(
+        situations
+            == [
+                "single_pause",
+                "flapping",
+                "flapping",
+                "pause_switch",
+                "single_pause"
+            ],
+        "the gaps were {situations:?}"
+    );
+    Ok(())
+}
+
+/// Without this, the test of random faults could pass because its judges see nothing.
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn control_without_a_proof_fails_with_a_second_writer() -> Result<()> {

@@ -27,7 +27,7 @@ pub struct ChaosOptions {
     /// The mode with planned work.
     #[command(flatten)]
     pub planned: MaintenanceOptions,
-    /// The mode with short pauses.
+    /// The modes with pauses.
     #[command(flatten)]
     pub short: PausesOptions,
 }
@@ -38,11 +38,14 @@ pub struct PausesOptions {
     /// Makes the same gaps of 0.15 to 0.8 s in the modes observe and enforce instead, and compares what clients see
     #[arg(long, group = "comparison", conflicts_with_all = ["control", "minutes", "first_round"])]
     pub pauses: bool,
+    /// Makes gaps of 2 to 35 s in mode enforce instead, and checks that each return settles the pods within 3 s
+    #[arg(long, requires = "pauses", conflicts_with = "death")]
+    pub long: bool,
     /// Number of gaps in each mode
     #[arg(long, default_value_t = 50, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1_000), requires = "pauses")]
     pub gaps: u16,
-    /// Leaves out the neighbours that need MetalLB, CoreDNS or Traefik
-    #[arg(long, requires = "pauses")]
+    /// Leaves out the neighbours that need MetalLB, CoreDNS or Traefik; --long has none of them
+    #[arg(long, requires = "pauses", default_value_if("long", "true", "true"))]
     pub skip_add_ons: bool,
     /// Cuts the power of a node in the end, and measures when each client has another pod
     #[arg(long, requires = "pauses")]

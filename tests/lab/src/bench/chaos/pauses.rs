@@ -5,11 +5,12 @@
 //! gaps ─┤                                                                    ├▶ judge
 //!       └▶ stewards in mode enforce ─▶ neighbours ─▶ calls of their clients ─┘
 //! ```
-//! Both runs use one lab, so the same pods run on the same nodes.
+//! Both runs use one lab, so the same pods run on the same nodes. The module [`long`] has the gaps that move pods.
 
 mod callers;
 mod clients;
 mod judge;
+mod long;
 mod neighbours;
 
 use std::path::Path;
@@ -70,6 +71,9 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     } else {
         detector
     };
+    if wanted.short.long {
+        return long::run(wanted, detector);
+    }
     let mut neighbours = Vec::from_iter(&NEIGHBOURS);
     neighbours.retain(|neighbour| neighbour.add_on.is_none() || !wanted.short.skip_add_ons);
     let config = json!({

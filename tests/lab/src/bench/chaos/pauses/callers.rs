@@ -1,8 +1,9 @@
-//! The ways in which clients call. Each waits long enough to outlast a gap, so a gap alone fails no call.
+//! The ways in which clients call. Most wait long enough to outlast a short gap, so that gap alone fails no call.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, ErrorKind, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -24,6 +25,8 @@ use crate::topology::CLUSTER_DNS;
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// A datagram or an impatient SYN without an answer is sent again after this time.
 const RESEND: Duration = Duration::from_millis(250);
+/// Time limit of a connection that may lose one SYN.
+const ONE_RETRY: Duration = Duration::from_millis(1_500);
 
 /// Makes one call, in the network namespace of its thread. It returns what must stay the same, such as the pod that answers.
 pub(super) type Caller = Box<dyn FnMut() -> Result<String> + Send>;
@@ -71,6 +74,20 @@ pub(super) fn impatient_visitor(source: Ipv4Addr, target: SocketAddr) -> Caller 
 /// Opens a connection for each call, which any pod may answer.
 pub(super) fn any_pod(target: SocketAddr) -> Caller {
     Box::new(move || get(&connect(Ipv4Addr::UNSPECIFIED, target, PATIENCE)?).map(|_| String::new()))
+}
+
+/// Opens a connection for each call, and returns its answer. Unlike the others, it does not outlast a gap.
+///
+/// The source ports take turns. For two minutes, conntrack would send a call from the port of an unanswered one to the same pod.
+pub(super) fn newcomer(target: SocketAddr) -> Caller {
+    static CALLS: AtomicU16 = AtomicU16::new(0);
+    Box::new(move || {
+        let port = CALLS.fetch_add(1, Ordering::Relaxed) | 0x8000;
+        match connect_from((Ipv4Addr::UNSPECIFIED, port).into(), target, ONE_RETRY) {
+            Err(Errno::INPROGRESS) => bail!("no connection within {ONE_RETRY:?}"),
+            stream => get(&stream?),
+        }
+    })
 }
 
 /// Holds a UDP flow, and returns the pod that answers.
@@ -146,6 +163,10 @@ pub(super) fn last_turnover(watcher: Watcher) -> Caller {
 
 /// Fails with `INPROGRESS` after the limit.
 fn connect(source: Ipv4Addr, target: SocketAddr, limit: Duration) -> Result<TcpStream, Errno> {
+    connect_from((source, 0).into(), target, limit)
+}
+
+fn connect_from(source: SocketAddr, target: SocketAddr, limit: Duration) -> Result<TcpStream, Errno> {
     let socket = rustix::net::socket_with(
         AddressFamily::INET,
         SocketType::STREAM,
@@ -155,7 +176,7 @@ fn connect(source: Ipv4Addr, target: SocketAddr, limit: Duration) -> Result<TcpS
     // The limit for sending also holds for `connect`.
     set_socket_timeout(&socket, Timeout::Send, Some(limit))?;
     set_socket_timeout(&socket, Timeout::Recv, Some(PATIENCE))?;
-    rustix::net::bind(&socket, &SocketAddr::from((source, 0)))?;
+    rustix::net::bind(&socket, &source)?;
     rustix::net::connect(&socket, &target)?;
     Ok(socket.into())
 }

@@ -18,6 +18,8 @@ use crate::wait::until;
 const PACE: Duration = Duration::from_millis(100);
 /// The same for calls that need much CPU time.
 const SLOW_PACE: Duration = Duration::from_millis(500);
+/// The same for calls that must find short faults.
+const QUICK_PACE: Duration = Duration::from_millis(20);
 
 /// Callers of one kind, in one network namespace.
 pub(super) struct Client {
@@ -38,6 +40,14 @@ impl Client {
             network: network.clone(),
             callers: Vec::from_iter(callers),
             pace: PACE,
+        }
+    }
+
+    /// The same client with more calls.
+    pub(super) fn quick(self) -> Self {
+        Self {
+            pace: QUICK_PACE,
+            ..self
         }
     }
 
@@ -85,8 +95,10 @@ pub(super) fn during<T>(
 
 fn keep_calling(mut caller: Caller, pace: Duration, stop: &Receiver<()>, journal: &Mutex<Journal>) {
     while stop.recv_timeout(pace) == Err(RecvTimeoutError::Timeout) {
+        let began = Moment::now();
         let outcome = caller().map_err(|error| format!("{error:#}"));
         lock(journal).calls.push(Call {
+            began,
             ended: Moment::now(),
             outcome,
         });

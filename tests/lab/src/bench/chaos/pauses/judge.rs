@@ -41,6 +41,7 @@ pub(super) struct Journal {
 
 #[derive(Debug)]
 pub(super) struct Call {
+    pub(super) began: Moment,
     pub(super) ended: Moment,
     /// The answer, or the error.
     pub(super) outcome: Result<String, String>,
@@ -272,6 +273,7 @@ mod tests {
             writes,
         };
         let calls = calls.iter().map(|&(ms, outcome)| Call {
+            began: at(ms),
             ended: at(ms),
             outcome: outcome.map(str::to_owned).map_err(str::to_owned),
         });

@@ -31,7 +31,7 @@ use crate::webhook::{self, FailurePolicy, Rule, Webhook};
 use crate::{images, process};
 
 /// The node of the clients. It has no gaps, and no pod of a neighbour.
-const ENTRY: Host = Host(1);
+pub(super) const ENTRY: Host = Host(1);
 /// The nodes that have the gaps. Each runs one of the two pods of a neighbour.
 pub(super) const VICTIMS: [Host; 2] = [FIRST_VICTIM, Host(3)];
 /// It also runs the Job, and the holders of the lock and of the Lease.
@@ -171,9 +171,8 @@ pub(super) static NEIGHBOURS: [Neighbour; 12] = [
     },
 ];
 
-/// Starts these neighbours on the victims, and waits until their pods are Ready.
-pub(super) fn deploy(lab: &Lab, neighbours: &[&Neighbour]) -> Result<()> {
-    const TAINT: &str = "lab.local/clients:NoSchedule";
+/// Gives all hosts the image of the responder, and starts the pod of the clients.
+pub(super) fn prepare_responders(lab: &Lab) -> Result<()> {
     let archive = lab.layout().root().join("responder.tar");
     images::of_program(
         RESPONDER,
@@ -181,7 +180,13 @@ pub(super) fn deploy(lab: &Lab, neighbours: &[&Neighbour]) -> Result<()> {
         &archive,
     )?;
     lab.import(&archive)?;
-    deploy_pod(lab, Entry::Host(ENTRY))?;
+    deploy_pod(lab, Entry::Host(ENTRY))
+}
+
+/// Starts these neighbours on the victims, and waits until their pods are Ready.
+pub(super) fn deploy(lab: &Lab, neighbours: &[&Neighbour]) -> Result<()> {
+    const TAINT: &str = "lab.local/clients:NoSchedule";
+    prepare_responders(lab)?;
     lab.kubectl(&["taint", "node", &ENTRY.name(), TAINT])?;
     let mut installed = Vec::new();
     for neighbour in neighbours {
@@ -219,7 +224,7 @@ fn responders(kind: &str, name: &str, extra: &str) -> String {
 }
 
 /// Creates a Service for the pods of an `app`. It has port 80, unless `spec` names other ports.
-fn expose(lab: &Lab, namespace: &str, name: &str, app: &str, mut spec: Value) -> Result<()> {
+pub(super) fn expose(lab: &Lab, namespace: &str, name: &str, app: &str, mut spec: Value) -> Result<()> {
     let fields = spec.as_object_mut().context("the spec is no object")?;
     fields.insert("selector".to_owned(), json!({"app": app}));
     fields.entry("ports").or_insert(json!([{"port": 80}]));
@@ -262,7 +267,7 @@ fn deploy_sticky(lab: &Lab) -> Result<()> {
     serve(lab, "sticky", spec)
 }
 
-fn cluster_address(lab: &Lab, namespace: &str, service: &str) -> Result<SocketAddr> {
+pub(super) fn cluster_address(lab: &Lab, namespace: &str, service: &str) -> Result<SocketAddr> {
     let address = lab.kubectl(&[
         "-n",
         namespace,
