@@ -24,6 +24,8 @@ pub(super) struct Returns {
     since: BTreeMap<PodRef, u64>,
     /// The hosts that were in a gap at the last look. If one leaves or returns, the deadline of its workloads begins anew.
     silent: BTreeSet<String>,
+    /// The stewards that could work then. If one fails, all deadlines begin anew.
+    working: BTreeSet<usize>,
     check_at: u64,
 }
 
@@ -48,6 +50,8 @@ impl Cluster {
         let changed = &silent ^ &self.returns.silent;
         let disturbed = api.pods().filter(|pod| changed.contains(&pod.node));
         let disturbed = BTreeSet::from_iter(disturbed.map(|pod| set_of(&pod.id)));
+        let working = BTreeSet::from_iter(self.working_stewards());
+        let is_steady = working.is_superset(&self.returns.working);
         let is_due = |pod: &&Pod| match &pod.handover {
             None => known.contains_key(&pod.id) && api.has_surplus(&pod.id),
             Some(handover) => {
@@ -59,7 +63,7 @@ impl Cluster {
         for pod in api.pods().filter(|pod| !pod.terminating).filter(is_due) {
             let since = known
                 .get(&pod.id)
-                .filter(|_| !disturbed.contains(set_of(&pod.id)));
+                .filter(|_| is_steady && !disturbed.contains(set_of(&pod.id)));
             let since = since.copied().unwrap_or(now);
             assert!(
                 now - since < DEADLINE,
@@ -70,7 +74,16 @@ impl Cluster {
             );
             due.insert(pod.id.clone(), since);
         }
-        (self.returns.since, self.returns.silent) = (due, silent);
+        (self.returns.since, self.returns.silent, self.returns.working) = (due, silent, working);
+    }
+
+    fn working_stewards(&self) -> impl Iterator<Item = usize> {
+        (0..self.stewards.len()).filter(|number| {
+            let steward = &self.stewards[*number];
+            steward.remediator.is_some()
+                && self.reaches_api(steward.host)
+                && stopped_until(&self.world, steward).is_none()
+        })
     }
 
     /// Whether a return may wait for this pod of its ReplicaSet, which would otherwise be deleted first: its own host is in a gap
@@ -89,14 +102,9 @@ impl Cluster {
             return false;
         };
         let boot = pod.handover.as_ref().map(|handover| handover.boot);
-        let mut stewards = (self.stewards.iter().enumerate())
-            .filter(|(_, steward)| {
-                self.reaches_api(steward.host) && stopped_until(&self.world, steward).is_none()
-            })
-            .filter(|(_, steward)| steward.remediator.is_some())
-            .peekable();
+        let mut stewards = self.working_stewards().peekable();
         Some(self.world.host(host).boot) == boot
             && stewards.peek().is_some()
-            && stewards.all(|(steward, _)| self.results.last_verdict(steward, host) == Some(Verdict::Alive))
+            && stewards.all(|steward| self.results.last_verdict(steward, host) == Some(Verdict::Alive))
     }
 }

@@ -53,15 +53,15 @@ fn pods_of(cluster: &Cluster, workload: &str) -> Vec<PodRef> {
 fn clients_of_a_single_pod_go_to_the_replacement_and_back_once() {
     seeds::each(16, |seed| {
         let (mut cluster, mut rng) = (cluster(seed), Rng::new(seed, 0x7265));
-        let old = pods_of(&cluster, "single");
+        let old = pods_of(&cluster, "single").pop().expect("a pod");
         let length = (2_000 + rng.below(33_000)) * MS;
         let end = gap(&mut cluster, &mut rng, length);
         cluster.run(end);
-        let replacement = pods_of(&cluster, "single").into_iter().find(|pod| *pod != old[0]);
+        let replacement = pods_of(&cluster, "single").into_iter().find(|pod| *pod != old);
         let replacement = replacement.expect("a replacement");
         let seen = RefCell::new(Vec::new());
         let check = |cluster: &Cluster| {
-            assert_keeps_pods(cluster, &old);
+            assert_keeps_pods(cluster, std::slice::from_ref(&old));
             let avoided = cluster.refused_by(CLIENT);
             let ready = cluster.api().ready_endpoints("single");
             let used =
@@ -72,7 +72,7 @@ fn clients_of_a_single_pod_go_to_the_replacement_and_back_once() {
             seen.borrow_mut().dedup();
         };
         cluster.run_checked(end + 15 * SECOND, check);
-        assert_eq!(seen.take(), [replacement.uid, old[0].uid.clone()]);
+        assert_eq!(seen.take(), [replacement.uid, old.uid]);
     });
 }
 
@@ -91,7 +91,7 @@ fn flapping_host_lets_a_slow_replacement_start_only_twice() {
             assert!(cluster.api().serving("single") > 0);
         }
         assert_eq!(all.len(), 3, "{all:?}");
-        assert_eq!(pods_of(&cluster, "single"), all[2..]);
+        assert_eq!(pods_of(&cluster, "single"), all.split_off(2));
         assert_eq!(cluster.api().deletions(), []);
     });
 }
