@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use detector_core::gate::{GateState, GateStatus};
 use detector_core::identity::BootId;
 use detector_core::mesh_status::MeshStatus;
-use detector_core::names::{LEDGER, REACHABLE};
+use detector_core::names::{HANDED_OVER, LEDGER, REACHABLE};
 use detector_k8s::objects::fence::Proof;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
@@ -173,7 +173,8 @@ fn traces(objects: &Objects) -> Vec<String> {
         }
     }
     for pod in &objects.pods {
-        let (state, is_marked) = (PodState::of(pod.clone()), is_marked(pod));
+        let state = PodState::of(pod.clone());
+        let is_marked = is_marked(pod) || pod.labels().contains_key(HANDED_OVER);
         if is_marked || !state.ready || state.leaving {
             left.push(format!("{state:?}, marked or handed over: {is_marked}"));
         }

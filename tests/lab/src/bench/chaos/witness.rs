@@ -251,9 +251,9 @@ impl Log {
     }
 }
 
-/// Whether a steward's mark keeps a pod from being ready, or the pod is handed over.
+/// Whether a steward's mark keeps a pod from being ready, or the pod is handed over. A surplus pod has only the label.
 pub(super) fn is_marked(pod: &Pod) -> bool {
-    pod.labels().contains_key(HANDED_OVER)
+    pod.annotations().contains_key(HANDED_OVER)
         || own_conditions(pod).any(|condition| condition.type_ != DISRUPTION && condition.status != "True")
 }
 
