@@ -457,6 +457,15 @@ impl Cluster {
                         is_observed: false,
                         labels: BTreeMap::new(),
                     }),
+                    // A dry run sends the writes that undo.
+                    Call::Condition { .. } => {
+                        self.requests.push(build_request(&call, "n9"));
+                        Outcome::Done(Answer::Node(self.node.clone().into()))
+                    }
+                    Call::Event { .. } => {
+                        self.requests.push(build_request(&call, "n9"));
+                        Outcome::Missing
+                    }
                     _ => Outcome::Missing,
                 };
                 let answered = ApiEvent::Answered {

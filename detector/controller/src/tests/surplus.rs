@@ -537,7 +537,7 @@ fn pods_of_a_rebooted_node_stay_where_they_spread_the_load() {
     ));
     for pod in ["n0-a", "n0-b"] {
         harness.change_pod(pod, |pod| {
-            (pod.ready, pod.marked, pod.ready_in) = (true, false, None)
+            (pod.ready, pod.marked, pod.ready_in) = (true, false, None);
         });
     }
     harness.pass(5_000);
