@@ -42,7 +42,7 @@ groups:
           severity: warning
         annotations:
           summary: A host was declared dead and was heard again without a restart.
-          description: The host was paused or cut off for longer than move-after. If this happens often, raise that option.
+          description: The host was paused or cut off for longer than move-after. Unless that option is set, its pods now wait longer.
           runbook: deploy/troubleshooting.md#a-healthy-node-is-declared-dead
           runbook_url: deploy/alerts.md#nodefailuredetectormistakenverdict
 

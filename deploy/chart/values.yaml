@@ -59,8 +59,7 @@ options: {}
   # off. It needs refuse-connections, and kube-proxy with iptables or nftables
   #   redraw: on
   # Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods
-  # rejected, and pods pinged. Agents and stewards both need it, and `kubectl detector check` prints a value. Example:
-  # 2001:db8:42::/56
+  # rejected, and pods pinged. By default, agents and stewards find them. Example: 2001:db8:42::/56
   #   pod-ranges: ""
   # Directory of the key, the copy of the roster and the incidents. Its mode must be 0700.
   #   state-dir: /var/lib/node-failure-detector
@@ -84,10 +83,10 @@ agent:
     # IP:PORT of the kubelet's health check, or off. The agent calls it every second.
     #   kubelet-healthz: 127.0.0.1:10248
     # Seconds for which the kubelet's health check must fail until the kubelet counts as down, 1-3600. It should outlast
-    # a restart.
+    # a restart. With k3s and RKE2, the default is 45.
     #   kubelet-down-after: 3
     # Seconds for which the container runtime must be gone until it counts as down, 1-3600. It should outlast a restart.
-    # ContainerRuntimeNotRunning.lasts in --problem-rules overrides it.
+    # With k3s and RKE2, the default is 45. ContainerRuntimeNotRunning.lasts in --problem-rules overrides it.
     #   runtime-down-after: 15
     # IP:PORT of kube-proxy's health check, or off. The agent calls it every second. A kube-proxy that never answered is
     # not missed.
@@ -96,10 +95,11 @@ agent:
     # the verdict by up to 1 s.
     #   kubelet-port: 10250
     # Container runtimes, of which at least one must run: up to 8 names of processes, of systemd units such as
-    # containerd.service, or of cgroups such as /podruntime/runtime. With cri-dockerd, set dockerd. A runtime that never
-    # ran on this host is not missed.
+    # containerd.service, or of cgroups such as /podruntime/runtime. The default is dockerd if cri-dockerd runs, and
+    # crio if that runs. A runtime that never ran on this host is not missed.
     #   container-runtimes: containerd,crio
     # Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes.
+    # Unless the option is set, each of them that has run for ten minutes must go on running.
     #   network-agents: calico-node,calico,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube
     # Names of the Node's health conditions: own (with our prefix), shared (without a prefix, such as KernelReady) or
     # off (no conditions). With shared, EKS and Karpenter replace a machine if a condition is False.
@@ -175,9 +175,10 @@ steward:
     # What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once
     # no kubelet of theirs has renewed its Lease for a whole period), or on (nothing)
     #   hold-storms: off
-    # Seconds of silence after which a node's pods are given up and replaced, 0-60. A shorter pause only shifts traffic
-    # to other pods. It should outlast the pauses of your machines, which `kubectl detector score` shows.
-    #   move-after: 1
+    # Seconds of silence after which the pods of any node are given up and replaced, 0-60. A shorter pause only shifts
+    # traffic to other pods. By default, each node has its own time from 1 to 40 s, by its kind of machine and the
+    # pauses that it has survived. Example: 5
+    #   move-after: ""
     # Seconds after a host's death when existing connections to its pods end, 1-3600, but not before move-after. Unless
     # it is set, clients that have another pod lose theirs after about a second. Most pods without a replacement keep
     # them until Kubernetes has seen the death, too.
@@ -251,5 +252,5 @@ metrics:
   # Labels of the PodMonitor, the PrometheusRule and the dashboard, by which others may select them.
   labels: {}
 
-# Security context constraints and other rights that only OpenShift needs.
-openshift: false
+# Security context constraints and other rights that only OpenShift needs, and its ports for a first install: true, false or auto.
+openshift: auto

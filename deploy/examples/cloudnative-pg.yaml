@@ -5,4 +5,4 @@ spec:
   postgresql:
     synchronous: {method: any, number: 1}
     parameters: {wal_retrieve_retry_interval: 500ms}
-  primaryLease: {leaseDurationSeconds: 3, renewDeadlineSeconds: 2, retryPeriodSeconds: 1}
+  primaryLease: {leaseDurationSeconds: 15, renewDeadlineSeconds: 12, retryPeriodSeconds: 1}

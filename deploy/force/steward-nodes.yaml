@@ -1,6 +1,6 @@
 # `cargo xtask docs` renders this file from deploy/chart/templates/admission.yaml.
 
-# 2. Of a Node, a steward changes only our taints and our label. The taints are NoSchedule. To a tainted control-plane Node, it adds only `dead`.
+# 2. Of a Node, a steward changes only our taints and our label. The taints evict no pod. To a tainted control-plane Node, it adds only `dead`.
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
 apiVersion: admissionregistration.k8s.io/v1
@@ -36,7 +36,7 @@ spec:
   validations:
   - {expression: "variables.isUpdate", message: "a steward neither creates nor deletes a Node"}
   - {expression: "variables.new.filter(t, !(t.key in variables.ours || t in variables.fences)) == variables.old.filter(t, !(t.key in variables.ours || t in variables.fences))", message: "taints that are not ours"}
-  - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect == 'NoSchedule')", message: "our taint is NoSchedule"}
+  - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect in ['NoSchedule', 'PreferNoSchedule'])", message: "our taint is NoSchedule or PreferNoSchedule"}
   - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || t.key.endsWith('dead') || variables.old.exists(o, o.key == t.key))", message: "a tainted control-plane Node gets only the taint dead"}
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}

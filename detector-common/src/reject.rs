@@ -23,21 +23,12 @@ pub mod tcp_flag {
     pub const ACK: u8 = 0x10;
 }
 
-/// What a TCP client gets in place of the dead pod's answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// A TCP reset.
-    Reset,
-    /// ICMP "network unreachable", which a TCP connection survives.
-    NoRoute,
-}
-
 /// Which packets to an address are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// Only those to single TCP ports.
     Ports = 0,
-    /// All, but open connections to other ports survive.
+    /// All but those of open TCP connections to other ports.
     New = 1,
     /// All, and open connections end.
     All = 2,
@@ -79,43 +70,37 @@ impl Rejection {
         self.0 & Self::REACH >= reach as u64
     }
 
-    /// The answer to a TCP segment with these flags. A reset gets none (RFC 9293, 3.5.2).
+    /// Whether a TCP segment with these flags gets a reset. A reset never does (RFC 9293, 3.5.2). All other segments pass.
     #[inline(always)]
     #[must_use]
-    pub const fn answer_to_tcp(self, flags: u8, is_to_ended_port: bool) -> Option<Answer> {
+    pub const fn resets(self, flags: u8, is_to_ended_port: bool) -> bool {
         let is_first = flags & (tcp_flag::SYN | tcp_flag::ACK) == tcp_flag::SYN;
-        if flags & tcp_flag::RST != 0 || !(is_to_ended_port || self.reaches(Reach::New)) {
-            None
-        } else if is_first || is_to_ended_port || self.reaches(Reach::All) {
-            Some(Answer::Reset)
-        } else {
-            Some(Answer::NoRoute)
-        }
+        let needed = if is_first { Reach::New } else { Reach::All };
+        flags & tcp_flag::RST == 0 && (is_to_ended_port || self.reaches(needed))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::tcp_flag::{ACK, FIN, RST, SYN};
-    use super::{Answer, Reach, Rejection};
+    use super::{Reach, Rejection};
 
     #[test]
     fn open_connections_are_reset_only_if_they_must_end() {
-        let (reset, no_route) = (Some(Answer::Reset), Some(Answer::NoRoute));
         for (flags, expected) in [
-            (SYN, [reset, reset]),
-            (SYN | ACK, [no_route, reset]),
-            (ACK, [no_route, reset]),
-            (FIN | ACK, [no_route, reset]),
-            (RST | ACK, [None, None]),
+            (SYN, [true, true]),
+            (SYN | ACK, [false, true]),
+            (ACK, [false, true]),
+            (FIN | ACK, [false, true]),
+            (RST | ACK, [false, false]),
         ] {
-            let answers = |is_to_ended_port| {
+            let resets = |is_to_ended_port| {
                 [Reach::Ports, Reach::New, Reach::All]
-                    .map(|reach| Rejection::new(1_001, reach).answer_to_tcp(flags, is_to_ended_port))
+                    .map(|reach| Rejection::new(1_001, reach).resets(flags, is_to_ended_port))
             };
             let [new, all] = expected;
-            assert_eq!(answers(false), [None, new, all], "{flags:#x}");
-            assert_eq!(answers(true), [all; 3], "{flags:#x}");
+            assert_eq!(resets(false), [false, new, all], "{flags:#x}");
+            assert_eq!(resets(true), [all; 3], "{flags:#x}");
         }
     }
 }

@@ -45,6 +45,7 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
         Action::Doctor { config, json } => return run_doctor(&config, json),
         Action::Agent(config) => daemon::agent::run(config),
         Action::Steward(config) => daemon::steward::run(config),
+        Action::ProbeMesh(config) => daemon::probe_mesh::run(&config),
         Action::Status { socket, json } => {
             let answer =
                 daemon::small_runtime()?.block_on(status::ask(&socket, status::StatusRequest::Status));

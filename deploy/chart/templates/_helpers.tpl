@@ -5,7 +5,7 @@ of the root context and the role.
 {{- define "detector.options" -}}
 {{- $root := index . 0 }}
 {{- $role := index . 1 }}
-{{- $options := dict }}
+{{- $options := include "detector.ports" . | fromYaml }}
 {{- /* `merge` would take the value false for a missing one. */}}
 {{- range list $root.Values.options (index $root.Values $role "options") }}
 {{- range $name, $value := . }}
@@ -24,6 +24,39 @@ of the root context and the role.
 {{- end }}
 {{- range $name, $value := $options }}
 - {name: DETECTOR_{{ $name | upper | replace "-" "_" }}, value: {{ include "detector.text" $value | quote }}}
+{{- end }}
+{{- end }}
+
+{{/* Not empty on OpenShift. */}}
+{{- define "detector.isOpenShift" -}}
+{{- if kindIs "bool" .Values.openshift }}
+{{- if .Values.openshift }}yes{{ end }}
+{{- else if .Capabilities.APIVersions.Has "security.openshift.io/v1" }}yes{{ end }}
+{{- end }}
+
+{{/* Not empty if Helm talks to a cluster, which `helm template` does not. Only then can it tell an install from an upgrade. */}}
+{{- define "detector.seesCluster" -}}
+{{- if lookup "v1" "Namespace" "" "kube-system" }}yes{{ end }}
+{{- end }}
+
+{{/*
+The ports of a role on OpenShift, as options. Its installer opens UDP 9000-9999 between the nodes, but not the default ports. A
+running installation keeps its ports, because old and new agents would not hear each other. The argument is as above.
+*/}}
+{{- define "detector.ports" -}}
+{{- $root := index . 0 }}
+{{- if and (include "detector.isOpenShift" $root) (include "detector.seesCluster" $root) }}
+{{- $ports := dict "DETECTOR_PORT" "9273" "DETECTOR_STEWARD_PORT" "9274" }}
+{{- with lookup "apps/v1" "Deployment" "node-failure-detector" "steward" }}
+{{- $ports = dict }}
+{{- range (first .spec.template.spec.containers).env }}{{ $_ := set $ports .name .value }}{{ end }}
+{{- end }}
+{{- with $ports.DETECTOR_PORT }}
+port: {{ quote . }}
+{{- end }}
+{{- with and (eq (index . 1) "steward") $ports.DETECTOR_STEWARD_PORT }}
+steward-port: {{ quote . }}
+{{- end }}
 {{- end }}
 {{- end }}
 
@@ -127,7 +160,7 @@ yes
 {{- else if kindIs "bool" $create }}
 {{- if $create }}yes{{ end }}
 {{- else if not $live }}
-{{- if or (ne .Release.Namespace "node-failure-detector") (semverCompare ">=4.0.0-0" .Capabilities.HelmVersion.Version) (not (lookup "v1" "Namespace" "" "kube-system")) }}yes{{ end }}
+{{- if or (ne .Release.Namespace "node-failure-detector") (semverCompare ">=4.0.0-0" .Capabilities.HelmVersion.Version) (not (include "detector.seesCluster" .)) }}yes{{ end }}
 {{- end }}
 {{- end }}
 

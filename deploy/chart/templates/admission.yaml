@@ -12,7 +12,7 @@
 # - An agent needs a bound (projected) token. A token without the claim authentication.kubernetes.io/node-name is refused.
 # - CEL omits empty fields of `request`, for example `subResource`. So the expressions ask with `has` first.
 
-# 1. An agent patches three annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
+# 1. An agent patches four annotations and the conditions (policy 3) of its own Node, and creates Events about this Node.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-agent{{ $labels }}}
@@ -22,7 +22,7 @@ spec:
   matchConditions: [{name: agent, expression: "request.userInfo.username == 'system:serviceaccount:node-failure-detector:agent'"}]
   variables:
   - {name: node, expression: "'authentication.kubernetes.io/node-name' in request.userInfo.extra ? request.userInfo.extra['authentication.kubernetes.io/node-name'][0] : ''"}
-  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive', 'node-failure-detector.io/gate']"}
+  - {name: own, expression: "['node-failure-detector.io/public-key', 'node-failure-detector.io/alive', 'node-failure-detector.io/gate', 'node-failure-detector.io/machine']"}
   - {name: isNode, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && !has(request.subResource)"}
   - {name: isStatus, expression: "request.operation == 'UPDATE' && request.resource.resource == 'nodes' && has(request.subResource) && request.subResource == 'status'"}
   - {name: isEvent, expression: "request.operation == 'CREATE' && request.resource.group == 'events.k8s.io' && request.resource.resource == 'events'"}
@@ -39,7 +39,7 @@ spec:
   - {expression: "!variables.isNode || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "an agent does not write finalizers"}
   - {expression: "!variables.isNode || (has(object.metadata.ownerReferences) ? object.metadata.ownerReferences : []) == (has(oldObject.metadata.ownerReferences) ? oldObject.metadata.ownerReferences : [])", message: "an agent does not write owners"}
 ---
-# 2. Of a Node, a steward changes only our taints and our label. The taints are NoSchedule. To a tainted control-plane Node, it adds only `dead`.
+# 2. Of a Node, a steward changes only our taints and our label. The taints evict no pod. To a tainted control-plane Node, it adds only `dead`.
 {{- if $force }}
 # With the option `force`, it also fences a Node that has our taint `dead`, and lifts the fence. A fence is an annotation and the taint
 # `out-of-service`. Both name the boot by a hash that CEL cannot compute, so no rule can wait for the next boot.
@@ -83,7 +83,7 @@ spec:
   {{- else }}
   - {expression: "variables.new.filter(t, !(t.key in variables.ours)) == variables.old.filter(t, !(t.key in variables.ours))", message: "taints that are not ours"}
   {{- end }}
-  - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect == 'NoSchedule')", message: "our taint is NoSchedule"}
+  - {expression: "variables.new.all(t, !(t.key in variables.ours) || t.effect in ['NoSchedule', 'PreferNoSchedule'])", message: "our taint is NoSchedule or PreferNoSchedule"}
   - {expression: "!variables.isReserved || variables.new.all(t, !(t.key in variables.ours) || t.key.endsWith('dead') || variables.old.exists(o, o.key == t.key))", message: "a tainted control-plane Node gets only the taint dead"}
   - {expression: "!variables.isUpdate || (has(object.spec.unschedulable) && object.spec.unschedulable) == (has(oldObject.spec.unschedulable) && oldObject.spec.unschedulable)", message: "a steward does not cordon"}
   - {expression: "!variables.isUpdate || (has(object.spec.providerID) ? object.spec.providerID : '') == (has(oldObject.spec.providerID) ? oldObject.spec.providerID : '')", message: "a steward writes only taints of a spec"}
@@ -329,7 +329,7 @@ spec:
   - {expression: "variables.nn.map(e, has(e.conditions.serving) && !e.conditions.serving ? '-' : 's').join().matches(variables.oo.map(e, has(e.conditions.serving) && !e.conditions.serving ? '-' : '.').join())", message: "serving only from true to false"}
   - {expression: "variables.nn.map(e, has(e.conditions.terminating) && e.conditions.terminating) == variables.oo.map(e, has(e.conditions.terminating) && e.conditions.terminating)", message: "terminating"}
 ---
-# 8. A steward writes its own ConfigMaps. In its own name, it creates Events about Nodes, pods and Deployments.
+# 8. A steward writes its own ConfigMaps, and can turn the pause switch on but not off. In its own name, it creates Events about Nodes, pods and Deployments.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-steward-own{{ $labels }}}
@@ -343,9 +343,10 @@ spec:
   variables:
   - {name: isMap, expression: "request.resource.resource == 'configmaps'"}
   - {name: maps, expression: "['node-failure-detector-ledger', 'node-failure-detector-roster-0', 'node-failure-detector-roster-1', 'node-failure-detector-roster-2', 'node-failure-detector-roster-3', 'node-failure-detector-roster-4', 'node-failure-detector-stewards', 'node-failure-detector-status', 'node-failure-detector-silences']"}
+  - {name: pauses, expression: "object.metadata.name == 'node-failure-detector' && has(object.data) && 'paused' in object.data && object.data.paused.trim() != 'false'"}
   validations:
   - {expression: "request.operation != 'DELETE'", message: "a steward deletes neither"}
-  - {expression: "request.operation == 'DELETE' || !variables.isMap || (request.namespace == 'node-failure-detector' && object.metadata.name in variables.maps)", message: "a ConfigMap that is not a steward's"}
+  - {expression: "request.operation == 'DELETE' || !variables.isMap || (request.namespace == 'node-failure-detector' && (object.metadata.name in variables.maps || variables.pauses))", message: "a ConfigMap that is not a steward's"}
   - {expression: "request.operation == 'DELETE' || variables.isMap || (object.reportingController == 'node-failure-detector.io/steward' && object.regarding.kind in ['Node', 'Pod', 'Deployment'])", message: "an Event that is not a steward's"}
 {{- range list "agent" "steward-nodes" "node-status" "steward-pods" "steward-pod-status" "steward-pod-owner" "steward-slices" "steward-own" }}
 ---

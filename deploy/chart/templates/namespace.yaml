@@ -15,7 +15,7 @@ metadata:
   # The namespace also has the records of the release, and perhaps Secrets of the user.
   {{- $annotations = append $annotations "helm.sh/resource-policy: keep" }}
   {{- end }}
-  {{- if .Values.openshift }}
+  {{- if include "detector.isOpenShift" . }}
   # A node selector of the cluster would keep agents off some nodes. The DaemonSet would then create their pods again and again.
   {{- $annotations = append $annotations `openshift.io/node-selector: ""` }}
   {{- end }}

@@ -1,5 +1,5 @@
 {{- $labels := include "detector.labelsField" . -}}
-{{- if .Values.openshift }}
+{{- if include "detector.isOpenShift" . }}
 # OpenShift refuses each change of an EndpointSlice with addresses of pods, also if only `ready` changes. This permission
 # lifts the refusal. admission.yaml still allows stewards only to set endpoints to not ready.
 apiVersion: rbac.authorization.k8s.io/v1

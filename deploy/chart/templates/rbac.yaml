@@ -27,12 +27,17 @@ rules:
 # To leave Services with `publishNotReadyAddresses` alone.
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 - {apiGroups: [apps], resources: [replicasets, deployments], verbs: [get]}
+# To respect `maxSurge: 0` in an Argo Rollout.
+- {apiGroups: [argoproj.io], resources: [rollouts], verbs: [get]}
 - {apiGroups: [batch], resources: [jobs], verbs: [get]}
+# To know which replacements could preempt other pods.
+- {apiGroups: [scheduling.k8s.io], resources: [priorityclasses], verbs: [list, watch]}
 - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch, patch]}
 - {apiGroups: [events.k8s.io], resources: [events], verbs: [create]}
 # To find the webhooks whose pods ran on a dead node, and the leaders that ran there.
 - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list, watch]}
-- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list]}
+# The watch of a kubelet's Lease shows a restore of etcd.
+- {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list, watch]}
 # To know whether control-plane Nodes may be tainted.
 - {apiGroups: [admissionregistration.k8s.io], resources: [validatingadmissionpolicies], resourceNames: [node-failure-detector-steward-nodes], verbs: [list, watch]}
 # Old incidents are deleted when there are too many.
@@ -69,9 +74,10 @@ rules:
   resources: [configmaps]
   resourceNames: [node-failure-detector-ledger]
   verbs: [get, list, watch, patch]
+# The first name is that of the pause switch. admission.yaml lets stewards only turn it on, which they do if a pause was lost.
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [node-failure-detector-roster-0, node-failure-detector-roster-1, node-failure-detector-roster-2, node-failure-detector-roster-3, node-failure-detector-roster-4, node-failure-detector-stewards]
+  resourceNames: [node-failure-detector, node-failure-detector-roster-0, node-failure-detector-roster-1, node-failure-detector-roster-2, node-failure-detector-roster-3, node-failure-detector-roster-4, node-failure-detector-stewards]
   verbs: [list, watch, patch]
 - apiGroups: [""]
   resources: [configmaps]
@@ -80,12 +86,7 @@ rules:
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: [node-failure-detector-silences]
-  verbs: [get, patch]
-# Only operators write the pause switch.
-- apiGroups: [""]
-  resources: [configmaps]
-  resourceNames: [node-failure-detector]
-  verbs: [list, watch]
+  verbs: [get, list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

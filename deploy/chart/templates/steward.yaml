@@ -90,6 +90,14 @@ spec:
         {{- if .Values.metrics.enabled }}
         ports: [{name: metrics, containerPort: {{ include "detector.metricsPort" $role }}}]
         {{- end }}
+        {{- if and .Release.IsInstall (include "detector.seesCluster" .) }}
+        # Closed ports let the install fail. An upgrade has no such probe, because it may be meant to end an outage.
+        startupProbe:
+          exec: {command: [detector, probe-mesh]}
+          periodSeconds: 2
+          timeoutSeconds: 10
+          failureThreshold: 1000000000
+        {{- end }}
         securityContext:
           # Capabilities work for root only. So the user does not depend on the image.
           runAsUser: 0

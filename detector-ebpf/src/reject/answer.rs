@@ -33,7 +33,7 @@ struct Icmp {
     unused: u32,
 }
 
-/// An ICMP error quotes the IP header and these bytes, which hold the ports and TCP's sequence number.
+/// An ICMP error quotes the IP header and these bytes, which are the UDP header.
 pub(crate) type Quote = [u16; 4];
 
 impl Tcp {
@@ -81,15 +81,10 @@ pub(crate) fn reset<I: Ip>(ctx: &TcContext, at: usize, ip: &I, tcp: &Tcp) -> Opt
     ctx.l4_csum_replace(field, 0, sum(&reset).into(), 0).ok()
 }
 
-/// Writes an ICMP error. None: as for [`reset`].
+/// Writes the ICMP error "port unreachable". None: as for [`reset`].
 #[inline(always)]
-pub(crate) fn unreachable<I: Ip>(
-    ctx: &TcContext,
-    at: usize,
-    ip: &I,
-    quote: Quote,
-    kind_and_code: [u8; 2],
-) -> Option<()> {
+pub(crate) fn port_unreachable<I: Ip>(ctx: &TcContext, at: usize, ip: &I, quote: Quote) -> Option<()> {
+    let kind_and_code = I::PORT_UNREACHABLE;
     let payload = at + size_of::<I>();
     let length = size_of::<Icmp>() + size_of::<I>() + size_of::<Quote>();
     let header = ip.answer(I::ICMP, length as u16);

@@ -17,9 +17,8 @@ pub(crate) trait Ip: FromBytes + IntoBytes + Immutable + Copy {
     const ICMP: u8;
     /// Whether the checksum of its ICMP covers the pseudo-header.
     const ICMP_SUMS_ADDRESSES: bool;
-    /// Type and code of these ICMP errors.
+    /// Type and code of this ICMP error.
     const PORT_UNREACHABLE: [u8; 2];
-    const NO_ROUTE: [u8; 2];
 
     /// The addresses, as keys of the maps.
     fn source(&self) -> [u64; 2];
@@ -39,7 +38,6 @@ impl Ip for Ipv4 {
     const ICMP: u8 = 1;
     const ICMP_SUMS_ADDRESSES: bool = false;
     const PORT_UNREACHABLE: [u8; 2] = [3, 3];
-    const NO_ROUTE: [u8; 2] = [3, 0];
 
     #[inline(always)]
     fn source(&self) -> [u64; 2] {
@@ -95,7 +93,6 @@ impl Ip for Ipv6 {
     const ICMP: u8 = 58;
     const ICMP_SUMS_ADDRESSES: bool = true;
     const PORT_UNREACHABLE: [u8; 2] = [1, 4];
-    const NO_ROUTE: [u8; 2] = [1, 0];
 
     #[inline(always)]
     fn source(&self) -> [u64; 2] {

@@ -10,7 +10,7 @@ use aya_ebpf::helpers::{bpf_ktime_get_ns, bpf_redirect, bpf_skb_change_type, bpf
 use aya_ebpf::macros::{classifier, map};
 use aya_ebpf::maps::{Array, HashMap};
 use aya_ebpf::programs::TcContext;
-use detector_common::reject::{Answer, MAX_REJECTED, OWN_TRY, Reach, Rejection, port_words};
+use detector_common::reject::{MAX_REJECTED, OWN_TRY, Reach, Rejection, port_words};
 
 use crate::answer::{self, Quote, Tcp};
 use crate::ip::{Ip, TCP, UDP};
@@ -86,18 +86,18 @@ fn answer_for_pod<I: Ip>(ctx: &TcContext, at: usize) -> Option<i32> {
     if !rejection.holds_at(unsafe { bpf_ktime_get_ns() }) {
         return None;
     }
-    let quote: Quote = ctx.load(at + size_of::<I>()).ok()?;
     let written = if ip.carries(TCP) {
         let tcp: Tcp = ctx.load(at + size_of::<I>()).ok()?;
         let port = port_words(pod, u16::from_be(tcp.destination));
         // SAFETY: the context is valid while the program runs.
         let is_own_try = unsafe { (*ctx.skb.skb).priority } == OWN_TRY;
-        match rejection.answer_to_tcp(tcp.flags, !is_own_try && ENDED_PORTS.get_ptr(port).is_some())? {
-            Answer::Reset => answer::reset(ctx, at, &ip, &tcp),
-            Answer::NoRoute => answer::unreachable(ctx, at, &ip, quote, I::NO_ROUTE),
+        if !rejection.resets(tcp.flags, !is_own_try && ENDED_PORTS.get_ptr(port).is_some()) {
+            return None;
         }
+        answer::reset(ctx, at, &ip, &tcp)
     } else if ip.carries(UDP) && rejection.reaches(Reach::New) {
-        answer::unreachable(ctx, at, &ip, quote, I::PORT_UNREACHABLE)
+        let quote: Quote = ctx.load(at + size_of::<I>()).ok()?;
+        answer::port_unreachable(ctx, at, &ip, quote)
     } else {
         return None;
     };

@@ -18,6 +18,7 @@ use crate::report::judge::ReportedMembers;
 use crate::rules::remediations::Remediations;
 use crate::rules::rule::Change;
 use crate::rules::shared::planned;
+use crate::rules::shared::taints;
 use crate::rules::table::ClusterRules;
 use crate::rules::{cold_start, force};
 use crate::write::queue::stalls::CallEnd;
@@ -27,6 +28,7 @@ use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mode::Mode;
+use detector_core::move_after::MoveAfter;
 use detector_core::profile::{AGENT_STALE, HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
 use detector_core::roster::Roster;
 use detector_core::time::{Instant, Wall};
@@ -149,6 +151,13 @@ impl Remediator {
         planned::of(member, &self.context).ends_host()
     }
 
+    /// The members that have a `move-after` of their own.
+    pub fn own_move_afters(&self) -> impl Iterator<Item = (MemberId, MoveAfter)> {
+        let nodes = self.context.nodes.iter();
+        let times = nodes.map(|(member, _)| (member, self.context.move_after(member)));
+        times.filter(|(_, time)| time.is_own())
+    }
+
     /// The workloads that are suspect at this time.
     #[must_use]
     pub fn suspects(&self, now: Instant) -> Vec<Suspect> {
@@ -254,7 +263,9 @@ impl Remediator {
             JudgeEvent::GateProven { subject, .. } => drop(self.remediations.touch(*subject)),
             JudgeEvent::HealthyRounds {
                 subject, rounds, at, ..
-            } => self.remediations.handle_healthy_rounds(*subject, *rounds, *at),
+            } => self
+                .remediations
+                .handle_healthy_rounds(*subject, *rounds, *at, &self.context),
         }
         self.context.turn.judge_event = Some(event.clone());
         self.run_until_idle();
@@ -283,6 +294,7 @@ impl Remediator {
             ApiEvent::Node(node) => self.handle_node(node),
             ApiEvent::NodeGone { uid } => self.handle_deleted_node(MemberId::of_node(&uid)),
             ApiEvent::Slice(slice) => {
+                self.context.learn_pod_ranges(&slice);
                 self.cluster_rules.note(Change::Slice(&slice), &self.context);
                 self.remediations.handle_slice(slice, &mut self.context);
             }
@@ -320,6 +332,7 @@ impl Remediator {
                 self.context.webhooks.set(phase, name, webhooks);
                 self.remediations.touch_all();
             }
+            ApiEvent::PriorityClass(name, value) => self.context.priorities.set_class(name, value),
             ApiEvent::NodePolicy { allows_reserved } => {
                 self.context.watches.policy_allows_reserved = Some(allows_reserved);
                 self.remediations.touch_all();
@@ -327,6 +340,10 @@ impl Remediator {
             ApiEvent::Ledger(state) => {
                 let news = self.context.ledger.handle_object(&state);
                 self.handle_ledger_news(news);
+            }
+            ApiEvent::Pauses(pauses) => {
+                self.context.pauses = pauses;
+                self.remediations.touch_all();
             }
             ApiEvent::Restored => self.context.handle_restored_api(),
             ApiEvent::Paused(value) => self.handle_pause_switch(value.as_deref()),
@@ -469,6 +486,7 @@ impl Remediator {
         let is_lost = old.is_some_and(|old| old.is_lost);
         let was_observed = old.map(|old| old.is_observed);
         let was_tainted = self.context.nodes.has_taint(subject, OwnTaint::Dead);
+        let old_effects = taints::at_work(subject, &self.context);
         if is_lost != node.is_lost {
             self.reported_members.check_again();
         }
@@ -489,6 +507,9 @@ impl Remediator {
         }
         if self.context.nodes.has_taint(subject, OwnTaint::Dead) != was_tainted {
             self.reported_members.check_again();
+        }
+        if taints::at_work(subject, &self.context) != old_effects {
+            self.remediations.touch_all();
         }
         self.check_node(subject);
     }

@@ -52,3 +52,4 @@ pub mod limit;
 pub mod caps;
 pub mod long_window;
 pub mod mesh_status;
+pub mod move_after;

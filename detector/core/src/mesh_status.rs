@@ -11,6 +11,7 @@ use crate::gate::GateStatus;
 use crate::identity::MemberId;
 use crate::long_window::LongWindow;
 use crate::mode::Mode;
+use crate::move_after::MoveAfter;
 use crate::names;
 use crate::profile::LOSS_UNKNOWN;
 use crate::roster::Roster;
@@ -65,9 +66,12 @@ pub struct MeshStatus {
     pub mode: Mode,
     /// Whether the pause switch is on.
     pub paused: bool,
-    /// The option `move-after`. None: the steward is older than 0.4.0, and does not wait.
+    /// The `move-after` of the nodes without one of their own. None: the steward is older than 0.4.0, and does not wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub move_after_ms: Option<u64>,
+    /// Whether each node has its own `move-after`, because the option is not set.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub learns_pauses: bool,
     /// Why all verdicts are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
@@ -140,6 +144,9 @@ pub struct MemberStatus {
     /// Its window with the reason, if it is longer than the profile's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_window: Option<LongWindow>,
+    /// Its `move-after` with the reason, if it has one of its own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub move_after: Option<MoveAfter>,
     /// Its gate, if its Node has opted in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gate: Option<GateStatus>,
@@ -167,7 +174,7 @@ pub struct LinkStatus {
 impl MemberStatus {
     /// Its share of [`MAX_ROWS`].
     fn rows(&self) -> usize {
-        1 + self.links.len() + usize::from(self.gate.is_some())
+        1 + self.links.len() + usize::from(self.gate.is_some() || self.move_after.is_some())
     }
 
     /// Whether an operator should look at this member.
@@ -215,6 +222,8 @@ pub struct MeshFacts<'a> {
     pub is_paused: bool,
     /// Date and time, in ms since the epoch.
     pub wall_ms: u64,
+    /// The members that have a `move-after` of their own.
+    pub own_times: &'a BTreeMap<MemberId, MoveAfter>,
 }
 
 /// The zones whose members are all silent.
@@ -286,6 +295,7 @@ impl MeshStatus {
                 message_ms: subject.message_ms,
                 other_profile: subject.other_profile,
                 long_window: subject.long_window,
+                move_after: facts.own_times.get(&subject.subject).copied(),
                 gate: status.gates.get(&subject.subject).copied(),
                 version: info.map(|info| info.version.clone()).unwrap_or_default(),
                 echo: info.map(|info| info.echo_mode.clone()).unwrap_or_default(),
@@ -301,6 +311,7 @@ impl MeshStatus {
             mode: facts.mode,
             paused: facts.is_paused,
             move_after_ms: None,
+            learns_pauses: false,
             hold: status.hold,
             lost_zones: lost_zones(status, roster),
             stewards,

@@ -13,6 +13,9 @@ pub const PUBLIC_KEY: &str = "node-failure-detector.io/public-key";
 /// probe reaches the host.
 pub const ALIVE: &str = "node-failure-detector.io/alive";
 
+/// Annotation of a Node: the [kind of its machine](crate::move_after::Floor), if that is known to pause. The agent writes it.
+pub const MACHINE: &str = "node-failure-detector.io/machine";
+
 /// The taint of a dead Node. Its value is the id of the incident. Cluster Autoscaler ignores taints with this prefix.
 /// Otherwise, it would expect the taint on new machines of the same group, and add none.
 pub const DEAD_TAINT: &str = "status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead";
@@ -27,8 +30,11 @@ pub const OLD_DEAD_TAINT: &str = "node-failure-detector.io/dead";
 /// The key of [`DEGRADED_TAINT`] in earlier versions.
 pub const OLD_DEGRADED_TAINT: &str = "node-failure-detector.io/degraded";
 
-/// The effect of both taints. It keeps new pods away, and evicts no running pod.
+/// The effect of a hard taint. It keeps new pods away, and evicts no running pod.
 pub const NO_SCHEDULE: &str = "NoSchedule";
+
+/// The effect of a soft taint. The scheduler prefers other nodes, and the descheduler ignores it.
+pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
 
 /// Condition type of a Node: whether its observers hear it.
 pub const REACHABLE: &str = "node-failure-detector.io/Reachable";
@@ -124,7 +130,8 @@ pub const LEDGER: &str = "node-failure-detector-ledger";
 /// ConfigMap with the state of the mesh, for `detector cluster status`.
 pub const STATUS: &str = "node-failure-detector-status";
 
-/// ConfigMap with the histogram of the silences from which hosts came back. All stewards add to it.
+/// ConfigMap with the histogram of the silences from which hosts came back, and the [pauses](crate::move_after::Pauses)
+/// of each. All stewards add to it.
 pub const SILENCES: &str = "node-failure-detector-silences";
 
 /// Annotation of a Node: an operator asks for a drill. It has the time of the request in ms since the epoch, and the

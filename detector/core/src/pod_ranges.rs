@@ -2,9 +2,10 @@
 //!
 //! A kubelet reports the addresses of its pods itself, so one that an attacker controls could make all hosts reject
 //! connections to any address, or ping it. Stewards and agents therefore each accept only private addresses, and those in
-//! the ranges that the operator has set.
+//! the ranges that the operator has set. Without that option, an agent learns the ranges around its own pods, and a steward
+//! those that two nodes use. So one kubelet cannot add a range.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
@@ -22,9 +23,17 @@ const WIDEST_OWN_PREFIXES: (u8, u8) = (8, 32);
 /// The prefixes of a suggested range in IPv4 and IPv6. They are the usual sizes of a cluster's pod range and of a VPC.
 const USUAL_PREFIXES: (u8, u8) = (16, 56);
 
-/// The option `pod-ranges`. The default covers only the private ranges.
+/// Maximum number of ranges that only one node has used so far.
+const MAX_CANDIDATES: usize = 1_024;
+
+/// The option `pod-ranges`, or else what was learned. The private ranges are always covered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PodRanges(Vec<IpNet>);
+pub struct PodRanges {
+    set: Vec<IpNet>,
+    learned: Vec<IpNet>,
+    /// The ranges that only one node has used, each with its name.
+    candidates: BTreeMap<IpNet, String>,
+}
 
 impl PodRanges {
     /// Parses ranges between commas.
@@ -49,19 +58,65 @@ impl PodRanges {
                 "{text:?} has {count} ranges; allowed: up to {MAX_RANGES}"
             ));
         }
-        Ok(Self(ranges))
+        Ok(Self::of(ranges))
+    }
+
+    fn of(set: Vec<IpNet>) -> Self {
+        Self {
+            set,
+            ..Self::default()
+        }
+    }
+
+    /// Whether the operator has set no range.
+    #[must_use]
+    pub const fn learns(&self) -> bool {
+        self.set.is_empty()
+    }
+
+    /// The range that a pod with this address would add. Link-local addresses, which include the clouds' metadata, add none.
+    fn new_range(&self, address: IpAddr) -> Option<IpNet> {
+        let is_link_local = match address {
+            IpAddr::V4(address) => address.is_link_local(),
+            IpAddr::V6(address) => address.is_unicast_link_local(),
+        };
+        let has_room = self.learns() && self.learned.len() < MAX_RANGES;
+        around(address)
+            .filter(|_| has_room && !is_link_local && !address.is_loopback() && !self.covers(address))
+    }
+
+    /// Learns from a pod of this host.
+    pub fn learn(&mut self, address: IpAddr) {
+        self.learned.extend(self.new_range(address));
+    }
+
+    /// Learns from a pod that the kubelet of this node has reported.
+    pub fn learn_from(&mut self, node: &str, address: IpAddr) {
+        let Some(range) = self.new_range(address) else {
+            return;
+        };
+        if self.candidates.get(&range).is_some_and(|first| first != node) {
+            self.learned.push(range);
+        } else if self.candidates.len() < MAX_CANDIDATES {
+            self.candidates.insert(range, node.to_owned());
+        }
     }
 
     /// Whether a pod may have this address.
     #[must_use]
     pub fn covers(&self, address: IpAddr) -> bool {
-        is_private(address) || self.0.iter().any(|range| range.contains(&address))
+        is_private(address)
+            || self
+                .set
+                .iter()
+                .chain(&self.learned)
+                .any(|range| range.contains(&address))
     }
 
     /// The ranges that are valid, but have so many public addresses that they guard little.
     pub fn too_wide(&self) -> impl Iterator<Item = &IpNet> {
         let (v4, v6) = WIDEST_OWN_PREFIXES;
-        self.0.iter().filter(move |range| match range {
+        self.set.iter().filter(move |range| match range {
             IpNet::V4(range) => range.prefix_len() < v4 && !matches!(range.addr().octets(), [240..=255, ..]),
             IpNet::V6(range) => range.prefix_len() < v6 && !range.addr().is_unique_local(),
         })
@@ -70,21 +125,29 @@ impl PodRanges {
     /// These ranges, and one of the usual size around each address that they do not cover. None: that would be too many.
     #[must_use]
     pub fn extended(&self, addresses: &BTreeSet<IpAddr>) -> Option<Self> {
-        let (v4, v6) = USUAL_PREFIXES;
         let others = addresses.iter().filter(|address| !self.covers(**address));
-        let around =
-            others.filter_map(|&address| IpNet::new(address, if address.is_ipv4() { v4 } else { v6 }).ok());
-        let ranges = IpNet::aggregate(&self.0.iter().copied().chain(around).collect());
-        (ranges.len() <= MAX_RANGES).then_some(Self(ranges))
+        let others = others.copied().filter_map(around);
+        let ranges = IpNet::aggregate(&self.set.iter().copied().chain(others).collect());
+        (ranges.len() <= MAX_RANGES).then(|| Self::of(ranges))
     }
 }
 
 /// The text that [`PodRanges::parse`] reads.
 impl fmt::Display for PodRanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ranges: Vec<_> = self.0.iter().map(IpNet::to_string).collect();
+        let ranges: Vec<_> = self.set.iter().map(IpNet::to_string).collect();
         f.write_str(&ranges.join(","))
     }
+}
+
+/// The range of the usual size around an address.
+fn around(address: IpAddr) -> Option<IpNet> {
+    let (v4, v6) = USUAL_PREFIXES;
+    Some(
+        IpNet::new(address, if address.is_ipv4() { v4 } else { v6 })
+            .ok()?
+            .trunc(),
+    )
 }
 
 fn is_private(address: IpAddr) -> bool {
@@ -102,6 +165,34 @@ fn is_private(address: IpAddr) -> bool {
 mod tests {
 
     use super::*;
+
+    #[test]
+    fn range_is_learned_from_an_own_pod_or_from_two_nodes_unless_the_option_is_set() {
+        let address = |text: &str| text.parse::<IpAddr>().unwrap();
+        let (pod, neighbour) = (address("2001:db8:42:1::2"), address("2001:db8:42:ff::9"));
+        let mut own = PodRanges::default();
+        for learned in [
+            pod,
+            address("169.254.172.2"),
+            address("fe80::1"),
+            address("127.0.0.1"),
+        ] {
+            own.learn(learned);
+            assert_eq!(own.covers(learned), learned == pod);
+        }
+        assert!(own.covers(neighbour) && !own.covers(address("2001:db8:42:100::1")));
+
+        let mut reported = PodRanges::default();
+        reported.learn_from("a", pod);
+        reported.learn_from("a", neighbour);
+        assert!(!reported.covers(pod));
+        reported.learn_from("b", neighbour);
+        assert!(reported.covers(pod));
+
+        let mut set = PodRanges::parse("192.0.2.0/24").unwrap();
+        set.learn(pod);
+        assert!(!set.covers(pod));
+    }
 
     #[test]
     fn global_address_counts_only_inside_a_range() {

@@ -189,6 +189,11 @@ impl Refusals {
         }
     }
 
+    /// Sets the ranges, as this host has learned them.
+    pub fn set_pod_ranges(&mut self, pod_ranges: PodRanges) {
+        self.pod_ranges = pod_ranges;
+    }
+
     /// Sets the addresses of all Nodes. They are never refused as a whole: pods in the network of a Node share its address with
     /// its agent, and a refusal would hide the host from its observers.
     pub fn set_node_addresses(&mut self, addresses: impl IntoIterator<Item = IpAddr>) {

@@ -215,7 +215,9 @@ impl Call {
     pub fn lane(&self) -> Lane {
         match self {
             Self::Read(Read::Ledger) | Self::Ledger { .. } => Lane::Ledger,
-            Self::Read(Read::ReplicaSet { .. } | Read::Deployment { .. }) => Lane::Owners,
+            Self::Read(Read::ReplicaSet { .. } | Read::Deployment { .. } | Read::Rollout { .. }) => {
+                Lane::Owners
+            }
             Self::Read(Read::KubeletLeases) | Self::ReleaseLease { .. } => Lane::Leases,
             Self::Read(Read::PodsIn { .. } | Read::RunningPods { .. }) => Lane::PodLists,
             Self::Read(_) => Lane::Reads,
@@ -507,11 +509,13 @@ pub enum WriteKind {
     Withdraw,
     /// The removal of that label before the taint's, or after somebody else has removed the taint.
     Reinstate,
+    /// Our hard taint becomes soft for the rest of a recovery.
+    Soften,
 }
 
 impl WriteKind {
     /// All kinds.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Ledger,
         Self::Taint,
         Self::Slice,
@@ -535,6 +539,7 @@ impl WriteKind {
         Self::Unfence,
         Self::Withdraw,
         Self::Reinstate,
+        Self::Soften,
     ];
 
     /// What a write to this object asks Kubernetes to do, for people.
@@ -559,6 +564,7 @@ impl WriteKind {
             Self::Unfence => format!("end the fence of {object}"),
             Self::Withdraw => "let other nodes announce its addresses (label withdrawn)".to_owned(),
             Self::Reinstate => "let the node announce addresses again (remove the label)".to_owned(),
+            Self::Soften => "allow new pods that fit on no other node (soften the taint)".to_owned(),
             Self::Evict => format!("evict {object}"),
             Self::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
             Self::DegradedUntaint => {

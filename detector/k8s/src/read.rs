@@ -14,7 +14,7 @@ use crate::objects::{
 use crate::scope::Scope;
 use crate::view::{
     AttachmentView, ClaimView, ConfigMapView, DeploymentView, JobView, LeaseView, NamespaceView, NodeView,
-    Page, PodView, ReplicaSetView, VolumeView,
+    Page, PodView, ReplicaSetView, RolloutView, VolumeView,
 };
 use detector_core::names;
 
@@ -109,6 +109,13 @@ pub enum Read {
         /// Its name.
         name: String,
     },
+    /// An Argo Rollout.
+    Rollout {
+        /// Its namespace.
+        namespace: String,
+        /// Its name.
+        name: String,
+    },
     /// A Job.
     Job {
         /// Its namespace.
@@ -159,7 +166,7 @@ pub enum Answer {
     Heartbeats(BTreeMap<String, Heartbeat>),
     /// A ReplicaSet or a ReplicationController.
     ReplicaSet(ReplicaSet),
-    /// A Deployment.
+    /// A Deployment or a Rollout.
     Deployment(Deployment),
     /// A Job.
     Job(Job),
@@ -262,6 +269,9 @@ impl Read {
             Self::Deployment { namespace, name } => {
                 namespaced("apis/apps/v1", namespace, "deployments", name)
             }
+            Self::Rollout { namespace, name } => {
+                namespaced("apis/argoproj.io/v1alpha1", namespace, "rollouts", name)
+            }
             Self::Job { namespace, name } => namespaced("apis/batch/v1", namespace, "jobs", name),
         }
     }
@@ -285,6 +295,7 @@ impl Read {
             | Self::ReplicationController { namespace, name }
             | Self::ReplicaSet { namespace, name }
             | Self::Job { namespace, name }
+            | Self::Rollout { namespace, name }
             | Self::Deployment { namespace, name } => format!("{namespace}/{name}"),
         }
     }
@@ -338,6 +349,7 @@ impl Read {
             Self::ReplicaSet { .. } | Self::ReplicationController { .. } => {
                 Answer::ReplicaSet(parse::<ReplicaSetView>(body)?.replica_set())
             }
+            Self::Rollout { .. } => Answer::Deployment(parse::<RolloutView>(body)?.deployment()),
             Self::Deployment { .. } => Answer::Deployment(parse::<DeploymentView>(body)?.deployment()),
             Self::Job { .. } => Answer::Job(parse::<JobView>(body)?.job()),
         })

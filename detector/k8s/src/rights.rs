@@ -92,7 +92,10 @@ mod tests {
         cluster("", "services", "watch"),
         cluster("apps", "replicasets", "get"),
         cluster("apps", "deployments", "get"),
+        cluster("argoproj.io", "rollouts", "get"),
         cluster("batch", "jobs", "get"),
+        cluster("scheduling.k8s.io", "priorityclasses", "list"),
+        cluster("scheduling.k8s.io", "priorityclasses", "watch"),
         cluster("discovery.k8s.io", "endpointslices", "list"),
         cluster("discovery.k8s.io", "endpointslices", "watch"),
         cluster("discovery.k8s.io", "endpointslices", "patch"),
@@ -104,6 +107,7 @@ mod tests {
         node_policy("list"),
         node_policy("watch"),
         cluster("coordination.k8s.io", "leases", "list"),
+        cluster("coordination.k8s.io", "leases", "watch"),
         cluster("node-failure-detector.io", "nodeincidents", "create"),
         cluster("node-failure-detector.io", "nodeincidents", "patch"),
         cluster("node-failure-detector.io", "nodeincidents", "list"),
@@ -121,9 +125,12 @@ mod tests {
         own("patch", &[names::STEWARDS]),
         own("patch", &[names::STATUS]),
         own("get", &[names::SILENCES]),
+        own("list", &[names::SILENCES]),
+        own("watch", &[names::SILENCES]),
         own("patch", &[names::SILENCES]),
         own("list", &[names::SETTINGS]),
         own("watch", &[names::SETTINGS]),
+        own("patch", &[names::SETTINGS]),
     ];
 
     /// What a steward also needs with the options `rebalance` and `evacuate`. It has a role of its own, because no admission policy can

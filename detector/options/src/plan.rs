@@ -27,7 +27,7 @@ const OPTIONS: &[&str] = &[
 
 /// The resources that a plan reads and that each cluster has, for `kubectl get`.
 pub const RESOURCES: &str = "nodes,namespaces,pods,pvc,pv,rc,replicasets,deployments,jobs,services,endpointslices,leases,csidrivers,\
-    volumeattachments,mutatingwebhookconfigurations,validatingwebhookconfigurations";
+    volumeattachments,resourcequotas,mutatingwebhookconfigurations,validatingwebhookconfigurations";
 
 /// The validated options of `detector plan`.
 #[derive(Debug)]
@@ -42,8 +42,8 @@ pub struct PlanConfig {
     pub scope: Scope,
     /// The stewards' options of the forced move. None: it is off.
     pub force: Option<Force>,
-    /// The silence after which they give pods up.
-    pub move_after: Duration,
+    /// The silence after which they give pods up. None: each node has its own.
+    pub move_after: Option<Duration>,
     /// The Leases that they release.
     pub release_leases: Vec<LeaseName>,
     /// Whether to print JSON lines instead of a table.

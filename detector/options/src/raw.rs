@@ -251,6 +251,13 @@ impl RawOptions {
         })
     }
 
+    /// Replaces the default of an option. A value that the operator has set stays.
+    pub fn set_default(&mut self, name: &str, default: &str) {
+        if let Some((text, ValueSource::Default)) = self.values.get_mut(name) {
+            default.clone_into(text);
+        }
+    }
+
     /// Whether the operator has set this option, even to its default.
     #[must_use]
     pub fn is_set<T>(&self, option: &OptionSpec<T>) -> bool {

@@ -152,12 +152,13 @@ options! {
          needs refuse-connections, and kube-proxy with iptables or nftables";
 
     POD_RANGES: PodRanges = "pod-ranges", Both, (Kind::Ranges, PodRanges::parse), default "",
-        "Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods rejected, and \
-         pods pinged. Agents and stewards both need it, and `kubectl detector check` prints a value. Example: 2001:db8:42::/56";
+        "Address ranges of the pods, if they are not private: up to 16. Only inside them are connections to dead pods rejected, and pods pinged. \
+         By default, agents and stewards find them. Example: 2001:db8:42::/56";
 
-    MOVE_AFTER: Duration = "move-after", Steward, (Kind::MoveDelay, parse::move_delay), default "1",
-        "Seconds of silence after which a node's pods are given up and replaced, 0-60. A shorter pause only shifts traffic to \
-         other pods. It should outlast the pauses of your machines, which `kubectl detector score` shows.";
+    MOVE_AFTER: Option<Duration> = "move-after", Steward, (Kind::MoveDelay, |text| optional(text, parse::move_delay)), default "",
+        "Seconds of silence after which the pods of any node are given up and replaced, 0-60. A shorter pause only shifts traffic to \
+         other pods. By default, each node has its own time from 1 to 40 s, by its kind of machine and the pauses that it has \
+         survived. Example: 5";
 
     END_CONNECTIONS_AFTER: Duration = "end-connections-after", Steward, SECONDS, default "10",
         "Seconds after a host's death when existing connections to its pods end, 1-3600, but not before move-after. \
@@ -215,11 +216,12 @@ options! {
         "IP:PORT of the kubelet's health check, or off. The agent calls it every second.";
 
     KUBELET_DOWN_AFTER: Duration = "kubelet-down-after", Agent, SECONDS, default "3",
-        "Seconds for which the kubelet's health check must fail until the kubelet counts as down, 1-3600. It should outlast a restart.";
+        "Seconds for which the kubelet's health check must fail until the kubelet counts as down, 1-3600. It should outlast a restart. \
+         With k3s and RKE2, the default is 45.";
 
     RUNTIME_DOWN_AFTER: Duration = "runtime-down-after", Agent, SECONDS, default "15",
         "Seconds for which the container runtime must be gone until it counts as down, 1-3600. It should outlast a restart. \
-         ContainerRuntimeNotRunning.lasts in --problem-rules overrides it.";
+         With k3s and RKE2, the default is 45. ContainerRuntimeNotRunning.lasts in --problem-rules overrides it.";
 
     KUBE_PROXY_HEALTHZ: Option<SocketAddr> = "kube-proxy-healthz", Agent, ADDRESS_OR_OFF, default "127.0.0.1:10256",
         "IP:PORT of kube-proxy's health check, or off. The agent calls it every second. \
@@ -231,12 +233,13 @@ options! {
 
     CONTAINER_RUNTIMES: Vec<String> = "container-runtimes", Agent, PROCESSES, default "containerd,crio",
         "Container runtimes, of which at least one must run: up to 8 names of processes, of systemd units such as \
-         containerd.service, or of cgroups such as /podruntime/runtime. With cri-dockerd, set dockerd. \
+         containerd.service, or of cgroups such as /podruntime/runtime. The default is dockerd if cri-dockerd runs, and crio if that runs. \
          A runtime that never ran on this host is not missed.";
 
     NETWORK_AGENTS: Vec<String> = "network-agents", Agent, PROCESSES,
         default "calico-node,calico,cilium-agent,flanneld,aws-k8s-agent,antrea-agent,kube-router,ovnkube",
-        "Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes.";
+        "Programs for the network of the pods, of which at least one must run. The names are as in --container-runtimes. \
+         Unless the option is set, each of them that has run for ten minutes must go on running.";
 
     CONDITIONS: Option<ConditionNames> = "conditions", Agent, CONDITION_NAMES, default "own",
         "Names of the Node's health conditions: own (with our prefix), shared (without a prefix, such as KernelReady) or \

@@ -102,6 +102,8 @@ pub struct HealthConfig {
     pub container_runtimes: Vec<String>,
     /// The same for programs that serve the network of the pods.
     pub network_agents: Vec<String>,
+    /// Those of them that are each expected once they have run for long. It is empty if the option is set.
+    pub each_of: Vec<String>,
     /// Rules that replace [`Problem::rule`] for single problems.
     pub rules: BTreeMap<Problem, Rule>,
     /// The user's rules for the kernel's log.
@@ -198,9 +200,12 @@ impl HealthConfig {
             ..runtime.rule()
         };
         let rules = BTreeMap::from_iter((rule != runtime.rule()).then_some((runtime, rule)));
+        let network_agents = raw.get(table::NETWORK_AGENTS)?;
+        let each_of = (!raw.is_set(table::NETWORK_AGENTS)).then(|| network_agents.clone());
         Ok(Self {
             container_runtimes: raw.get(table::CONTAINER_RUNTIMES)?,
-            network_agents: raw.get(table::NETWORK_AGENTS)?,
+            each_of: each_of.unwrap_or_default(),
+            network_agents,
             rules: raw.get_with(table::PROBLEM_RULES, |text| parse::change_rules(rules, text))?,
             kernel_log_rules: raw.get_with(table::KERNEL_LOG_RULES, UserRules::parse)?,
         })

@@ -37,6 +37,8 @@ pub enum Action {
         /// Whether to print the JSON answer instead of tables.
         json: bool,
     },
+    /// The startup probe of a steward with this configuration.
+    ProbeMesh(StewardConfig),
     /// Check what an agent needs on this host.
     Doctor {
         /// The options of the agent that matter for the check.
@@ -130,6 +132,7 @@ pub fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(role("agent", Role::Agent, "Run an agent. It probes other hosts and answers their probes. Each host has one."))
         .subcommand(role("steward", Role::Steward, "Run a steward. It finds dead hosts and moves their pods. A cluster has three."))
+        .subcommand(role("probe-mesh", Role::Steward, "Fail unless this host's steward hears most agents, and these hear each other.").hide(true))
         .subcommand(
             Command::new("status")
                 .about("Print the status of the agent or steward on this host")
@@ -226,8 +229,13 @@ pub fn action(
     environment: impl Fn(&str) -> Option<String>,
 ) -> Result<Action, ConfigError> {
     match matches.subcommand() {
-        Some(("agent", role)) => Ok(Action::Agent(AgentConfig::validate(&raw(
-            Role::Agent,
+        Some(("agent", role)) => {
+            let mut raw = raw(Role::Agent, role, environment)?;
+            crate::host::platform::adapt(&mut raw);
+            Ok(Action::Agent(AgentConfig::validate(&raw)?))
+        }
+        Some(("probe-mesh", role)) => Ok(Action::ProbeMesh(StewardConfig::validate(&raw(
+            Role::Steward,
             role,
             environment,
         )?)?)),

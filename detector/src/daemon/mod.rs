@@ -3,6 +3,7 @@
 //! This file has what both roles need: the tokio runtime, the log, and the threads outside tokio.
 
 pub(crate) mod agent;
+pub(crate) mod probe_mesh;
 mod roster;
 pub(crate) mod status_table;
 pub(crate) mod steward;

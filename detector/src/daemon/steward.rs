@@ -34,6 +34,7 @@ use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
 use detector_core::keys::HostKey;
 use detector_core::mode::Mode;
+use detector_core::move_after;
 use detector_core::roster::{Roster, RosterRevision, StewardEntry};
 use detector_core::steward::silences::SeenSilences;
 use detector_core::steward::{Steward, StewardRoster};
@@ -100,7 +101,7 @@ async fn steward(config: StewardConfig) -> anyhow::Result<()> {
     let mut metrics = Registry::default();
     let (names_sender, names) = watch::channel(Names::new());
     let steward_metrics = StewardMetrics::new(&mut metrics);
-    steward_metrics.set_move_after(config.remediation.move_after);
+    steward_metrics.set_move_after(config.remediation.move_after.unwrap_or(move_after::SHORTEST));
     let silence_keeper = SilenceKeeper {
         store: match &api {
             Some(servers) => SilenceStore::ConfigMap(Arc::clone(servers)),
@@ -404,6 +405,10 @@ impl StewardOutput for StewardService {
 
     fn suspects(&mut self, suspects: Vec<Suspect>) {
         self.metrics.set_suspects(suspects);
+    }
+
+    fn move_after(&mut self, longest: Duration) {
+        self.metrics.set_move_after(longest);
     }
 
     fn outage(&mut self, nodes: usize, lost_zones: &[String]) {

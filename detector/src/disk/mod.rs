@@ -101,6 +101,18 @@ pub enum DiskError {
     },
 }
 
+impl DiskError {
+    /// Whether the content of the key file is damaged. A key of another version is not, and must be kept for that version.
+    #[must_use]
+    pub fn is_damaged_key(&self) -> bool {
+        match self {
+            Self::Key { corrupt, .. } => !matches!(corrupt, KeyRecordError::Version(_)),
+            Self::Io { error, .. } => error.kind() == io::ErrorKind::InvalidData,
+            other => matches!(other, Self::TooLarge { .. }),
+        }
+    }
+}
+
 /// The state directory.
 #[derive(Clone, Debug)]
 pub struct StateDir(PathBuf);
@@ -154,7 +166,7 @@ impl StateDir {
     ///
     /// # Errors
     /// Other users have access to the file, or it is invalid or cannot be read. The caller must not make a
-    /// new key then.
+    /// new key then, unless the file is [damaged](DiskError::is_damaged_key).
     pub fn read_key(&self) -> Result<Option<KeyRecord>, DiskError> {
         let path = self.0.join(KEY);
         let Some(text) = read(&path, MAX_TEXT)? else {

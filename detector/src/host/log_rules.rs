@@ -9,8 +9,9 @@ use regex::bytes::{Regex, RegexBuilder, RegexSet, RegexSetBuilder};
 
 use super::rules::HostProblem;
 use super::rules::Problem::{
-    self, ConntrackTableFull, DiskError, FilesystemError, GpuError, HardwareError, InterfaceHung, KernelOops,
-    KernelTableFull, LinkFlapping, NfsServerNotResponding, OutOfMemory, SoftLockup, TaskHung,
+    self, ConntrackTableFull, DiskError, Ext4Warning, FilesystemError, GpuError, GroupOutOfMemory,
+    HardwareError, InterfaceHung, KernelOops, KernelTableFull, LinkFlapping, NfsServerNotResponding,
+    OutOfMemory, SoftLockup, TaskHung, UnregisterNetDevice,
 };
 
 /// The object of a problem that has no device, process or server.
@@ -50,8 +51,8 @@ const RULES: &[(Sign, &str)] = &[
     // These messages start with the name of a process, which has up to 15 bytes.
     (Harmless, r".{0,15}(?:\[\d+\][: ]| \(\d+\)[: ]| invoked oom-killer|: page allocation )"),
 
-    // The kubelet reports a kill by a pod's own limit.
     (Event(OutOfMemory), r"Out of memory(?: \(oom_kill_allocating_task\))?: Kill"),
+    (Event(GroupOutOfMemory), r"Memory cgroup out of memory(?: \(oom_kill_allocating_task\))?: Kill"),
     // Recent kernels name the network namespace of a pod. There, a full table is a problem of the pod alone.
     (Event(ConntrackTableFull), r"(?:nf_conntrack: )*table full, dropping packet\.?$"),
     (Event(KernelTableFull), r"(?:neighbour: )?(\w+): [Nn]eighbou?r table overflow"),
@@ -110,6 +111,8 @@ const RULES: &[(Sign, &str)] = &[
     (Sequel(InterfaceHung), r"mlx5_core (\S+): (?:\S+ \d+\): )?(?:Fatal error \d+ detected|device's health compromised|PCI slot is unavailable)"),
     (Sequel(InterfaceHung), r"mlx4_core (\S+): device is going to be reset"),
 
+    (Sequel(UnregisterNetDevice), r"unregister_netdevice: waiting for (\S+) to become free"),
+
     // The link of a virtual function goes down with each pod that has used it.
     (Harmless, r"\w+vf .* Link is Down"),
     (Event(LinkFlapping), r"\S+ \S*[^\s:] (\S+): (?:ig[bc]: \S+ )?(?:NIC (?:Copper )?)?(?i:link (?:is )?down|carrier off)"),
@@ -148,6 +151,8 @@ const RULES: &[(Sign, &str)] = &[
     // Newer kernels write a UUID after "re-mounted". There, a remount can succeed and leave the file system dead.
     (FileSystem(Mounted), r"EXT[234]-fs \((\S+)\): (?:re-mounted\.|mounted filesystem)"),
     (Event(FilesystemError), r"EXT[234]-fs error \(device ([^\s)]+)"),
+    (Event(Ext4Warning), r"EXT4-fs warning \(device ([^\s)]+)"),
+    (Event(FilesystemError), r"Remounting filesystem read-only$"),
     // The number after the device is the inode of the journal.
     (Sequel(FilesystemError), r"Aborting journal on device (\S+)-\d+\.$"),
     (FileSystem(Failed), r"XFS \((\S+)\): .*(?:Shutting down filesystem|has been shut down)"),

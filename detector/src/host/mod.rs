@@ -20,6 +20,7 @@ pub mod kubelet;
 pub mod log_rules;
 pub mod mounts;
 pub mod pids;
+pub mod platform;
 pub mod pod_checks;
 pub mod problems;
 pub mod processes;

@@ -306,6 +306,17 @@ problems! {
     /// A network card keeps losing its link.
     // Some drivers log a lost link each time that the interface is configured, so a boot alone has a few.
     LinkFlapping: "LinkFlapping", Networking, Rule { times: 5, ..event(0, 600) };
+
+    /// The kernel cannot remove a network device that is still in use, which can keep new pods from starting.
+    // This name and the next are those of node-problem-detector. The kernel repeats the message every 10 s.
+    UnregisterNetDevice: "UnregisterNetDevice", Networking, event(0, 60);
+
+    /// ext4 warns of a fault that leaves it intact, such as a failed write of data or a full index of a directory.
+    Ext4Warning: "Ext4Warning", Storage, event(0, 60);
+
+    /// A pod or another group of processes has reached its own limit of memory, so the kernel killed one of them.
+    // The host has memory left. The kubelet reports such a kill only if it ends a container.
+    GroupOutOfMemory: "PodOutOfMemory", Kernel, event(0, 60);
 }
 
 impl Problem {

@@ -2,7 +2,8 @@
 //! does no IO.
 //!
 //! The agent does not know which of them a host has. So it expects only those that it has seen. One running
-//! service of each kind is enough, as a host may move from one to another.
+//! service of each kind is enough, as a host may move from one to another. Network agents can also work together, as those of
+//! AWS and Cilium do, so each one that has run for long is expected by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +16,9 @@ const MAX_NAME: usize = 15;
 
 /// A network agent that is gone for this time was replaced by one with an unknown name.
 const REPLACED: Duration = Duration::from_mins(20);
+
+/// A network agent that has run for this time is expected, whatever else runs.
+const ESTABLISHED: Duration = Duration::from_mins(10);
 
 /// Interval of the search for new services, for each thread of the host. A search reads a file of each process, which
 /// takes about 20 µs.
@@ -46,10 +50,30 @@ struct ServiceKind {
     missing_since: Option<Instant>,
 }
 
+impl ServiceKind {
+    fn new(problem: Problem, about: &'static str, names: &[String]) -> Self {
+        Self {
+            problem,
+            about,
+            names: names.iter().map(|name| cut_name(name)).collect(),
+            processes: Running::new(),
+            end: None,
+            missing_since: None,
+        }
+    }
+
+    fn network(names: &[String]) -> Self {
+        Self::new(Problem::NetworkAgentNotRunning, "network agent", names)
+    }
+}
+
 /// The container runtimes and network agents of this host.
 #[derive(Debug)]
 pub struct Services {
-    kinds: [ServiceKind; 2],
+    /// The runtimes, the network agents, and then each established network agent.
+    kinds: Vec<ServiceKind>,
+    /// The network agents that may become established, each with the time since which it runs.
+    candidates: BTreeMap<String, Option<Instant>>,
     /// Processes that have started to end, and still exist.
     ending: BTreeSet<u32>,
     searched_at: Option<Instant>,
@@ -59,22 +83,22 @@ impl Services {
     /// Takes the names of processes or of their groups ([`is_group`]).
     #[must_use]
     pub fn new(runtimes: &[String], network_agents: &[String]) -> Self {
-        let kind = |problem, about, names: &[String]| ServiceKind {
-            problem,
-            about,
-            names: names.iter().map(|name| cut_name(name)).collect(),
-            processes: Running::new(),
-            end: None,
-            missing_since: None,
-        };
         Self {
-            kinds: [
-                kind(Problem::ContainerRuntimeNotRunning, "container runtime", runtimes),
-                kind(Problem::NetworkAgentNotRunning, "network agent", network_agents),
+            kinds: vec![
+                ServiceKind::new(Problem::ContainerRuntimeNotRunning, "container runtime", runtimes),
+                ServiceKind::network(network_agents),
             ],
+            candidates: BTreeMap::new(),
             ending: BTreeSet::new(),
             searched_at: None,
         }
+    }
+
+    /// Expects each of these network agents by itself once it has run for [`ESTABLISHED`].
+    #[must_use]
+    pub fn expecting_each(mut self, network_agents: &[String]) -> Self {
+        self.candidates = network_agents.iter().map(|name| (cut_name(name), None)).collect();
+        self
     }
 
     /// Returns the names to search for, and whether such a process may run in a pod. A container runtime in a
@@ -92,8 +116,8 @@ impl Services {
     /// Returns the processes of the container runtimes, as the last check found them.
     #[must_use]
     pub fn runtime_processes(&self) -> BTreeSet<u32> {
-        let [runtimes, _] = &self.kinds;
-        runtimes.processes.values().flatten().copied().collect()
+        let by_name = self.kinds.iter().take(1).flat_map(|kind| kind.processes.values());
+        by_name.flatten().copied().collect()
     }
 
     /// Returns the processes of all services, as the last search found them.
@@ -117,6 +141,12 @@ impl Services {
         self.searched_at = Some(now);
         let all: BTreeSet<u32> = running.values().flatten().copied().collect();
         self.ending.retain(|process| all.contains(process));
+        let established = self.candidates.extract_if(.., |name, since| {
+            *since = running.contains_key(name).then(|| since.unwrap_or(now));
+            since.is_some_and(|since| now.since(since) >= ESTABLISHED)
+        });
+        self.kinds
+            .extend(established.map(|(name, _)| ServiceKind::network(&[name])));
         for kind in &mut self.kinds {
             let found = running.iter().filter(|(name, _)| kind.names.contains(*name));
             let living = |processes: &BTreeSet<u32>| processes.difference(&self.ending).copied().collect();
@@ -164,17 +194,20 @@ impl Services {
     /// Returns the current problems.
     #[must_use]
     pub fn problems(&self) -> Vec<HostProblem> {
-        let gone = self.kinds.iter().filter_map(|kind| {
+        let gone = self.kinds.iter().enumerate().filter_map(|(place, kind)| {
             let how = kind.end.as_ref()?;
             let names: Vec<&str> = kind.processes.keys().map(String::as_str).collect();
             let (names, about) = (names.join(", "), kind.about);
+            let rest = (place < 2).then(|| format!(", and no other {about} runs"));
             Some(HostProblem {
                 problem: kind.problem,
                 about: about.to_owned(),
-                note: format!("{names} {how}, and no other {about} runs"),
+                note: format!("{names} {how}{}", rest.unwrap_or_default()),
             })
         });
-        gone.collect()
+        let mut gone: Vec<HostProblem> = gone.collect();
+        gone.dedup_by_key(|found| found.problem);
+        gone
     }
 }
 
@@ -186,7 +219,7 @@ fn cut_name(name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{REPLACED, Running, Services};
+    use super::{ESTABLISHED, REPLACED, Running, Services};
     use detector_core::time::Instant;
 
     const START: Instant = Instant(1_000_000_000);
@@ -264,6 +297,24 @@ mod tests {
         services.handle_running(&running(&[("a-very-long-nam", 9)]), START + REPLACED);
         services.handle_running(&running(&[]), START + REPLACED);
         assert_eq!(notes(&services).len(), 2, "it came back and ended again");
+    }
+
+    #[test]
+    fn network_agent_that_has_run_for_long_is_not_hidden_by_another() {
+        let names = ["aws", "cilium", "brief"].map(str::to_owned);
+        let mut services = Services::new(&[], &names).expecting_each(&names);
+        services.handle_running(&running(&[("aws", 7), ("cilium", 8), ("brief", 9)]), START);
+        services.handle_running(&running(&[("aws", 7), ("cilium", 8)]), START + ESTABLISHED / 2);
+        let later = START + ESTABLISHED;
+        services.handle_running(&running(&[("aws", 7), ("cilium", 8), ("brief", 9)]), later);
+        services.handle_running(&running(&[("aws", 7), ("cilium", 8)]), later);
+        assert_eq!(notes(&services), [""; 0]);
+        services.handle_exit(8, "signal 9");
+        assert_eq!(notes(&services), ["cilium has ended (signal 9)"]);
+        services.handle_running(&running(&[]), later);
+        assert_eq!(notes(&services).len(), 1);
+        services.handle_running(&running(&[("aws", 7)]), later + REPLACED);
+        assert_eq!(notes(&services), [""; 0], "it was removed");
     }
 
     #[test]

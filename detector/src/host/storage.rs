@@ -109,11 +109,11 @@ mod tests {
             ),
             (
                 "Memory cgroup out of memory: Killed process 42 (Out of memory: K)",
-                None,
+                Some((Problem::GroupOutOfMemory, "host")),
             ),
             (
                 "Memory cgroup out of memory: Kill process 4015 (python) score 1923 or sacrifice child",
-                None,
+                Some((Problem::GroupOutOfMemory, "host")),
             ),
             (
                 "Killed process 4015 (python) total-vm:32812kB, anon-rss:23588kB",

@@ -3,7 +3,7 @@
 //! They come as lines, or as the JSON of node-problem-detector's kernel monitor:
 //!
 //! ```text
-//! DeviceBusy=unregister_netdevice: waiting for \w+
+//! SynFlood=Possible SYN flooding on port \d+
 //! StorageReady/PathLost=multipath: .* Failing path
 //! ```
 
@@ -321,7 +321,7 @@ mod tests {
         let text =
             "# ours\r\nDeviceBusy = waiting\u{a0}for \\w+\r\n\r\nStorageReady/PathLost=Failing path|a=b\r\n";
         let rules = &mut UserRules::parse(text).unwrap();
-        let busy = "unregister_netdevice: waiting for lo to become free";
+        let busy = "md0: waiting for sdb to become free";
         assert_eq!(found(rules, busy), [("DeviceBusy", None)]);
         assert_eq!(found(rules, "all is well"), []);
         assert_eq!(found(rules, "a=b"), [("PathLost", Some(HostPart::Storage))]);

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
@@ -17,10 +18,12 @@ use crate::host::rules::HostProblem;
 use crate::kube::client::Servers;
 use crate::kube::conditions::{self, ConditionNames};
 use crate::kube::error::{RequestError, accepted};
+use crate::kube::machine;
 use detector_core::agent::alive;
 use detector_core::gate::{NodeState, Record};
 use detector_core::identity::BootId;
 use detector_core::limit::Priority;
+use detector_core::move_after::Floor;
 use detector_core::names;
 use detector_core::profile::WRITE_TIMEOUT;
 use detector_core::roster::PublicKey;
@@ -52,6 +55,8 @@ pub struct OwnNode {
     pub addresses: Vec<IpAddr>,
     /// The public key in its annotation.
     pub key: Option<PublicKey>,
+    /// The kind of machine in its annotation.
+    pub machine: Option<Floor>,
     /// The boot of its host, if its kubelet has reported one.
     pub boot: Option<BootId>,
 }
@@ -62,6 +67,7 @@ impl OwnNode {
             uid: node.metadata.uid.clone(),
             addresses: node.addresses(),
             key: node.member().key,
+            machine: node.machine(),
             boot: node.boot(),
         }
     }
@@ -126,19 +132,37 @@ impl AgentApi {
         Ok(own.uid != uid && own.boot.is_none_or(|reported| reported == boot))
     }
 
-    /// Writes the public key to the annotation of the Node with this UID, if it is not there yet. Another Node with the
-    /// same name needs another key.
+    /// Writes the public key to the annotation of the Node with this UID, if it is not there yet and `may_replace` the key that
+    /// is there. Returns the key that the Node had. Another Node with the same name needs another key. The kind of the machine
+    /// comes first, because the key starts the verdicts.
     ///
     /// # Errors
     /// The same as for [`Self::own_node`]. Or the Node has another UID.
-    pub async fn publish_key(&self, uid: &str, key: &PublicKey) -> Result<(), RequestError> {
+    pub async fn publish_key(
+        &self,
+        uid: &str,
+        key: &PublicKey,
+        may_replace: impl Fn(&PublicKey) -> bool,
+    ) -> Result<Option<PublicKey>, RequestError> {
         let own = self.own_node().await?;
         self.check_uid(uid, &own.uid)?;
-        if own.key.as_ref() == Some(key) {
-            return Ok(());
+        let floor = machine::floor(&own.addresses);
+        if floor != own.machine {
+            let http = self.annotation(uid, names::MACHINE, floor.and_then(Floor::word));
+            match self.send::<IgnoredAny>(&http).await {
+                Err(error) if error.is_transient() => return Err(error),
+                Err(error) => tracing::warn!(
+                    error = error.to_string(),
+                    "cannot write the kind of this machine to the Node; its pods may move during a pause"
+                ),
+                Ok(_) => {}
+            }
         }
-        let http = self.annotation(uid, names::PUBLIC_KEY, &key.to_string());
-        self.send::<IgnoredAny>(&http).await.map(|_| ())
+        if own.key.is_none_or(|found| found != *key && may_replace(&found)) {
+            let http = self.annotation(uid, names::PUBLIC_KEY, key.to_string());
+            self.send::<IgnoredAny>(&http).await?;
+        }
+        Ok(own.key)
     }
 
     /// Writes the annotation `alive` for each announcement of a boot, until the channel is closed. One write is in
@@ -177,7 +201,7 @@ impl AgentApi {
         announcement: alive::Announcement,
         nonce: u64,
     ) -> Result<(), RequestError> {
-        let http = self.annotation(uid, names::ALIVE, &announcement.annotation(nonce));
+        let http = self.annotation(uid, names::ALIVE, announcement.annotation(nonce));
         loop {
             let (turn, pause) = self.servers.turn_in(&alive::flow()).await?;
             let reply = self
@@ -298,7 +322,7 @@ impl AgentApi {
 
     /// Request that sets an annotation of the own Node. The UID makes it fail if the Node was replaced by
     /// another one with the same name.
-    fn annotation(&self, uid: &str, key: &str, value: &str) -> Http {
+    fn annotation(&self, uid: &str, key: &str, value: impl Serialize) -> Http {
         let body = json!({"metadata": {"uid": uid, "annotations": {key: value}}});
         http::patch(node_path(&self.node), http::MERGE, body)
     }

@@ -18,6 +18,7 @@ pub mod client;
 pub mod conditions;
 pub mod config_map;
 pub mod error;
+pub mod machine;
 pub mod publisher;
 pub mod roster_watch;
 pub mod steward;

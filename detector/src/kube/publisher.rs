@@ -53,6 +53,8 @@ pub struct Publisher {
     /// State of each other ConfigMap that the watch has shown. `None` means that the ConfigMap does not exist.
     maps: BTreeMap<&'static str, Option<ConfigMapState>>,
     stewards: StewardList,
+    /// The write that puts a pause back into its ConfigMap. Not all stewards may know of it, so it waits for no turn.
+    lost_pause: Option<ConfigMapWrite>,
     /// When a ConfigMap last changed, or when the first Node changed after that. Later changes of Nodes do not count.
     /// Otherwise, nobody would write while Nodes change all the time.
     changed_at: Instant,
@@ -83,6 +85,7 @@ impl Publisher {
             held_until: Instant(0),
             maps: BTreeMap::new(),
             stewards: StewardList::new(own),
+            lost_pause: None,
             changed_at: Instant(0),
             has_new_nodes: false,
             in_flight: None,
@@ -197,6 +200,11 @@ impl Publisher {
         self.stewards.handle_cut_off(now);
     }
 
+    /// Sets the write of a pause that its ConfigMap has lost.
+    pub fn set_lost_pause(&mut self, write: Option<ConfigMapWrite>) {
+        self.lost_pause = write;
+    }
+
     /// Handles the end of a write.
     pub fn handle_written(&mut self, name: &'static str, done: bool, now: Instant) {
         if self.in_flight == Some(name) {
@@ -279,7 +287,9 @@ impl Publisher {
         }
         let small = self.steward_write(now).into_iter().chain(self.ledger_write());
         let mut due = small.filter(|(at, _)| now >= *at).map(|(_, write)| write);
-        let write = due.next().or_else(|| self.roster_write(now))?;
+        // The pause comes last, so that a refusal of it holds nothing else up.
+        let write = due.next().or_else(|| self.roster_write(now));
+        let write = write.or_else(|| self.lost_pause.clone())?;
         self.in_flight = Some(write.name);
         if write.name == names::STEWARDS {
             self.stewards.start_write(now);
@@ -295,6 +305,7 @@ impl Publisher {
         }
         let small = self.steward_write(now).into_iter().chain(self.ledger_write());
         let writes = small.map(|(at, _)| at).chain(self.roster_write_at());
+        let writes = writes.chain(self.lost_pause.as_ref().map(|_| now));
         let silence = self.stewards.next_silence(now);
         let times = writes.map(|at| at.max(self.retry_at)).chain(silence);
         times.min().unwrap_or(Instant::NEVER)

@@ -148,7 +148,8 @@ impl RosterWatch {
         Ok(())
     }
 
-    /// A steward has signed that the own roster contains all changes up to this version.
+    /// A steward has signed that the own roster contains all changes up to this version. 0: none does so any more. If that
+    /// lasts, a watch that has been interrupted lists again, because etcd may have been restored.
     pub fn handle_revision(&self, revision: u64) {
         self.known.send_replace(revision);
     }

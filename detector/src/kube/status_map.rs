@@ -14,7 +14,7 @@ use detector_k8s::http::{self, Http, config_map};
 #[derive(Debug, Default)]
 pub(super) struct StatusMap {
     next_at: Instant,
-    /// Names of the members with a problem, and their verdicts.
+    /// Names of the members with a problem, and their verdicts. A pause has an empty entry.
     problems: Vec<String>,
 }
 
@@ -29,6 +29,7 @@ impl StatusMap {
         let problems = status.nodes.iter().filter(|(_, node)| node.has_problem());
         let problems: Vec<String> = problems
             .map(|(name, node)| format!("{name} {:?}", node.verdict))
+            .chain(status.paused.then(String::new))
             .collect();
         if now < self.next_at && problems == self.problems {
             return None;

@@ -5,6 +5,7 @@
     reason = "an IO file: each write of a ConfigMap is a task"
 )]
 
+mod pause_switch;
 mod progress;
 mod watches;
 
@@ -26,13 +27,13 @@ use crate::kube::writer::Writer;
 use detector_controller::api::{ApiEvent, Command};
 use detector_controller::incident::IncidentRecord;
 use detector_controller::ledger::history::Suspect;
-use detector_controller::verdicts;
 use detector_controller::{Config, Remediator, Settings};
 use detector_core::caps::CapCounts;
 use detector_core::identity::MemberId;
 use detector_core::judge::{JudgeEvent, JudgeRequest};
 use detector_core::mesh_status::{self, MeshFacts, MeshStatus};
 use detector_core::mode::Mode;
+use detector_core::move_after::{self, Pauses};
 use detector_core::names;
 use detector_core::profile::Profile;
 use detector_core::roster::shard::{MEMBERS, STEWARDS};
@@ -44,6 +45,7 @@ use detector_core::verdict::Verdict;
 use detector_k8s::objects::ledger;
 use detector_k8s::scope::Scope;
 use detector_k8s::view::{ConfigMapView, NodeView};
+use pause_switch::PauseSwitch;
 use progress::RosterProgress;
 use watches::{WatchUpdate, watch_all};
 
@@ -80,6 +82,8 @@ pub trait StewardOutput: Send {
     fn stranded_pods(&mut self, pods: usize);
     /// Sets the number of silent nodes, and the zones that have no other.
     fn outage(&mut self, nodes: usize, lost_zones: &[String]);
+    /// Sets the longest `move-after` of a node.
+    fn move_after(&mut self, longest: Duration);
     /// Sets how often each cap has left something out.
     fn caps(&mut self, counts: &CapCounts);
     /// The workloads that are suspect now.
@@ -166,6 +170,7 @@ pub async fn run(
         updates: update_sender.clone(),
         members: Arc::default(),
         progress: RosterProgress::default(),
+        switch: PauseSwitch::default(),
         incidents: IncidentObjects::new(Arc::clone(&servers), update_sender.clone(), WatchUpdate::Incident),
         status_map: Arc::default(),
         drills: DrillRequests::default(),
@@ -175,7 +180,12 @@ pub async fn run(
         was_cut_off: false,
     };
     let warm = tokio::spawn(Arc::clone(&servers).keep_warm());
-    let watches = watch_all(&servers, &update_sender, identity.settings.redraws);
+    let watches = watch_all(
+        &servers,
+        &update_sender,
+        &steward.own_node,
+        identity.settings.redraws,
+    );
     loop {
         let now = clock::now();
         let at = steward
@@ -231,13 +241,14 @@ struct RemediationLoop {
     updates: mpsc::Sender<WatchUpdate>,
     members: Arc<Roster>,
     progress: RosterProgress,
+    switch: PauseSwitch,
     incidents: IncidentObjects<WatchUpdate>,
     status_map: Arc<Mutex<StatusMap>>,
     rehearsals: Rehearsals,
     drills: DrillRequests,
     own_node: String,
     mode: Mode,
-    move_after: Duration,
+    move_after: Option<Duration>,
     /// As it was last logged.
     was_cut_off: bool,
 }
@@ -287,10 +298,17 @@ impl RemediationLoop {
                 // The alert would fire before Kubernetes has lost the machines of a scale-down.
                 let silent = silent.filter(|subject| !self.remediator.is_end_planned(subject.subject));
                 output.outage(silent.count(), &mesh_status::lost_zones(&status, &self.members));
+                let times = self.remediator.own_move_afters().map(|(_, time)| time.time());
+                output.move_after(times.fold(self.usual_move_after(), Duration::max));
                 output.caps(&self.remediator.caps().and(&self.writer.caps()).and(&status.caps));
                 self.publish_status(status, now);
             }
         }
+    }
+
+    /// The `move-after` of the nodes without one of their own.
+    fn usual_move_after(&self) -> Duration {
+        self.move_after.unwrap_or(move_after::SHORTEST)
     }
 
     /// Writes the state of the mesh and the last rehearsal for operators. Only the first steward does so.
@@ -301,7 +319,9 @@ impl RemediationLoop {
         let (own_node, mode, is_paused) = (self.own_node.clone(), self.mode, self.remediator.is_paused());
         let wall_ms = self.servers.correct_clock(clock::wall()).ms;
         let (members, status_map) = (Arc::clone(&self.members), Arc::clone(&self.status_map));
-        let move_after_ms = u64::try_from(self.move_after.as_millis()).ok();
+        let move_after_ms = u64::try_from(self.usual_move_after().as_millis()).ok();
+        let learns_pauses = self.move_after.is_none();
+        let own_times = self.remediator.own_move_afters().collect();
         let rehearsal = self.rehearsals.rehearser.report().cloned();
         let server = self.servers.pick(0);
         // With 10,000 members, the document takes 90 ms. No write of the remediation may wait for it.
@@ -311,9 +331,11 @@ impl RemediationLoop {
                 mode,
                 is_paused,
                 wall_ms,
+                own_times: &own_times,
             };
             let status = MeshStatus {
                 move_after_ms,
+                learns_pauses,
                 ..MeshStatus::new(&status, &members, facts)
             };
             let request = status_map.lock().unwrap_or_else(PoisonError::into_inner).write(
@@ -383,11 +405,23 @@ impl RemediationLoop {
             }
             WatchUpdate::Synced => self.publisher.handle_synced(now),
             WatchUpdate::KnownAt(source, revision) => self.progress.handle_complete(source, revision),
+            WatchUpdate::Restored => {
+                self.change_switch(PauseSwitch::handle_restored, now);
+                self.remediator.handle_api(ApiEvent::Restored, now);
+            }
+            WatchUpdate::Relisted => self.change_switch(PauseSwitch::handle_relisted, now),
             WatchUpdate::Api(event) => self.remediator.handle_api(event, now),
             WatchUpdate::Map(name, map) => self.handle_config_map(name, map.as_ref(), now),
             WatchUpdate::Published(name, done) => self.publisher.handle_written(name, done, now),
             WatchUpdate::Incident(answer) => self.incidents.handle_answer(answer, now),
         }
+    }
+
+    fn change_switch(&mut self, change: impl FnOnce(&mut PauseSwitch), now: Instant) {
+        change(&mut self.switch);
+        self.remediator
+            .handle_api(ApiEvent::Paused(self.switch.value()), now);
+        self.publisher.set_lost_pause(self.switch.write());
     }
 
     fn handle_config_map(&mut self, name: &'static str, map: Option<&ConfigMapView>, now: Instant) {
@@ -404,10 +438,16 @@ impl RemediationLoop {
                     self.remediator.handle_api(ApiEvent::Ledger(map.ledger()), now);
                 }
             }
-            names::SETTINGS => {
-                let value = map.and_then(|map| map.data.get(verdicts::PAUSED)).cloned();
-                self.remediator.handle_api(ApiEvent::Paused(value), now);
+            names::SILENCES => {
+                let pauses = map.map(|map| Pauses::decode(&map.data)).transpose();
+                let pauses = pauses.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "the stored pauses are damaged; the nodes learn them anew");
+                    None
+                });
+                self.remediator
+                    .handle_api(ApiEvent::Pauses(pauses.unwrap_or_default()), now);
             }
+            names::SETTINGS => self.change_switch(|switch| switch.handle_map(map), now),
             _ => {
                 let key = if name == names::STEWARDS {
                     STEWARDS

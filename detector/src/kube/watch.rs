@@ -4,10 +4,14 @@
     reason = "an IO file: a silent watch is restarted after a time limit"
 )]
 
+mod witness;
+
 use std::fmt::Display;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use kube::core::WatchEvent as ApiEvent;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Mutex, watch};
@@ -21,21 +25,16 @@ use detector_k8s::http;
 use detector_k8s::objects::is_older;
 use detector_k8s::pages::{self, NextPage};
 use detector_k8s::view::{Object, Page};
+pub use witness::witness;
 
 /// Maximum number of objects in a page. One answer then has a few megabytes at most.
 const PAGE: usize = 500;
 
 /// Time in seconds after which the server ends a watch. The next watch may use another server.
-const WATCH_SECONDS: u32 = 240;
+const WATCH_SECONDS: u64 = 270;
 
 /// The API server sends a bookmark every minute. A watch without one for this time is restarted.
 const SILENCE: Duration = Duration::from_secs(90);
-
-/// After a silent watch, the collection is listed again if the last list is older than this. If the API server was
-/// restored from a backup, its versions have started again at a lower number. A watch from an old version then shows
-/// nothing until the versions have caught up. Some servers send no bookmarks while nothing changes. They must not
-/// send a long list each time.
-const LIST_VALID: Duration = Duration::from_mins(10);
 
 /// Time limit for a page of a list, and for the start of a watch.
 const LIST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -52,7 +51,7 @@ const PAUSES: Backoff = Backoff::new(PAUSE, Duration::from_secs(5));
 const KNOWN_WAIT: Duration = Duration::from_secs(10);
 
 /// The collection that a watch follows.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct WatchTarget {
     /// Path of the collection.
     pub path: String,
@@ -62,12 +61,14 @@ pub struct WatchTarget {
     pub known: Option<KnownVersion>,
     /// The watches that share this lock list one at a time.
     pub list_lock: Arc<Mutex<()>>,
+    /// The watches that share this all list again when one of them finds that etcd was restored.
+    pub restores: watch::Sender<()>,
 }
 
 /// Knowledge about the objects that does not come from the API server.
 #[derive(Clone, Debug)]
 pub struct KnownVersion {
-    /// The newest version at which the objects are known. 0: there is none.
+    /// The newest version at which the objects are known. 0: no steward confirms them now.
     pub newest: watch::Receiver<u64>,
     /// If there is no later one, all agents list the objects within this time.
     pub spread: Duration,
@@ -89,30 +90,44 @@ impl WatchTarget {
         Self {
             path,
             selectors: format!("fieldSelector=metadata.name%3D{name}"),
-            known: None,
-            list_lock: Arc::default(),
+            ..Self::default()
         }
     }
 
     /// Waits for a version after `last` at which the objects are known. `None`: a list is necessary.
     async fn wait_for_later_version(&mut self, last: &str) -> Option<String> {
         let last = last.parse::<u64>().ok()?;
-        let KnownVersion { newest, spread } = self.known.as_mut()?;
-        if *newest.borrow() == 0 {
-            return None;
-        }
-        let permille = u32::try_from(clock::random().unwrap_or(0) % 1_000).unwrap_or(0);
-        let limit = KNOWN_WAIT + *spread / 1_000 * permille;
-        let later = newest.wait_for(|known| *known > last);
-        let later = tokio::time::timeout(limit, later).await.ok()?.ok()?;
+        let known = self.known.as_mut()?;
+        let patience = known.patience();
+        let later = known.newest.wait_for(|known| *known > last);
+        let later = tokio::time::timeout(patience, later).await.ok()?.ok()?;
         Some(later.to_string())
+    }
+}
+
+impl KnownVersion {
+    /// The time for which this agent waits for a steward's word before it lists the objects.
+    fn patience(&self) -> Duration {
+        let permille = u32::try_from(clock::random().unwrap_or(0) % 1_000).unwrap_or(0);
+        KNOWN_WAIT + self.spread / 1_000 * permille
+    }
+
+    /// Returns when no steward has confirmed the objects for so long.
+    async fn doubted(mut self, patience: Duration) {
+        while self.newest.wait_for(|known| *known == 0).await.is_ok() {
+            let confirmed = self.newest.wait_for(|known| *known > 0);
+            if tokio::time::timeout(patience, confirmed).await.is_err() {
+                return;
+            }
+        }
+        std::future::pending::<()>().await;
     }
 }
 
 /// A change that a watch shows.
 #[derive(Clone, Debug)]
 pub enum WatchEvent<T> {
-    /// The API server was restored from a backup. [`Self::All`] follows, with lower versions than before.
+    /// etcd was restored from a backup, so all that was shown may be wrong. [`Self::All`] follows, perhaps with lower versions.
     Restored,
     /// The watch has started, or has ended. Changes show only while it runs.
     Running(bool),
@@ -132,8 +147,8 @@ enum WatchEnd {
     Resume,
     /// The version is too old for the server. The collection must be listed again.
     Relist,
-    /// The server has shown nothing for [`SILENCE`].
-    Silent,
+    /// The watch may have skipped changes. The collection must be listed at once.
+    Doubted,
     /// The server failed, for this reason.
     Failed(String),
 }
@@ -145,7 +160,10 @@ impl WatchEnd {
 
     /// The server has refused to list or to watch.
     fn refused(reply: &Reply) -> Self {
-        Self::Failed(format!("status {}", reply.code))
+        match reply.code {
+            410 => Self::Relist,
+            code => Self::Failed(format!("status {code}")),
+        }
     }
 }
 
@@ -173,15 +191,46 @@ pub async fn follow_with<T, F>(
 {
     // The version up to which all changes are known.
     let mut version = String::new();
-    let mut listed_at = None;
-    let mut failures: u32 = 0;
+    let (mut is_listed, mut failures) = (false, 0_u32);
+    // Whether a watch has ended early since the last list. If etcd was restored meanwhile, the next one has continued at a
+    // version of the lost history, and skips all changes below it.
+    let mut was_broken = false;
+    let mut restores = target.restores.subscribe();
     loop {
+        if restores.borrow_and_update().has_changed() && !version.is_empty() {
+            (version, is_listed) = (String::new(), false);
+            if !sink(WatchEvent::Restored).await {
+                return;
+            }
+        }
         let server = servers.pick(failures as usize);
-        let end = if listed_at.is_none() {
+        let end = if is_listed {
+            let (began, known) = (clock::now(), target.known.clone().filter(|_| was_broken));
+            let stop = interruption(server.renewed(), restores.clone(), known);
+            let watching = watch(
+                &server,
+                priority,
+                &target,
+                &mut version,
+                &mut sink,
+                &mut failures,
+                stop,
+            );
+            let end = match watching.await {
+                Some(end) if sink(WatchEvent::Running(false)).await => end,
+                _ => return,
+            };
+            was_broken |= clock::now().since(began).as_secs().abs_diff(WATCH_SECONDS) > 3;
+            end
+        } else {
             match list(&server, priority, &target).await {
                 Ok((all, at)) => {
                     let is_restored = is_older(&at, &version);
-                    (version, listed_at, failures) = (at, Some(clock::now()), 0);
+                    if is_restored {
+                        target.restores.send_replace(());
+                        restores.mark_unchanged();
+                    }
+                    (version, is_listed, was_broken, failures) = (at, true, false, 0);
                     if is_restored && !sink(WatchEvent::Restored).await
                         || !sink(WatchEvent::All(all)).await
                         || !sink(complete(&version)).await
@@ -192,26 +241,20 @@ pub async fn follow_with<T, F>(
                 }
                 Err(end) => end,
             }
-        } else {
-            match watch(&server, priority, &target, &mut version, &mut sink, &mut failures).await {
-                Some(end) if sink(WatchEvent::Running(false)).await => end,
-                _ => return,
-            }
         };
-        match end {
+        let pause = match end {
             // Without this pause, a server that ends each watch at once would get requests all the time.
-            WatchEnd::Resume => tokio::time::sleep(PAUSE).await,
+            WatchEnd::Resume => PAUSE,
             WatchEnd::Relist => {
-                tokio::time::sleep(PAUSE).await;
                 match target.wait_for_later_version(&version).await {
-                    Some(later) => version = later,
-                    None => listed_at = None,
+                    Some(later) => (version, was_broken) = (later, false),
+                    None => is_listed = false,
                 }
+                PAUSE
             }
-            WatchEnd::Silent => {
-                tracing::warn!(path = target.path, "a watch was silent; starting it again");
-                listed_at = listed_at.filter(|&at| clock::now().since(at) < LIST_VALID);
-                failures = failures.saturating_add(1);
+            WatchEnd::Doubted => {
+                is_listed = false;
+                PAUSE
             }
             WatchEnd::Failed(reason) => {
                 tracing::warn!(
@@ -221,10 +264,25 @@ pub async fn follow_with<T, F>(
                     "a watch failed; starting it again"
                 );
                 failures = failures.saturating_add(1);
-                let random = clock::random().unwrap_or(0);
-                tokio::time::sleep(with_jitter(PAUSES.pause(failures), random)).await;
+                with_jitter(PAUSES.pause(failures), clock::random().unwrap_or(0))
             }
-        }
+        };
+        let _either = tokio::time::timeout(pause, restores.clone().changed()).await;
+    }
+}
+
+/// Returns when a running watch must end. After new connections, it continues on another server if there is one.
+async fn interruption(
+    mut renewed: watch::Receiver<u64>,
+    mut restores: watch::Receiver<()>,
+    known: Option<KnownVersion>,
+) -> WatchEnd {
+    let doubted = known.map(|known| known.clone().doubted(known.patience()));
+    tokio::select! {
+        biased;
+        _ = renewed.changed() => WatchEnd::Resume,
+        _ = restores.changed() => WatchEnd::Resume,
+        Some(()) = OptionFuture::from(doubted) => WatchEnd::Doubted,
     }
 }
 
@@ -273,6 +331,7 @@ async fn watch<T, F>(
     version: &mut String,
     sink: &mut (impl FnMut(WatchEvent<T>) -> F + Send),
     failures: &mut u32,
+    stop: impl Future<Output = WatchEnd> + Send,
 ) -> Option<WatchEnd>
 where
     T: Object + DeserializeOwned + Send + 'static,
@@ -286,19 +345,18 @@ where
         path = format!("{path}&{}", target.selectors);
     }
     let http = http::get(path);
-    let mut renewed = server.renewed();
+    let mut stop = pin!(stop);
     let start = async {
         let turn = server.turn_within(priority, &http, LIST_TIMEOUT).await?;
         server.start_watch(turn, &http, LIST_TIMEOUT).await
     };
     let started = tokio::select! {
         biased;
-        _ = renewed.changed() => return Some(WatchEnd::Resume),
+        end = &mut stop => return Some(end),
         started = start => started,
     };
     let mut lines = match started {
         Ok(WatchStart::Running(lines)) => lines,
-        Ok(WatchStart::Refused(reply)) if reply.code == 410 => return Some(WatchEnd::Relist),
         Ok(WatchStart::Refused(reply)) => return Some(WatchEnd::refused(&reply)),
         Err(reason) => return Some(WatchEnd::failed(reason)),
     };
@@ -308,15 +366,14 @@ where
     loop {
         let next = tokio::select! {
             biased;
-            // The next watch continues from the same version, on another server if there is one.
-            _ = renewed.changed() => return Some(WatchEnd::Resume),
+            end = &mut stop => return Some(end),
             next = tokio::time::timeout(SILENCE, lines.next()) => next,
         };
         let line = match next {
             Ok(Ok(Some(line))) => line,
             Ok(Ok(None)) => return Some(WatchEnd::Resume),
             Ok(Err(reason)) => return Some(WatchEnd::failed(reason)),
-            Err(_) => return Some(WatchEnd::Silent),
+            Err(_) => return Some(WatchEnd::failed("it was silent")),
         };
         let event = match serde_json::from_slice::<ApiEvent<T>>(&line) {
             Ok(event) => event,

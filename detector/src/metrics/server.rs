@@ -7,6 +7,7 @@
     reason = "an IO file: each connection is a task with a time limit"
 )]
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
@@ -25,12 +26,13 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use prometheus_client::encoding::prometheus_text;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::task::JoinHandle;
 
 use crate::clock;
 
-/// Maximum number of connections at the same time. Others wait in the queue of the kernel.
-const MAX_CONNECTIONS: usize = 4;
+/// Maximum number of connections at the same time. A further one ends the oldest, so that idle clients delay no scrape.
+const MAX_CONNECTIONS: usize = 16;
 
 /// Time limit of a connection, from its start to the end of the answer.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -106,19 +108,22 @@ async fn listen(address: SocketAddr, requests: mpsc::Sender<oneshot::Sender<Stri
 
 /// Serves clients until the socket fails.
 async fn serve(listener: &TcpListener, source: &Arc<Source>) -> io::Error {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut clients = VecDeque::<JoinHandle<()>>::new();
     loop {
-        // The semaphore is never closed.
-        let place = Arc::clone(&places).acquire_owned().await;
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => return error,
         };
+        clients.retain(|client| !client.is_finished());
+        if clients.len() == MAX_CONNECTIONS
+            && let Some(oldest) = clients.pop_front()
+        {
+            oldest.abort();
+            // Its socket is closed only then.
+            let _cancelled = oldest.await;
+        }
         let source = Arc::clone(source);
-        tokio::spawn(async move {
-            let _place = place;
-            serve_client(stream, &source).await;
-        });
+        clients.push_back(tokio::spawn(async move { serve_client(stream, &source).await }));
     }
 }
 
@@ -275,15 +280,14 @@ mod tests {
         assert!(answer.ends_with("requests 1\n"), "{answer}");
     }
 
-    /// They use all connections, but only for a limited time.
     #[tokio::test]
-    async fn silent_clients_are_disconnected() {
+    async fn silent_clients_delay_no_scrape_and_are_disconnected() {
         let address = start().await;
         let mut silent = Vec::new();
-        for _ in 0..MAX_CONNECTIONS {
+        for _ in 0..6 * MAX_CONNECTIONS {
             silent.push(TcpStream::connect(address).await.unwrap());
         }
-        let answer = tokio::time::timeout(5 * CLIENT_TIMEOUT, exchange(address, &get("/metrics"))).await;
+        let answer = tokio::time::timeout(CLIENT_TIMEOUT, exchange(address, &get("/metrics"))).await;
         assert!(answer.unwrap().ends_with("requests 1\n"));
         for mut stream in silent {
             assert_eq!(stream.read(&mut [0; 16]).await.unwrap(), 0, "no answer");

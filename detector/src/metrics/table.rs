@@ -181,7 +181,7 @@ pub(super) const MOVE_AFTER: Metric = metric(
     Kind::Gauge,
     Role::Steward,
     &[],
-    "The value of the option move-after",
+    "The longest move-after of a node, or the value of that option if it is set",
 );
 pub(super) const SILENCES: Metric = metric(
     "node_failure_detector_silence_seconds",

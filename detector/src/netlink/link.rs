@@ -94,6 +94,8 @@ pub(crate) struct Link {
     pub(crate) is_bond: bool,
     /// Whether it is a bridge.
     pub(crate) is_bridge: bool,
+    /// Whether it is a tun or tap device, whose packets a process carries.
+    pub(crate) is_tun: bool,
     /// Whether its packets leave the host inside of other packets.
     pub(crate) is_tunnel: bool,
     /// If it is a veth or netkit device whose peer is in another network namespace: that namespace.
@@ -253,6 +255,7 @@ fn link(message: &[u8]) -> Option<Link> {
             .filter(|_| kind == Some("vlan")),
         is_bond: matches!(kind, Some("bond" | "team")),
         is_bridge: kind == Some("bridge"),
+        is_tun: kind == Some("tun"),
         is_tunnel: kind
             .is_some_and(|kind| ETHERNET_TUNNELS.contains(&kind) || ![1, INFINIBAND].contains(&hardware)),
         peer_namespace: attribute(attributes, IFLA_LINK_NETNSID)

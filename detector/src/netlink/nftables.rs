@@ -153,8 +153,6 @@ pub(crate) enum Refusal {
     Reset,
     /// ICMP "port unreachable".
     PortUnreachable,
-    /// ICMP "network unreachable". A TCP connection does not end by it.
-    NoRoute,
 }
 
 /// One expression of a rule. A rule ends at the first comparison or lookup that fails.
@@ -459,15 +457,10 @@ impl Expression<'_> {
                 push_number(data, NFTA_REJECT_TYPE, NFT_REJECT_TCP_RST);
                 push_attribute(data, NFTA_REJECT_ICMP_CODE, &[0]);
             }
-            Self::Refuse(refusal) => {
+            Self::Refuse(Refusal::PortUnreachable) => {
                 // The kernel chooses ICMP or ICMPv6.
                 push_number(data, NFTA_REJECT_TYPE, NFT_REJECT_ICMPX_UNREACH);
-                let code = if matches!(refusal, Refusal::PortUnreachable) {
-                    NFT_REJECT_ICMPX_PORT_UNREACH
-                } else {
-                    NFT_REJECT_ICMPX_NO_ROUTE
-                };
-                push_attribute(data, NFTA_REJECT_ICMP_CODE, &[code]);
+                push_attribute(data, NFTA_REJECT_ICMP_CODE, &[NFT_REJECT_ICMPX_PORT_UNREACH]);
             }
         });
     }

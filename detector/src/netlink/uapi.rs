@@ -79,7 +79,6 @@ pub(super) const NFT_PAYLOAD_CSUM_INET: u32 = 1;
 pub(super) const NFT_PAYLOAD_L4CSUM_PSEUDOHDR: u32 = 1;
 pub(super) const NFT_REG_1: u32 = 1;
 pub(super) const NFT_REG_VERDICT: u32 = 0;
-pub(super) const NFT_REJECT_ICMPX_NO_ROUTE: u8 = 0;
 pub(super) const NFT_REJECT_ICMPX_PORT_UNREACH: u8 = 1;
 pub(super) const NFT_REJECT_ICMPX_UNREACH: u32 = 2;
 pub(super) const NFT_REJECT_TCP_RST: u32 = 1;

@@ -28,6 +28,7 @@ use detector_core::gossip::{GossipSnapshot, ReceivedRoster};
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::GoodbyeReason;
 use detector_core::peer_states::PeerStates;
+use detector_core::pod_ranges::PodRanges;
 use detector_core::time::Instant;
 
 /// Time limit of the goodbye. Stewards acknowledge it within a round trip, and the kubelet kills the agent
@@ -40,6 +41,8 @@ pub enum ToAgent {
     Roster(Box<AgentRoster>),
     /// Health of the host, as bits of [`detector_common::packet::health`].
     Health(u32),
+    /// The ranges of the pods, as this host has learned them.
+    PodRanges(Box<PodRanges>),
     /// Whether a link to the members has a carrier.
     Link(bool),
     /// How this host answers probes, for operators.
@@ -312,6 +315,7 @@ impl AgentLoop {
         match message {
             ToAgent::Roster(neighbours) => self.agent.handle_agent_roster(*neighbours, now),
             ToAgent::Health(bits) => self.agent.handle_health(bits, now),
+            ToAgent::PodRanges(ranges) => self.agent.set_pod_ranges(*ranges),
             ToAgent::Link(up) => self.agent.handle_link(up, now),
             ToAgent::EchoMode(mode) => self.agent.set_echo_mode(mode),
             ToAgent::PlanOutage => self.agent.plan_outage(now),

@@ -1,7 +1,6 @@
 //! IO: ends the connections to dead pods for which the rules of nftables are not enough.
 //!
-//! A reset only answers a packet. An idle client sends none, and one that retransmits pauses for longer each time. "Network
-//! unreachable" would keep its pauses short, but the kernel sends each client only one a second, for all its connections.
+//! A reset only answers a packet. An idle client sends none, and one that retransmits pauses for longer each time.
 //!
 //! So each connection that conntrack knows gets the [chosen steps](choice::for_tracked), such as a [challenge](super::challenge),
 //! which makes its client send a packet at once.

@@ -158,6 +158,8 @@ enum ToThread {
     ProvokeOwnPods,
     /// The worker has read the pod network.
     NetworkRead,
+    /// It has found these addresses of this host's pods.
+    OwnPods(Vec<IpAddr>),
 }
 
 /// Takes the lists from the thread of the mesh. On a busy node, the way through tokio could take seconds.
@@ -186,6 +188,7 @@ pub struct RefusalThread {
     status: watch::Receiver<RefusalStatus>,
     redraws: watch::Receiver<RedrawStatus>,
     caps: watch::Receiver<CapCounts>,
+    ranges: watch::Receiver<PodRanges>,
     /// It is dropped last, which wakes the thread when the status has no reader any more.
     pub lists: ListSender,
 }
@@ -200,6 +203,7 @@ impl RefusalThread {
         let (sender, status) = watch::channel(RefusalStatus::unavailable("not tested yet".to_owned()));
         let (redraw_sender, redraws) = watch::channel(RedrawStatus::default());
         let (caps_sender, caps) = watch::channel(CapCounts::default());
+        let (ranges_sender, ranges) = watch::channel(options.ranges.clone());
         let (node_addresses, nodes) = watch::channel(Vec::new());
         let (bypass, reports) = (Arc::<Mutex<Bypass>>::default(), messages.clone());
         lock(&bypass).listed.ranges = options.ranges.clone();
@@ -230,6 +234,7 @@ impl RefusalThread {
                         status: sender,
                         redraws: redraw_sender,
                         caps: caps_sender,
+                        ranges: ranges_sender,
                         priority: Priority::raised(options.realtime),
                     };
                     refusal_loop.run(&inbox);
@@ -246,6 +251,7 @@ impl RefusalThread {
             status,
             redraws,
             caps,
+            ranges,
         })
     }
 
@@ -259,6 +265,12 @@ impl RefusalThread {
     #[must_use]
     pub fn status(&self) -> RefusalStatus {
         self.status.borrow().clone()
+    }
+
+    /// The ranges of the pods, if the thread has learned some since the last call.
+    pub fn take_pod_ranges(&mut self) -> Option<PodRanges> {
+        let ranges = self.ranges.borrow_and_update();
+        ranges.has_changed().then(|| ranges.clone())
     }
 
     /// How often a list or an address has found no room.
@@ -319,6 +331,7 @@ struct RefusalLoop {
     status: watch::Sender<RefusalStatus>,
     redraws: watch::Sender<RedrawStatus>,
     caps: watch::Sender<CapCounts>,
+    ranges: watch::Sender<PodRanges>,
     priority: Priority,
 }
 
@@ -425,6 +438,14 @@ impl RefusalLoop {
             ToThread::NetworkRead => {
                 self.note_network();
                 false
+            }
+            ToThread::OwnPods(addresses) => {
+                let mut ranges = self.ranges.borrow().clone();
+                addresses.into_iter().for_each(|address| ranges.learn(address));
+                self.refusals.set_pod_ranges(ranges.clone());
+                lock(&self.bypass).listed.ranges.clone_from(&ranges);
+                self.ranges.send_replace(ranges);
+                true
             }
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use super::namespaces::PodNamespaces;
 use crate::datapath::foreign_programs;
 use crate::netlink::Netlink;
 use crate::netlink::link::Link;
@@ -25,6 +26,22 @@ pub(super) struct PodNetwork {
     pub(super) exits: Vec<Link>,
     /// The network namespaces of the pods.
     pub(super) pods: BTreeSet<NamespaceId>,
+}
+
+/// The addresses by which a few of these pods reach other hosts. Each plugin keeps them elsewhere, so the pods' own routes are asked.
+pub(super) fn addresses_of(pods: BTreeSet<NamespaceId>) -> io::Result<Vec<IpAddr>> {
+    let (mut addresses, mut visits) = (Vec::new(), 0);
+    PodNamespaces::find(pods)?.visit(|| {
+        let source = |far| {
+            Netlink::open()
+                .and_then(|mut pod| pod.source_address(far, 0))
+                .ok()?
+        };
+        addresses.extend(FAR.into_iter().filter_map(source));
+        visits += 1;
+        visits < INSPECTED
+    })?;
+    Ok(addresses)
 }
 
 impl PodNetwork {

@@ -4,15 +4,15 @@
 //! |---|---|
 //! | to a refused address: first packet of a TCP connection | TCP RST |
 //! | to a refused address: UDP | port unreachable |
-//! | to a refused address: other TCP packets | network unreachable |
+//! | to a refused address: other TCP packets | none; they pass |
 //! | to an address or a single port whose connections end: any TCP packet | TCP RST |
 //! | from such an address | none; neither the address nor its ports are refused any more |
 //!
 //! A new connection through a Service gets these answers only if no [redraw] finds it another pod, and a reset only after the
 //! [grace](super::grace) of the address.
 //!
-//! "Network unreachable" ends a connection only if its socket has `IP_RECVERR`, which few TCP clients set. But it stops the
-//! client's TCP from doubling its pauses between two tries (RFC 6069). So the client soon notices the return of the host.
+//! A connection that stays must get no ICMP error either. That would undo TCP's back-off (RFC 6069), so its client would return
+//! sooner after a gap than without us. A master that Redis Sentinel has replaced then still acknowledges writes, and loses them.
 //!
 //! The first refusal creates the table. While nothing is refused, its chains are empty, but they stay: whenever a chain loses its
 //! hook, the kernel drops all packets that wait in any NFQUEUE, and some network policies decide there. If the agent ends, the
@@ -215,7 +215,7 @@ fn write_rules(transaction: &mut Transaction<'_>) {
 }
 
 /// The rules that refuse packets to the addresses of this family.
-fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 5] {
+fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 4] {
     let refuse = |set, protocol, rest: &[Expression<'static>]| [&family.to(set, protocol), rest].concat();
     let is_first_packet = [IS_SYN, &[Expression::Refuse(Refusal::Reset)]].concat();
     let [to_address, to_port] = family
@@ -230,7 +230,6 @@ fn rules(family: &'static Family) -> [Vec<Expression<'static>>; 5] {
             &[UDP],
             &[Expression::Refuse(Refusal::PortUnreachable)],
         ),
-        refuse(family.refused, &[TCP], &[Expression::Refuse(Refusal::NoRoute)]),
     ]
 }
 

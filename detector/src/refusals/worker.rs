@@ -1,6 +1,7 @@
 //! IO: the ordinary thread for all slow work. It ends the [connections that conntrack knows](super::connections) and those
 //! [inside of pods](super::pod_sockets), and reads the pod network. Each can take seconds on a large host, so they take turns.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
@@ -14,15 +15,19 @@ use detector_core::time::Instant;
 use super::bypass::Bypass;
 use super::choice::Goal;
 use super::connections::HostConnections;
-use super::network::PodNetwork;
+use super::network::{PodNetwork, addresses_of};
 use super::pod_sockets::{Sweeps, TURN};
 use super::{ToThread, lock};
 use crate::mailbox::Outbox;
+use crate::netlink::namespace::NamespaceId;
 use crate::netlink::{LINKS, Netlink, discard_events, subscribe};
 use crate::{clock, thread};
 
 /// Interval at which the agent looks for a network plugin, which may start after it.
 const PLUGIN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How often the agent looks for the addresses of its pods until it has found one. Each look reads all of `/proc`.
+const LOOKS: u8 = 6;
 
 /// What the worker has not taken yet. Requests merge, so none is dropped while it is busy.
 #[derive(Debug, Default)]
@@ -54,6 +59,7 @@ impl Worker {
             bypass,
             nodes: Vec::new(),
             network_due: clock::now(),
+            looks_left: LOOKS,
             link_events: subscribe(LINKS).ok(),
             reports,
         };
@@ -77,6 +83,7 @@ struct Work {
     nodes: Vec<IpAddr>,
     /// When to read the pod network again.
     network_due: Instant,
+    looks_left: u8,
     /// Events of interfaces. Without them, new interfaces are found later.
     link_events: Option<OwnedFd>,
     reports: Outbox<ToThread>,
@@ -131,17 +138,42 @@ impl Work {
     fn follow_network(&mut self) {
         let now = clock::now();
         let has_events = self.link_events.as_ref().is_some_and(discard_events);
-        if now < self.network_due && !(has_events && lock(&self.bypass).is_bypassed()) {
+        let is_due = now >= self.network_due;
+        if !(is_due || has_events && lock(&self.bypass).is_bypassed()) {
             return;
         }
         self.network_due = now + PLUGIN_INTERVAL;
         match PodNetwork::read(&self.nodes) {
-            Ok(network) => lock(&self.bypass).follow(network, now),
+            Ok(network) => {
+                let pods = network.pods.clone();
+                lock(&self.bypass).follow(network, now);
+                if is_due {
+                    self.learn_ranges(pods);
+                }
+            }
             Err(error) => {
                 tracing::warn!(%error, "cannot read the interfaces to find the network plugin; trying again");
                 self.network_due = now + super::RETRY;
             }
         }
         self.reports.post(ToThread::NetworkRead);
+    }
+
+    /// Looks for the addresses of this host's first pods. One that starts just now has no route yet.
+    fn learn_ranges(&mut self, pods: BTreeSet<NamespaceId>) {
+        if pods.is_empty() || self.looks_left == 0 || !lock(&self.bypass).listed.ranges.learns() {
+            return;
+        }
+        self.looks_left -= 1;
+        match addresses_of(pods) {
+            Ok(addresses) if addresses.is_empty() => {}
+            Ok(addresses) => {
+                self.looks_left = 0;
+                self.reports.post(ToThread::OwnPods(addresses));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the addresses of this host's pods; set pod-ranges if they are global");
+            }
+        }
     }
 }

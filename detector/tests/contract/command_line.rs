@@ -324,7 +324,7 @@ fn options_accept_each_documented_value() {
 }
 
 /// Each problem of `--problem-rules`, with its severity, and the seconds until it is reported and over.
-const PROBLEMS: [(&str, Severity, u64, u64); 33] = [
+const PROBLEMS: [(&str, Severity, u64, u64); 36] = [
     ("ForkFailedOutOfPIDs", Severity::Condition, 0, 60),
     ("MissingLoopbackInterface", Severity::Condition, 1, 5),
     ("InterfaceMissing", Severity::Condition, 5, 5),
@@ -358,6 +358,9 @@ const PROBLEMS: [(&str, Severity, u64, u64); 33] = [
     ("HardwareError", Severity::Event, 0, 60),
     ("GPUError", Severity::Event, 0, 60),
     ("InterfaceHung", Severity::Event, 0, 60),
+    ("UnregisterNetDevice", Severity::Event, 0, 60),
+    ("Ext4Warning", Severity::Event, 0, 60),
+    ("PodOutOfMemory", Severity::Event, 0, 60),
 ];
 
 #[test]

@@ -626,11 +626,14 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
                 "annotations": {"node-failure-detector.io/move-early": early}}})
     };
     let none = json!([]);
+    let mut fits_nowhere = pod("c", &owner("ReplicaSet", "bare"), "false");
+    *fits_nowhere.pointer_mut("/spec").unwrap() = json!({"nodeName": "n1", "nodeSelector": {"disk": "ssd"}});
     let objects = json!([
         object("v1", "Node", "n1", &none),
         object("v1", "Node", "n2", &none),
         object("v1", "Namespace", "shop", &none),
-        object("apps/v1", "Deployment", "single", &none),
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"strategy": {"type": "Recreate"}},
+            "metadata": {"name": "single", "namespace": "shop", "uid": "single"}}),
         object(
             "apps/v1",
             "ReplicaSet",
@@ -640,7 +643,7 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
         object("apps/v1", "ReplicaSet", "bare", &none),
         pod("a", &owner("ReplicaSet", "single-1"), "true"),
         pod("b", &owner("ReplicaSet", "bare"), "false"),
-        pod("c", &owner("ReplicaSet", "single-1"), "false"),
+        fits_nowhere,
         pod("d", &none, "true"),
     ]);
     let file = Files::new();

@@ -50,6 +50,7 @@ fn steps() -> [Step; 14] {
             evidence,
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         },
         Step::Verdict {
             verdict: Verdict::Degraded,
@@ -57,6 +58,7 @@ fn steps() -> [Step; 14] {
             evidence: Evidence::default(),
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         },
         Step::Verdict {
             verdict: Verdict::Partial,
@@ -64,6 +66,7 @@ fn steps() -> [Step; 14] {
             evidence: Evidence::default(),
             heard_by: Some("n5".to_owned()),
             reports: Vec::new(),
+            move_after: None,
         },
         Step::Held { hold: Hold::Storm },
         Step::Decided {
@@ -255,6 +258,7 @@ fn timeline_has_no_step_that_came_after_the_first_release() {
         "unfence",
         "withdraw",
         "reinstate",
+        "soften",
     ];
     let forced =
         forced.map(|write| format!(r#""step":"written","write":"{write}","object":"shop/db-0","tries":1"#));

@@ -55,6 +55,7 @@ fn names_are_the_same_in_program_and_manifests() {
     let quoted = [
         (names::PUBLIC_KEY, "'node-failure-detector.io/public-key'"),
         (names::ALIVE, "'node-failure-detector.io/alive'"),
+        (names::MACHINE, "'node-failure-detector.io/machine'"),
         (
             names::DEAD_TAINT,
             "'status-taint.cluster-autoscaler.kubernetes.io/node-failure-detector-dead'",
@@ -89,11 +90,8 @@ fn names_are_the_same_in_program_and_manifests() {
         "[{}, node-failure-detector-stewards]",
         names::ROSTER_SHARDS.join(", ")
     );
-    for map in [
-        roster.as_str(),
-        "[node-failure-detector-ledger]",
-        "[node-failure-detector]",
-    ] {
+    let with_switch = roster.replace('[', "[node-failure-detector, ");
+    for map in [roster.as_str(), "[node-failure-detector-ledger]", &with_switch] {
         assert!(
             RIGHTS.contains(&format!("resourceNames: {map}")),
             "{map} is not in rbac.yaml"
@@ -566,11 +564,14 @@ fn remediation_keeps_taint_marks_and_events() {
     cluster.run(10);
     let map = "/api/v1/namespaces/node-failure-detector/configmaps/node-failure-detector-ledger";
     assert!(cluster.written(map, "/data/ledger").is_string());
-    let taint = json!({"key": names::DEAD_TAINT, "value": "00000000000000ab", "effect": "NoSchedule"});
-    assert_eq!(
-        cluster.written("/api/v1/nodes/n1", "/spec/taints"),
-        &json!([taint])
-    );
+    let soft =
+        json!({"key": names::DEAD_TAINT, "value": "00000000000000ab.soft", "effect": "PreferNoSchedule"});
+    let hard = json!({"key": names::DEAD_TAINT, "value": "00000000000000ab", "effect": "NoSchedule"});
+    let taints = cluster
+        .requests
+        .iter()
+        .filter_map(|http| http.body.pointer("/spec/taints"));
+    assert_eq!(Vec::from_iter(taints.take(2)), [&json!([soft]), &json!([hard])]);
     let marks = cluster.written("/api/v1/namespaces/shop/pods/web/status", "/status/conditions");
     let expected = [
         ["Ready", "False", "NodeFailureDetected"],
@@ -631,7 +632,12 @@ fn degraded_nodes_keep_their_taint_and_events() {
     cluster.run(15);
     let taint = cluster.written("/api/v1/nodes/n1", "/spec/taints/0");
     assert_eq!(taint.get("key"), Some(&json!(names::DEGRADED_TAINT)));
-    assert_eq!(taint.get("effect"), Some(&json!("NoSchedule")));
+    assert_eq!(taint.get("effect"), Some(&json!("PreferNoSchedule")));
+    let value = taint.get("value").and_then(Value::as_str);
+    assert_eq!(
+        value.and_then(|value| value.split_once('.')).map(|(_, end)| end),
+        Some("soft")
+    );
     cluster.assert_event("Warning", "NodeTainted");
     cluster.judge(Verdict::Alive, Causes::NONE);
     cluster.run(15);
@@ -661,7 +667,7 @@ fn pods_that_do_not_end_keep_their_event() {
 }
 
 /// Problems of the host, and the condition that each makes False.
-const PROBLEMS: [(&str, Option<&str>); 34] = [
+const PROBLEMS: [(&str, Option<&str>); 37] = [
     ("ForkFailedOutOfPIDs", Some("KernelReady")),
     ("MissingLoopbackInterface", Some("NetworkingReady")),
     ("InterfaceMissing", Some("NetworkingReady")),
@@ -696,6 +702,9 @@ const PROBLEMS: [(&str, Option<&str>); 34] = [
     ("GPUError", None),
     ("InterfaceHung", None),
     ("LinkFlapping", None),
+    ("UnregisterNetDevice", None),
+    ("Ext4Warning", None),
+    ("PodOutOfMemory", None),
 ];
 
 fn finding(reason: &str) -> HostProblem {
@@ -806,7 +815,7 @@ async fn agent_writes_keep_annotations_and_field_manager() {
     tokio::select! {
         () = serve(&listener, &mut requests) => {}
         () = async {
-            api.publish_key("uid-n1", &PublicKey([0xab; 32])).await.unwrap();
+            api.publish_key("uid-n1", &PublicKey([0xab; 32]), |_| true).await.unwrap();
             api.write_alive("uid-n1", Announcement { boot: BOOT, blocked: Blocked::Outbound }, 7).await.unwrap();
             api.write_gate(&Record::parse(gate).unwrap(), "1").await.unwrap();
             let conditions = Problems::default().conditions();

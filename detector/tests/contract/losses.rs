@@ -146,6 +146,53 @@ fn replacements_and_their_services_wait_for_the_slowest_leader() {
 }
 
 #[test]
+fn service_that_keeps_a_dead_endpoint_is_a_loss() {
+    let kept = json!(["dead_endpoint", "shop/web", null]);
+    let spread = [("pod", "n1"), ("b", "n2"), ("c", "n3")];
+    for (publishes, address, endpoints, expected) in [
+        (true, "10.96.0.7", &spread[..], json!([kept])),
+        // The replacement serves only a part of the clients.
+        (
+            true,
+            "10.96.0.7",
+            &spread[..1],
+            json!([kept, ["service", "shop/web", 1.0]]),
+        ),
+        (true, "10.96.0.7", &spread[1..], json!([])),
+        (true, "None", &spread[..], json!([])),
+        (false, "10.96.0.7", &spread[..], json!([])),
+    ] {
+        let mut all = cluster(6);
+        let spec = json!({"publishNotReadyAddresses": publishes, "clusterIP": address});
+        add_service(&mut all, "shop/web", &spec, endpoints);
+        assert_eq!(losses(&all), expected, "{spec} {endpoints:?}");
+        let share = format!("(1 of {} endpoints)", endpoints.len());
+        assert_eq!(text(&all, "n1").contains(&share), expected != json!([]));
+    }
+}
+
+#[test]
+fn udp_flows_that_cilium_keeps_are_a_loss() {
+    for (plugin, protocol, is_loss) in [
+        ("cilium", "UDP", true),
+        ("cilium", "TCP", false),
+        ("flannel", "UDP", false),
+    ] {
+        let mut all = cluster(6);
+        add_pod(&mut all, "plugin", "n2")["metadata"]["labels"] = json!({"k8s-app": plugin});
+        let spec = json!({"ports": [{"port": 8_125, "protocol": protocol}]});
+        add_service(&mut all, "shop/web", &spec, &[("pod", "n1"), ("b", "n2")]);
+        let expected = is_loss.then(|| json!(["dead_endpoint", "shop/web", null]));
+        assert_eq!(
+            losses(&all),
+            json!(Vec::from_iter(expected)),
+            "{plugin} {protocol}"
+        );
+        assert_eq!(text(&all, "n1").contains("because Cilium moves no flow"), is_loss);
+    }
+}
+
+#[test]
 fn holder_is_known_in_each_usual_spelling() {
     for (lease, holder, is_held) in [
         ("a", "pod", true),
@@ -337,6 +384,7 @@ fn last_line_says_what_was_not_checked() {
     let missing = [
         "leases",
         "mutatingwebhookconfigurations",
+        "resourcequotas",
         "servicel2statuses",
         "validatingwebhookconfigurations",
     ];
@@ -355,6 +403,7 @@ fn last_line_says_what_was_not_checked() {
             kinds.starts_with("Not checked: addresses that keepalived"),
             "{text}"
         );
+        assert_has(&kinds, "locks in ConfigMaps");
         assert!(
             missing
                 .iter()

@@ -26,5 +26,6 @@ mod platforms;
 mod queries;
 mod saved_files;
 mod status;
+mod stories;
 mod texts;
 mod wire;

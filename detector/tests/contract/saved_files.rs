@@ -372,3 +372,98 @@ fn cut_off_table_of_mounts_gets_a_warning() {
         );
     }
 }
+
+#[test]
+fn each_default_rule_of_node_problem_detector_has_a_counterpart() {
+    for (message, reason) in [
+        (
+            "Out of memory: Killed process 7 (java) total-vm:9kB, anon-rss:8kB, file-rss:0kB",
+            "OutOfMemory",
+        ),
+        (
+            "Memory cgroup out of memory: Killed process 7 (java) total-vm:9kB, anon-rss:8kB, file-rss:0kB",
+            "PodOutOfMemory",
+        ),
+        (
+            "INFO: task docker:7 blocked for more than 120 seconds.",
+            "TaskHung",
+        ),
+        (
+            "unregister_netdevice: waiting for lo to become free. Usage count = 1",
+            "UnregisterNetDevice",
+        ),
+        (
+            "BUG: unable to handle kernel NULL pointer dereference at 0000000000000008",
+            "KernelOops",
+        ),
+        ("divide error: 0000 [#1] SMP", "KernelOops"),
+        (
+            "EXT4-fs error (device sda1): ext4_lookup:1701: inode #2: bad entry",
+            "FilesystemError",
+        ),
+        (
+            "EXT4-fs warning (device sda1): ext4_dx_add_entry:2461: Directory index full!",
+            "Ext4Warning",
+        ),
+        (
+            "Buffer I/O error on dev sda1, logical block 0, async page read",
+            "DiskError",
+        ),
+        (
+            "XFS (sda1): Log I/O Error Detected. Shutting down filesystem",
+            "FilesystemReadOnly",
+        ),
+        ("EDAC MC0: 1 CE memory read error on DIMM#0", "HardwareError"),
+        ("{1}[Hardware Error]: event severity: corrected", "HardwareError"),
+        ("{1}[Hardware Error]: event severity: fatal", "HardwareError"),
+        (
+            "EXT4-fs (sda1): Remounting filesystem read-only",
+            "FilesystemReadOnly",
+        ),
+        ("Remounting filesystem read-only", "FilesystemError"),
+    ] {
+        let found = run("diagnose --log", &format!("[ 5.000000] {message}\n")).1;
+        assert_has(&found, &format!("\"reason\":\"{reason}\""));
+    }
+}
+
+#[test]
+fn device_that_stays_in_use_is_one_problem() {
+    let line = "[ 5.000000] unregister_netdevice: waiting for veth7 to become free. Usage count = 1\n";
+    let found = run("diagnose --log", &line.repeat(200)).1;
+    assert_has(&found, r#""object":"veth7","severity":"event","line":1"#);
+    assert_eq!(found.lines().count(), 1);
+}
+
+#[test]
+fn journal_is_read_from_a_batch_of_opentelemetry_of_any_size() {
+    let record = |transport: &str, text: &str| {
+        let pair = |key: &str, text: &str| json!({"key": key, "value": {"stringValue": text}});
+        let values = [
+            pair("SYSLOG_IDENTIFIER", "kernel"),
+            pair("MESSAGE", text),
+            pair("_TRANSPORT", transport),
+        ];
+        json!({"timeUnixNano": "1", "body": {"kvlistValue": {"values": values}}, "traceId": ""})
+    };
+    for healthy in [0, 1_000] {
+        let mut records = vec![record("kernel", FAMILIAR); healthy];
+        records.extend([
+            record("stdout", OOPS),
+            record("stdout", r#""body":{}"#),
+            record("kernel", OOPS),
+        ]);
+        let batch =
+            json!({"resourceLogs": [{"resource": {}, "scopeLogs": [{"logRecords": records}]}]}).to_string();
+        let (code, found, summary) = run("diagnose --log", &format!("{batch}\n"));
+        let expected = format!(
+            "lines read: {}, of the kernel: {}, problems: 1\n",
+            healthy + 3,
+            healthy + 1
+        );
+        assert_eq!((code, summary), (0, expected));
+        assert_has(&found, OOPS);
+        let (cut, _) = batch.rsplit_once("traceId").unwrap();
+        assert_has(&run("diagnose --log", cut).2, "may have been cut off");
+    }
+}

@@ -149,6 +149,18 @@ fn reasons_of_pods_that_cannot_move_keep_their_texts() {
             StayReason::ToleratesUnreachable,
             "tolerates an unreachable node without a time limit",
         ),
+        (
+            StayReason::NoSurge,
+            "its owner allows no new pod beside the old one",
+        ),
+        (
+            StayReason::ToleratesLong,
+            "tolerates an unreachable node for more than 300 s",
+        ),
+        (
+            StayReason::OwnerUnreadable,
+            "its owner could not be read, and may allow no second pod",
+        ),
     ] {
         assert_eq!(StayReason::from_text(text), Some(reason));
     }

@@ -4,6 +4,7 @@
 
 mod all_in_one;
 mod clients;
+mod delays;
 mod faults;
 mod figures;
 mod full_node;
@@ -21,10 +22,13 @@ const END: &str = "<!-- end -->";
 pub type Part = (&'static str, fn() -> Result<String>);
 
 /// The pages that show the stored samples.
-pub const FIGURES: [(&str, &[Part]); 5] = [
+pub const FIGURES: [(&str, &[Part]); 8] = [
     ("README.md", &[("headline", figures::headline)]),
     ("tests/lab/measured/README.md", figures::PARTS),
     ("tests/bench/README.md", &[("runs", figures::runs)]),
+    ("deploy/concepts.md", &[("learned", delays::learned)]),
+    ("deploy/platforms.md", &[("cilium", delays::cilium)]),
+    ("deploy/reference/remediation.md", &[("quota", delays::quota)]),
     ("deploy/clients.md", &[("clients", clients::section)]),
     (
         "deploy/all-in-one.md",

@@ -8,7 +8,7 @@
 //!                         pod's veth ◀─ to_pod ◀──redirect── from_tunnel ◀─ VXLAN
 //! ```
 //!
-//! The programs know only IPv4, and only Services with TCP. kube-proxy serves the others, and the NodePorts.
+//! The programs know only IPv4, and translate UDP in each packet. kube-proxy serves the NodePorts.
 #![cfg_attr(target_arch = "bpf", no_std, no_main)]
 #![expect(
     clippy::cast_possible_truncation,

@@ -55,6 +55,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             evidence: evidence(),
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         },
         Step::Verdict {
             verdict: Verdict::Degraded,
@@ -62,6 +63,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
             evidence: Evidence::default(),
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         },
         Step::Held { hold: Hold::Storm },
         Step::Decided {

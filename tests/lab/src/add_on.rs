@@ -2,6 +2,7 @@
 //! outside the lab.
 
 pub(crate) mod cloudnative_pg;
+pub mod descheduler;
 pub mod metallb;
 
 use std::collections::BTreeMap;

@@ -16,6 +16,7 @@ use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socket_with,
 };
+use tokio::net::TcpSocket;
 
 const ROOT: &str = "/sys/fs/cgroup";
 /// The cpu controller of version 1.
@@ -167,27 +168,54 @@ pub(crate) fn of_process(pid: u32) -> Result<PathBuf> {
     Ok(root_of_v2().join(group.context("the machine has no cgroups of version 2")?))
 }
 
-/// Creates a TCP socket in the calling thread's network that belongs to a group of version 2, so that the group's eBPF programs
-/// see its calls. A socket belongs to the group of the process that created it, and a thread cannot change its group alone. So a
-/// child creates the socket and passes it back.
-pub(crate) fn tcp_socket_in(group: &Path) -> Result<OwnedFd> {
+/// Makes TCP sockets in the calling thread's network that belong to a group of version 2, so that the group's eBPF programs see
+/// their calls.
+#[derive(Debug)]
+pub(crate) struct Sockets {
+    group: PathBuf,
+    spare: Vec<OwnedFd>,
+}
+
+impl Sockets {
+    pub(crate) const fn new(group: PathBuf) -> Self {
+        Self {
+            group,
+            spare: Vec::new(),
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> Result<TcpSocket> {
+        if self.spare.is_empty() {
+            self.spare = tcp_sockets_in(&self.group)?;
+        }
+        let socket = self.spare.pop().context("the child has passed no socket")?;
+        Ok(TcpSocket::from_std_stream(socket.into()))
+    }
+}
+
+/// A socket belongs to the group of the process that created it, and a thread cannot change its group alone. So a child creates
+/// the sockets and passes them back. It makes many, because a process for each connection would load the machine.
+fn tcp_sockets_in(group: &Path) -> Result<Vec<OwnedFd>> {
+    const BATCH: usize = 100;
     let members = fs::File::options().write(true).open(group.join("cgroup.procs"))?;
     let (ours, theirs) = UnixDatagram::pair()?;
     let create = move || {
         rustix::io::write(&members, b"0")?;
-        let socket = socket_with(
-            AddressFamily::INET,
-            SocketType::STREAM,
-            SocketFlags::NONBLOCK,
-            None,
-        )?;
-        let (mut space, sockets) = (
-            [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))],
-            [socket.as_fd()],
-        );
-        let mut message = SendAncillaryBuffer::new(&mut space);
-        message.push(SendAncillaryMessage::ScmRights(&sockets));
-        sendmsg(&theirs, &[], &mut message, SendFlags::empty())?;
+        for _ in 0..BATCH {
+            let socket = socket_with(
+                AddressFamily::INET,
+                SocketType::STREAM,
+                SocketFlags::NONBLOCK,
+                None,
+            )?;
+            let (mut space, sockets) = (
+                [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))],
+                [socket.as_fd()],
+            );
+            let mut message = SendAncillaryBuffer::new(&mut space);
+            message.push(SendAncillaryMessage::ScmRights(&sockets));
+            sendmsg(&theirs, &[], &mut message, SendFlags::DONTWAIT)?;
+        }
         Ok(())
     };
     let mut child = Command::new("true");
@@ -196,10 +224,14 @@ pub(crate) fn tcp_socket_in(group: &Path) -> Result<OwnedFd> {
     child
         .status()
         .with_context(|| format!("creating a socket in {}", group.display()))?;
+    (0..BATCH).map(|_| receive_socket(&ours)).collect()
+}
+
+fn receive_socket(ours: &UnixDatagram) -> Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut message = RecvAncillaryBuffer::new(&mut space);
     recvmsg(
-        &ours,
+        ours,
         &mut [],
         &mut message,
         RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC,

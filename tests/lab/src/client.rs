@@ -20,6 +20,7 @@ use tokio::net::{TcpSocket, UdpSocket};
 use tokio::task::LocalSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
+use crate::cgroup::Sockets;
 use crate::moment::Moment;
 use crate::netns::Namespace;
 use crate::wait::runtime;
@@ -128,6 +129,16 @@ impl Client {
 
     /// The same with this kind of request.
     pub fn asking(namespace: Namespace, targets: &[SocketAddr], query: Query) -> Result<Self> {
+        Self::with_sockets(namespace, targets, query, None)
+    }
+
+    /// The same with TCP sockets from a cgroup, if one is given.
+    pub(crate) fn with_sockets(
+        namespace: Namespace,
+        targets: &[SocketAddr],
+        query: Query,
+        sockets: Option<Sockets>,
+    ) -> Result<Self> {
         if targets.is_empty() {
             bail!("a client needs at least one target");
         }
@@ -135,7 +146,7 @@ impl Client {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = {
             let (targets, stop) = (Arc::clone(&targets), Arc::clone(&stop));
-            std::thread::spawn(move || namespace.enter(|| send(query, &targets, &stop))?)
+            std::thread::spawn(move || namespace.enter(|| send(query, &targets, sockets, &stop))?)
         };
         Ok(Self {
             targets,
@@ -164,10 +175,15 @@ impl Client {
 
 /// Sends one request from inside a namespace.
 pub fn request(namespace: &Namespace, target: SocketAddr) -> Result<Request> {
-    namespace.enter(|| Ok(runtime()?.block_on(send_request(target, LIMIT))))?
+    namespace.enter(|| Ok(runtime()?.block_on(send_request(None, target, LIMIT))))?
 }
 
-fn send(query: Query, targets: &Mutex<Vec<SocketAddr>>, stop: &Arc<AtomicBool>) -> Result<Vec<Request>> {
+fn send(
+    query: Query,
+    targets: &Mutex<Vec<SocketAddr>>,
+    mut sockets: Option<Sockets>,
+    stop: &Arc<AtomicBool>,
+) -> Result<Vec<Request>> {
     let requests = Rc::new(RefCell::new(Vec::new()));
     let local = LocalSet::new();
     let runtime = runtime()?;
@@ -189,16 +205,18 @@ fn send(query: Query, targets: &Mutex<Vec<SocketAddr>>, stop: &Arc<AtomicBool>) 
             turn = turn.wrapping_add(1);
             let Some(target) = target else { continue };
             let requests = Rc::clone(&requests);
+            let socket = sockets.as_mut().map(Sockets::take).transpose()?;
             tokio::task::spawn_local(async move {
                 let done = match query {
-                    Query::Get => send_request(target, LIMIT).await,
-                    Query::PatientGet(limit) => send_request(target, limit).await,
+                    Query::Get => send_request(socket, target, LIMIT).await,
+                    Query::PatientGet(limit) => send_request(socket, target, limit).await,
                     Query::Lookup => look_up(target).await,
                 };
                 requests.borrow_mut().push(done);
             });
         }
-    });
+        anyhow::Ok(())
+    })?;
     // This waits for the requests in flight.
     runtime.block_on(local);
     Ok(requests.take())
@@ -228,9 +246,12 @@ async fn look_up(target: SocketAddr) -> Request {
     }
 }
 
-async fn send_request(target: SocketAddr, limit: Duration) -> Request {
+async fn send_request(socket: Option<TcpSocket>, target: SocketAddr, limit: Duration) -> Request {
     let (started, clock) = (Moment::now(), Instant::now());
-    let (outcome, port) = match Connection::new(target) {
+    let (outcome, port) = match socket
+        .map_or_else(|| socket_for(target), Ok)
+        .and_then(Connection::new)
+    {
         Err(_) => (Outcome::Failed, 0),
         Ok(connection) => {
             let outcome = match timeout(limit, get(connection.socket, target)).await {
@@ -259,8 +280,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(target: SocketAddr) -> std::io::Result<Self> {
-        let socket = socket_for(target)?;
+    fn new(socket: TcpSocket) -> std::io::Result<Self> {
         let same = socket.as_fd().try_clone_to_owned()?;
         Ok(Self { socket, same })
     }

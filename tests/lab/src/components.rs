@@ -320,7 +320,7 @@ impl Components<'_> {
             "kube-proxy"
         };
         // The double redirects replies to pods past conntrack, so those of kube-proxy's Services must go to the host.
-        let masquerades = matches!(self.options.network, Network::Bypass | Network::BypassPerPacket);
+        let masquerades = !matches!(self.options.network, Network::Routes | Network::Flannel);
         let settings =
             json!({"minSyncPeriod": format!("{}ms", options.min_sync_ms), "masqueradeAll": masquerades});
         json!({

@@ -40,6 +40,10 @@ pub(crate) enum Request {
     Kubelet(String, bool),
     /// Starts the components in the hub again that have ended.
     Revive,
+    /// Copies the files of the hub's etcd.
+    BackUpEtcd,
+    /// Ends the control plane in the hub, puts that copy back, and starts it again.
+    RestoreEtcd,
     /// Gives agents and stewards other settings.
     Detector(DetectorOptions),
     /// Gives every kube-proxy other settings.

@@ -72,6 +72,10 @@ fn write_kustomization(root: &Path, options: Option<&DetectorOptions>) -> Result
 
 /// A patch that adds environment variables to a workload. Its container has the same name.
 fn patch(kind: &str, name: &str, env: &[EnvVar]) -> Value {
+    // The last value of a name wins.
+    let is_last = |at: usize, one: &EnvVar| env.iter().skip(at + 1).all(|later| later.name != one.name);
+    let env = env.iter().enumerate().filter(|(at, one)| is_last(*at, one));
+    let env = Vec::from_iter(env.map(|(_, one)| one));
     let workload = json!({
         "apiVersion": "apps/v1",
         "kind": kind,

@@ -168,6 +168,19 @@ impl Lab {
         send_request(&self.layout, &Request::Revive)
     }
 
+    /// Copies the files of etcd.
+    pub fn back_up_etcd(&self) -> Result<()> {
+        send_request(&self.layout, &Request::BackUpEtcd)
+    }
+
+    /// Restarts the control plane with that copy, without a bump of the versions. Waits until the API server is ready.
+    pub fn restore_etcd(&self, limit: Duration) -> Result<()> {
+        let () = send_request(&self.layout, &Request::RestoreEtcd)?;
+        crate::wait::until("the API server is ready", limit, || {
+            Ok(self.kubectl(&["get", "--raw", "/readyz"]).is_ok())
+        })
+    }
+
     /// Applies other settings of agents and stewards. Waits until Kubernetes has replaced the pods whose settings
     /// changed, one after the other.
     pub fn reconfigure(&self, options: &DetectorOptions) -> Result<()> {

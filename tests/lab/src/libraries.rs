@@ -12,7 +12,18 @@ use crate::process;
 /// Returns the files that the dynamic loader would load for a program, including the loader itself. A static
 /// program has none.
 pub fn libraries(program: &Path) -> Result<BTreeSet<String>> {
-    let listed = process::output(Command::new("ldd").arg(program), Duration::from_secs(20));
+    list(Command::new("ldd"), program)
+}
+
+/// The same if the loader also looks into this folder, for libraries that are not installed.
+pub(crate) fn libraries_with(program: &Path, folder: &Path) -> Result<BTreeSet<String>> {
+    let mut ldd = Command::new("ldd");
+    ldd.env("LD_LIBRARY_PATH", folder);
+    list(ldd, program)
+}
+
+fn list(mut ldd: Command, program: &Path) -> Result<BTreeSet<String>> {
+    let listed = process::output(ldd.arg(program), Duration::from_secs(20));
     let listed = match listed {
         Err(error) if format!("{error:#}").contains("not a dynamic executable") => return Ok(BTreeSet::new()),
         listed => listed?,

@@ -127,17 +127,31 @@ impl EnvVar {
     }
 }
 
+const MOVE_AFTER: &str = "DETECTOR_MOVE_AFTER";
+
 impl DetectorOptions {
-    /// Agents and stewards with a profile (`lan`, `fast`), and stewards in a mode.
+    /// Agents and stewards with a profile (`lan`, `fast`), and stewards in a mode. Their `move-after` is set, so that
+    /// neither an earlier fault nor the kind of this machine delays a handover.
     #[must_use]
     pub fn new(binary: &Path, profile: &str, mode: &str) -> Self {
         let profile = EnvVar::new("DETECTOR_PROFILE", profile);
         Self {
             binary: binary.to_owned(),
             agent_env: vec![profile.clone()],
-            steward_env: vec![profile, EnvVar::new("DETECTOR_MODE", mode)],
+            steward_env: vec![
+                profile,
+                EnvVar::new("DETECTOR_MODE", mode),
+                EnvVar::new(MOVE_AFTER, "1"),
+            ],
             chart: None,
         }
+    }
+
+    /// The same with the default, by which each node has its own `move-after`.
+    #[must_use]
+    pub fn learning(mut self) -> Self {
+        self.steward_env.retain(|variable| variable.name != MOVE_AFTER);
+        self
     }
 }
 

@@ -87,6 +87,8 @@ pub struct Host {
     /// Times of the latest disturbances by power, hypervisor or CPU. For the oracle, the host's agent was not
     /// able at these times.
     pub disturbances: VecDeque<u64>,
+    /// When its uplink was last cut.
+    pub cut_at: u64,
     /// Received packets that wait.
     pub waiting: VecDeque<Arrival>,
     /// Number of packets that were lost because the queue was full.
@@ -109,6 +111,7 @@ impl Host {
             paused: 0..0,
             receive_stall: 0..0,
             disturbances: VecDeque::new(),
+            cut_at: 0,
             waiting: VecDeque::new(),
             overflowed: 0,
         }

@@ -175,7 +175,9 @@ pub enum Network {
     Flannel,
     /// A double of Calico's eBPF mode: its pods bypass nftables, and it translates Services at connect (needs Linux 6.6)
     Bypass,
-    /// A double of Cilium: the same, but it translates Services in each packet
+    /// A double of Cilium in its common mode: the same, but changes of endpoints take up to 500 ms
+    BypassAtConnect,
+    /// A double of Cilium that translates Services in each packet
     BypassPerPacket,
 }
 
@@ -187,8 +189,15 @@ impl Network {
             Self::Routes => "routes",
             Self::Flannel => "flannel",
             Self::Bypass => "bypass",
+            Self::BypassAtConnect => "bypass-at-connect",
             Self::BypassPerPacket => "bypass-per-packet",
         }
+    }
+
+    /// Whether the socket of a client has the address of a Service's pod.
+    #[must_use]
+    pub const fn translates_at_connect(self) -> bool {
+        matches!(self, Self::Bypass | Self::BypassAtConnect)
     }
 }
 

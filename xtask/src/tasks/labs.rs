@@ -207,6 +207,7 @@ pub(crate) fn bench(workspace: &Workspace, options: &BenchOptions) -> Result<()>
                 Need::Databases,
                 Need::PackagedAddOns,
                 Need::MetalLb,
+                Need::Descheduler,
             ]);
         }
         Bench::Chaos(_) | Bench::Stateful(_) => needs.extend([Need::AnyCluster, Need::Databases]),

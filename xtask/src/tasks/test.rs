@@ -227,6 +227,7 @@ impl<'a> Tests<'a> {
                 }
                 if all {
                     crate::tools::add_ons::install(workspace, &steps)?;
+                    crate::tools::add_ons::install_descheduler(workspace, &steps)?;
                     setup::install(workspace, &steps, &Need::ALL_IN_ONE)?;
                     crate::tools::networks::install(workspace, &steps, Network::Flannel)?;
                 }

@@ -1,4 +1,4 @@
-//! The programs of the add-ons that labs can run: some from conda-forge, `tests/gangs`, `tests/metallb` and `tests/cloudnative-pg`.
+//! The programs of the add-ons that labs can run: some from conda-forge, and the others from their Go modules in `tests`.
 //! Labs find them by links in `target`.
 
 use std::fs;
@@ -34,7 +34,7 @@ const GANG_DEFINITIONS: [Definition; 2] = [
     ),
 ];
 
-/// Provides all add-ons but MetalLB and CloudNativePG, unless the cache has them. Without conda, those from conda-forge are left out, and their labs say so.
+/// Provides all add-ons but the descheduler, MetalLB and CloudNativePG, unless the cache has them. Without conda, those from conda-forge are left out, and their labs say so.
 pub(crate) fn install(workspace: &Workspace, steps: &Steps) -> Result<()> {
     let gangs = GoProgram {
         name: "gangs",
@@ -63,6 +63,22 @@ pub(crate) fn download(workspace: &Workspace, steps: &Steps) -> Result<()> {
         })
     })?;
     publish(&folder.join("env"), &workspace.root.join("target/add-ons"))
+}
+
+/// Provides the descheduler and its chart, unless the cache has them.
+pub(crate) fn install_descheduler(workspace: &Workspace, steps: &Steps) -> Result<()> {
+    let program = GoProgram {
+        name: "descheduler",
+        step: "the descheduler, built once",
+        expected: Duration::from_mins(3),
+        source: "tests/descheduler",
+        files: &["go.mod", "go.sum"],
+        package: "sigs.k8s.io/descheduler/cmd/descheduler",
+        linker_flags: "-s -w".to_owned(),
+    };
+    program.build(workspace, steps)?;
+    let chart = [("chart", "sigs.k8s.io/descheduler", "charts/descheduler")];
+    copy_definitions(workspace, steps, &program, "descheduler-definitions", &chart)
 }
 
 /// Provides the speaker of MetalLB, unless the cache has it. `tests/metallb/go.mod` has its version.
@@ -94,7 +110,7 @@ pub(crate) fn install_cloudnative_pg(workspace: &Workspace, steps: &Steps) -> Re
         linker_flags: "-s -w".to_owned(),
     };
     manager.build(workspace, steps)?;
-    let definitions = [("release.yaml", MODULE, "releases/cnpg-1.30.2.yaml")];
+    let definitions = [("release.yaml", MODULE, "releases/cnpg-1.31.0.yaml")];
     copy_definitions(
         workspace,
         steps,

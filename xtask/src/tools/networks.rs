@@ -24,6 +24,8 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, network: Network) ->
             linker_flags: "-s -w".to_owned(),
         }
         .build(workspace, steps),
-        Network::Bypass | Network::BypassPerPacket => ebpf::build_double(workspace, steps),
+        Network::Bypass | Network::BypassAtConnect | Network::BypassPerPacket => {
+            ebpf::build_double(workspace, steps)
+        }
     }
 }

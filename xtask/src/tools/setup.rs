@@ -40,6 +40,8 @@ pub(crate) enum Need<'a> {
     PackagedAddOns,
     /// The speaker of MetalLB. Only slow tests and benches need it, so `setup` leaves it out.
     MetalLb,
+    /// The descheduler. Only slow tests and a bench need it, so `setup` leaves it out.
+    Descheduler,
     /// The operator CloudNativePG, and keepalived. Only slow tests and a bench need them, so `setup` leaves them out.
     AllInOne,
     /// Clients with grpc-go and client-go. Only slow tests and benches need them, so `setup` leaves them out.
@@ -140,6 +142,7 @@ impl Need<'_> {
             | Self::AddOns
             | Self::PackagedAddOns
             | Self::MetalLb
+            | Self::Descheduler
             | Self::GoClients
             | Self::Network(_)
             | Self::Lint => &[],
@@ -193,6 +196,7 @@ pub(crate) fn install(workspace: &Workspace, steps: &Steps, needs: &[Need]) -> R
             Need::AddOns => add_ons::install(workspace, steps),
             Need::PackagedAddOns => add_ons::download(workspace, steps),
             Need::MetalLb => add_ons::install_metallb(workspace, steps),
+            Need::Descheduler => add_ons::install_descheduler(workspace, steps),
             Need::AllInOne => add_ons::install_cloudnative_pg(workspace, steps),
             Need::GoClients => go_clients::program().build(workspace, steps),
             Need::Network(network) => networks::install(workspace, steps, *network),

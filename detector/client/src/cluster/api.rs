@@ -5,7 +5,6 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow};
 use clap::ArgMatches;
 use hyper::Request;
-use hyper::header::{ACCEPT, HeaderValue};
 use kube::core::Status;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -130,38 +129,12 @@ impl ClusterApi {
     /// # Errors
     /// As for [`Self::send`].
     pub async fn list<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
-        self.list_as(path, "application/json").await
-    }
-
-    /// The same, but in one request. The path may set a limit, or allow an answer from the API server's cache.
-    ///
-    /// # Errors
-    /// As for [`Self::send`].
-    pub async fn list_once<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
-        let list: Option<List<T>> = self.get(path).await?;
-        Ok(list.and_then(|list| list.items).unwrap_or_default())
-    }
-
-    /// The same as [`Self::list`], but its objects have only their metadata.
-    ///
-    /// # Errors
-    /// As for [`Self::send`].
-    pub async fn list_metadata<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
-        const FORM: &str =
-            "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-        self.list_as(path, FORM).await
-    }
-
-    async fn list_as<T: DeserializeOwned>(&self, path: &str, form: &'static str) -> anyhow::Result<Vec<T>> {
         let (mut all, mut next) = (Vec::new(), None);
         // An error names the list, and not its page.
         let list = get(path.to_owned());
         for _ in 0..MAX_PAGES {
             let page = get(pages::path(path, PAGE, next.as_ref()));
-            let mut request = self.0.request(&page).await?;
-            request
-                .headers_mut()
-                .insert(ACCEPT, HeaderValue::from_static(form));
+            let request = self.0.request(&page).await?;
             let Some(page) = self.answer::<List<T>>(&list, request).await? else {
                 return Ok(Vec::new());
             };
@@ -172,6 +145,15 @@ impl ClusterApi {
             }
         }
         anyhow::bail!("GET {path}: the list has more than {MAX_PAGES} pages of {PAGE} objects")
+    }
+
+    /// The same, but in one request. The path may set a limit, or allow an answer from the API server's cache.
+    ///
+    /// # Errors
+    /// As for [`Self::send`].
+    pub async fn list_once<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<Vec<T>> {
+        let list: Option<List<T>> = self.get(path).await?;
+        Ok(list.and_then(|list| list.items).unwrap_or_default())
     }
 
     /// The time of the API server in ms since the epoch. The clock of a laptop may be wrong.

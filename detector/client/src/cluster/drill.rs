@@ -181,7 +181,9 @@ fn check(
 
 /// The note for a silence that does not outlast `move-after`, with the commands for one that does.
 fn too_short(node: &str, seconds: u64, mesh: &MeshStatus) -> Option<String> {
-    let wait_ms = mesh.move_after_ms.filter(|ms| *ms >= seconds * 1_000)?;
+    let own = mesh.nodes.get(node).and_then(|member| member.move_after);
+    let wait_ms = own.map(|time| time.ms).or(mesh.move_after_ms);
+    let wait_ms = wait_ms.filter(|ms| *ms >= seconds * 1_000)?;
     let is = if wait_ms == seconds * 1_000 {
         "may be"
     } else {
@@ -195,11 +197,12 @@ fn too_short(node: &str, seconds: u64, mesh: &MeshStatus) -> Option<String> {
     let advice = if wait_s + LEAST_MARGIN_S <= limit_s {
         format!("To see them move:\n  {drill}")
     } else {
+        let option = (!mesh.learns_pauses).then(|| Duration::from_millis(wait_ms).as_secs_f64().to_string());
         format!(
             "A drill lasts at most {limit_s} s. To see them move, lower move-after for that time:\n  \
              {SET_MOVE_AFTER}={} --wait\n  {drill}\n  {SET_MOVE_AFTER}={}",
             limit_s - USUAL_MARGIN_S,
-            Duration::from_millis(wait_ms).as_secs_f64()
+            option.unwrap_or_default()
         )
     };
     Some(format!(

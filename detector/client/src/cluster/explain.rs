@@ -3,20 +3,21 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
 use super::api::{ClusterApi, NamedIncident};
 use super::incident_list::{IncidentList, from};
 use super::paragraph::{hang, wrap};
 use super::status::is_stale;
-use super::story::{Advice, ObserverLine, PodGroup, Story, aligned, date, duration};
+use super::story::{Advice, PodGroup, Story, aligned, date, duration, is_back};
 use super::{host_reports, outage, output, print, taints, warn};
 use detector_controller::node_incident::API_VERSION;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::Verdict;
+use detector_k8s::http::node_path;
 use detector_options::is_json;
-use detector_support::text::{self, explain_hold, printable};
+use detector_support::text::{self, explain_hold, printable, table};
 
 /// Defines the subcommand.
 pub(super) fn command() -> Command {
@@ -25,8 +26,13 @@ pub(super) fn command() -> Command {
         .arg(
             Arg::new("subject")
                 .value_name("NODE|INCIDENT")
-                .required(true)
-                .help("Name of a Node, for its newest incident, or name of a NodeIncident"),
+                .help("Name of a Node, for its newest incident, or name of a NodeIncident. By default, the newest incident."),
+        )
+        .arg(
+            Arg::new("all")
+                .long("all")
+                .action(ArgAction::SetTrue)
+                .help("Print each step and pod, and the reports of the observers"),
         )
         .arg(output())
         .arg(from())
@@ -37,7 +43,6 @@ pub(super) fn command() -> Command {
 /// # Errors
 /// There is no such incident, or it cannot be read.
 pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
-    let subject = matches.get_one::<String>("subject").map_or("", String::as_str);
     // A saved incident may be from another cluster.
     let cluster = api
         .as_ref()
@@ -45,6 +50,12 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
         .filter(|_| !matches.contains_id("from"))
         .cloned();
     let list = IncidentList::read(api, matches).await?;
+    let newest = list.incidents.last().map(|incident| &incident.report.node);
+    let Some(subject) = matches.get_one::<String>("subject").or(newest) else {
+        warn(&list.remark([]));
+        anyhow::bail!("there is no incident to explain. `kubectl detector status` shows the nodes now");
+    };
+    let is_whole = matches.get_flag("all");
     let mesh = match &cluster {
         Some(api) => current_mesh(api).await,
         None => None,
@@ -73,9 +84,14 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
             .chain(taints.iter().map(ToString::to_string));
         let now: String = lines.map(|line| hang("- ", &line)).collect();
         let title = if now.is_empty() { "" } else { "\nTHE NODE NOW\n" };
-        explain(incident) + &host_reports::read(&api, &aligned(incident).report).await + title + &now
+        // The Node only adds to the answer, so a user need not have the right to read it.
+        let object = api.get(&node_path(node)).await.ok().flatten().unwrap_or_default();
+        let reports = host_reports::read(&api, &aligned(incident).report, &object, is_whole).await;
+        let is_back = is_back(&incident.report, mesh.as_ref(), Some(&object));
+        explain(incident, is_back, is_whole) + &reports + title + &now
     } else {
-        explain(incident)
+        let is_back = is_back(&incident.report, list.mesh.as_ref(), None);
+        explain(incident, is_back, is_whole)
     };
     print(&text)?;
     if !is_json(matches) && subject != incident.name() {
@@ -187,11 +203,11 @@ fn to_json(incident: &NamedIncident) -> anyhow::Result<String> {
     Ok(text::json(&serde_json::to_string_pretty(&object)?) + "\n")
 }
 
-/// Tells the incident as text for a terminal.
-fn explain(incident: &NamedIncident) -> String {
+/// Tells the incident as text for a terminal: the whole story, or what fits on one screen.
+fn explain(incident: &NamedIncident, is_back: bool, is_whole: bool) -> String {
     let incident = aligned(incident);
     let report = &incident.report;
-    let story = Story::new(report);
+    let story = Story::new(report, is_back, is_whole);
     let mut text = format!("{}  {}\n\n", incident.name(), date(report.started_ms));
     text.push_str(&wrap(&story.summary.join(" "), ""));
     for (title, lines) in [
@@ -205,7 +221,9 @@ fn explain(incident: &NamedIncident) -> String {
     }
     if !story.observers.is_empty() {
         text.push_str("\nWHAT THE OTHER HOSTS REPORTED BEFORE THE VERDICT\n");
-        text.push_str(&observers(&story.observers));
+        let header = ["HOST", "LOST PROBES", "LAST HEARD IT", "THIS REPORT"].map(str::to_owned);
+        let rows = table(&[vec![header], story.observers].concat());
+        text.extend(rows.lines().map(|row| format!("  {row}\n")));
     }
     text.push_str(&format!("\nWHAT HAPPENED, since {}\n", story.start));
     for moment in &story.timeline {
@@ -230,26 +248,8 @@ fn explain(incident: &NamedIncident) -> String {
         let advice = |advice: &Advice| hang("- ", &format!("{} {}", advice.why, advice.cure));
         text.extend(story.limits.iter().map(advice));
     }
-    text
-}
-
-fn observers(lines: &[ObserverLine]) -> String {
-    let names = lines.iter().map(|line| line.observer.chars().count());
-    let width = names.max().unwrap_or_default().max("HOST".len());
-    let mut text = format!(
-        "  {:<width$}  {:>11}  {:<15}  {}\n",
-        "HOST", "LOST PROBES", "LAST HEARD IT", "THIS REPORT"
-    );
-    for line in lines {
-        let ObserverLine {
-            observer,
-            losses,
-            heard,
-            silence,
-        } = line;
-        text.push_str(&format!(
-            "  {observer:<width$}  {losses:>11}  {heard:<15}  {silence}\n"
-        ));
+    if !is_whole {
+        text.push_str("\nFor each step and pod, and the reports of the observers, add --all.\n");
     }
     text
 }
@@ -275,6 +275,10 @@ mod tests {
     use crate::cluster::incident_list::tests::{incident, observed, with_defaults};
     use crate::cluster::manual::assert_shown;
     use detector_controller::decide::action::StayReason;
+
+    fn explain(incident: &NamedIncident) -> String {
+        super::explain(incident, is_back(&incident.report, None, None), true)
+    }
 
     #[test]
     fn newest_incident_of_a_node_is_found_and_a_name_finds_its_own() {
@@ -410,6 +414,8 @@ mod tests {
 
     #[test]
     fn manual_shows_an_observed_death() {
-        assert_shown("explain", &explain(find(&with_defaults(), "node-2").unwrap()));
+        let list = with_defaults();
+        let death = find(&list, "node-2").unwrap();
+        assert_shown("explain", &super::explain(death, false, false));
     }
 }

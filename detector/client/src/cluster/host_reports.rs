@@ -9,7 +9,6 @@ use super::paragraph::{hang, wrap};
 use super::story::duration;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::names;
-use detector_k8s::http::node_path;
 use detector_k8s::view::NodeView;
 use detector_support::crash::Crash;
 use detector_support::text::printable;
@@ -20,35 +19,36 @@ const BEFORE_MS: u64 = 15 * 60_000;
 /// The clocks of the host and of the steward may differ by this time, in ms.
 const SKEW_MS: u64 = 60_000;
 
-/// Number of reports. The newest ones are shown.
-const MAX_REPORTS: usize = 20;
-
-/// Reads the Events and the conditions of the node, and returns the sections for them. An error becomes a remark, as the
+/// Reads the Events of the node, and returns the sections for them and for its conditions. An error becomes a remark, as the
 /// rest of the incident can still be told.
-pub(super) async fn read(api: &ClusterApi, incident: &NodeIncident) -> String {
-    let node = &incident.node;
+pub(super) async fn read(
+    api: &ClusterApi,
+    incident: &NodeIncident,
+    node: &NodeView,
+    is_whole: bool,
+) -> String {
+    let name = &incident.node;
     // The name becomes part of a query.
-    if !node
+    if !name
         .bytes()
         .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
     {
         return String::new();
     }
     let path = format!(
-        "/api/v1/namespaces/default/events?fieldSelector=involvedObject.kind%3DNode,involvedObject.name%3D{node}"
+        "/api/v1/namespaces/default/events?fieldSelector=involvedObject.kind%3DNode,involvedObject.name%3D{name}"
     );
-    // A user who may not read the Node still gets the crash from its Event.
-    let node = api.get(&node_path(node)).await.ok().flatten().unwrap_or_default();
+    let newest = if is_whole { 20 } else { 3 };
     match api.list(&path).await {
-        Ok(events) => sections(incident, &events, &node),
+        Ok(events) => sections(incident, &events, node, newest),
         Err(error) => {
             let remark = printable(&format!("The Events of the host cannot be read: {error:#}"));
-            format!("{}\n{}", sections(incident, &[], &node), wrap(&remark, ""))
+            format!("{}\n{}", sections(incident, &[], node, newest), wrap(&remark, ""))
         }
     }
 }
 
-fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView) -> String {
+fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView, newest: usize) -> String {
     let started = incident.started_ms;
     let since = started.saturating_sub(BEFORE_MS);
     let events = events
@@ -72,7 +72,7 @@ fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView) -> Strin
             None => "\nWHAT THE HOST REPORTED BEFORE IT FELL SILENT\n",
         });
     }
-    let omitted = reports.len().saturating_sub(MAX_REPORTS);
+    let omitted = reports.len().saturating_sub(newest);
     if omitted > 0 {
         output.push_str(&format!(
             "  `kubectl get events` lists {omitted} earlier reports.\n"
@@ -112,7 +112,11 @@ fn ms(time: Timestamp) -> u64 {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::{NodeIncident, NodeView, names, sections};
+    use super::{NodeIncident, NodeView, names};
+
+    fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView) -> String {
+        super::sections(incident, events, node, 20)
+    }
 
     /// It starts at 2026-01-01T12:00:00Z.
     fn incident() -> NodeIncident {

@@ -27,7 +27,7 @@ pub(super) fn read(mut object: Value) -> serde_json::Result<NamedIncident> {
 pub(super) fn remark(incident: &NamedIncident) -> Option<String> {
     (!incident.unread.is_empty()).then(|| {
         format!(
-            "{:?} is incomplete; use the plugin of the stewards' version. This one cannot read {}\n",
+            "{:?} is incomplete, because it is damaged or newer than this plugin, which cannot read {}\n",
             incident.name(),
             list(&incident.unread)
         )
@@ -38,18 +38,21 @@ pub(super) fn remark(incident: &NamedIncident) -> Option<String> {
 /// can be tried alone.
 fn keep_readable(field: &str, value: &mut Value, unread: &mut Vec<String>) -> bool {
     let parse = |part: &Value| NodeIncident::deserialize(json!({field: part}));
+    let is_number = || matches!(json!(NodeIncident::default()).get(field), Some(Value::Number(_)));
     let mut check = |part: &Value| {
         let known = parse(part).map(|known| json!(known));
-        match &known {
+        match known.as_ref().map_err(ToString::to_string) {
             Ok(known) => name_unknown(field, part, known.get(field), unread),
-            Err(_) => unread.push(quote(field, part)),
+            // The quote of a long item ends before the value that the error names.
+            Err(error) => unread.push(format!("{} ({error:.MAX_TEXT$})", quote(field, part))),
         }
         known.is_ok()
     };
     match value {
-        Value::Null => return false,
-        Value::Array(items) => items.retain(|item| check(&json!([item]))),
-        Value::Object(items) => items.retain(|key, item| check(&json!({key: item}))),
+        // Other programs write null for an empty list, and also for a number that they cannot represent.
+        Value::Null if !is_number() => return false,
+        Value::Array(items) if !items.is_empty() => items.retain(|item| check(&json!([item]))),
+        Value::Object(items) if !items.is_empty() => items.retain(|key, item| check(&json!({key: item}))),
         _ => return check(value),
     }
     parse(value).is_ok()

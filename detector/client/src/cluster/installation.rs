@@ -157,6 +157,8 @@ pub(super) struct Installation {
     pub(super) stewards: Option<Workload>,
     /// The reason in the pause switch, if it is on.
     pub(super) paused: Option<String>,
+    /// Whether the ConfigMap of the pause switch is missing.
+    pub(super) lacks_switch: bool,
     /// Whether the resource `NodeIncident` exists.
     pub(super) has_incidents: bool,
 }
@@ -178,11 +180,13 @@ impl Installation {
             api.get::<ConfigMapView>(&settings),
             api.get::<Value>(&incidents),
         )?;
+        let lacks_switch = settings.is_none();
         let paused = settings.and_then(|mut map| map.data.remove(verdicts::PAUSED));
         Ok(Self {
             agents: agents.into_iter().next(),
             stewards: stewards.into_iter().next(),
             paused: paused.filter(|text| verdicts::is_paused(Some(text))),
+            lacks_switch,
             has_incidents: incidents.is_some(),
         })
     }

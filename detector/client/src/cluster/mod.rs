@@ -10,6 +10,7 @@ mod explain;
 mod fence;
 #[cfg(test)]
 mod fixture;
+mod forget;
 mod gates;
 mod give_back;
 mod host_reports;
@@ -59,6 +60,7 @@ pub fn command() -> Command {
         .subcommand(drill::command())
         .subcommand(explain::command())
         .subcommand(fence::command())
+        .subcommand(forget::command())
         .subcommand(give_back::command())
         .subcommand(plan::command())
         .subcommand(report::command())
@@ -87,7 +89,7 @@ pub async fn run(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let ended = run_subcommand(matches).await;
     let changes_cluster = matches!(
         matches.subcommand_name(),
-        Some("drill" | "fence" | "give-back" | "uninstall")
+        Some("drill" | "fence" | "forget" | "give-back" | "uninstall")
     );
     if !changes_cluster && ended.as_ref().is_err_and(is_closed_pipe) {
         return Ok(ExitCode::SUCCESS);
@@ -113,6 +115,7 @@ async fn run_subcommand(matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         Some(("check", options)) => check::run(&api?, options).await,
         Some(("drill", options)) => drill::run(&api?, options).await,
         Some(("fence", options)) => fence::run(&api?, options).await,
+        Some(("forget", options)) => forget::run(&api?, options).await,
         Some(("give-back", _)) => give_back::run(&api?).await,
         // These can read a file instead, so a missing configuration is their error.
         Some(("explain", options)) => explain::run(api, options).await,

@@ -63,6 +63,9 @@ pub(super) struct Score {
     pub(super) advice: Option<WindowAdvice>,
     /// The stewards' `move-after`. None: they are older than 0.4.0, or their state was not read.
     pub(super) move_after_ms: Option<u64>,
+    /// Whether each node has its own `move-after`.
+    #[serde(skip)]
+    pub(super) learns_pauses: bool,
     /// The value that covers the history of silences.
     pub(super) safe_move_after_ms: Option<u64>,
     /// See [`move_after::longest_outage_ms`].
@@ -135,7 +138,7 @@ pub(super) struct PodComparison {
 pub(super) enum PodState {
     /// It evicted the pod.
     Evicted,
-    /// It had not evicted the pod when a steward last looked.
+    /// It had not evicted the pod when a steward last looked. Somebody else may have deleted it.
     Waiting,
     /// The host came back before the eviction.
     HostReturned,
@@ -201,6 +204,7 @@ impl Score {
             (advice.as_ref()).map_or(0, |advice| move_after::longest_outage_ms(advice, &list.incidents));
         let score = Self {
             longest_outage_ms,
+            learns_pauses: mesh.as_ref().is_some_and(|mesh| mesh.learns_pauses),
             move_after_ms: mesh.as_ref().and_then(|mesh| mesh.move_after_ms),
             safe_move_after_ms: advice
                 .as_ref()
@@ -278,7 +282,7 @@ impl Score {
                 pods: match report.mode {
                     Some(Mode::Observe) => report
                         .moving_pods()
-                        .filter(|(_, pod)| pod.kubernetes_ms.is_none())
+                        .filter(|(_, pod)| report.evicted_ms(pod).is_none())
                         .count(),
                     _ => report.pods_moved,
                 },
@@ -307,14 +311,14 @@ impl Death {
         });
         let compare = |(name, pod): (&String, &PodReport)| PodComparison {
             pod: name.clone(),
-            state: match (pod.kubernetes_ms, report.heard_again_ms) {
+            state: match (report.evicted_ms(pod), report.heard_again_ms) {
                 (Some(_), _) => PodState::Evicted,
                 (None, Some(_)) => PodState::HostReturned,
                 (None, None) => PodState::Waiting,
             },
             times: Comparison {
                 stewards_ms: Some(pod.written_ms.unwrap_or(pod.decided_ms)),
-                kubernetes_ms: pod.kubernetes_ms,
+                kubernetes_ms: report.evicted_ms(pod),
             },
         };
         Self {
@@ -435,7 +439,7 @@ pub(super) fn totals(score: &Score) -> Vec<String> {
     }
     if score.waiting_pods > 0 {
         lines.push(format!(
-            "Kubernetes had not evicted {} yet when a steward last looked. They are not in these figures.",
+            "Kubernetes had not evicted {} yet when a steward last looked, or a scale-down or rollout came first. They are not in these figures.",
             count(score.waiting_pods, "more pod")
         ));
     }

@@ -39,6 +39,9 @@ const MAX_HEALTHY: usize = 100;
 /// Time that the state may be late, as a steward may just have been replaced.
 const LATE: Duration = Duration::from_secs(20);
 
+/// A state that is later than this shows its verdicts as past. Its steward may have died with a node that it calls `Alive`.
+const PUNCTUAL: Duration = Duration::from_secs(3);
+
 pub(super) fn command() -> Command {
     Command::new("status")
         .about("Print the verdict of each node, the workloads that are short of pods or have too many, and problems of the installation. The exit code is 1 if something is wrong.")
@@ -70,6 +73,9 @@ struct StatusReport {
     /// The time of the API server, in ms since the epoch.
     #[serde(skip)]
     now_ms: u64,
+    /// Whether the pause switch is on.
+    #[serde(skip)]
+    is_switch_on: bool,
     /// Age of `mesh` in seconds.
     age_s: Option<u64>,
     /// The state of the mesh, as a steward sees it.
@@ -125,7 +131,7 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
         }
     }
     problems.extend(unreadable);
-    problems.extend(installation_problems(&installation));
+    problems.extend(installation_problems(&installation, mesh.as_ref()));
     if installation.stewards.is_some() {
         problems.extend(mesh_problems(mesh.as_ref(), now_ms));
     }
@@ -160,6 +166,7 @@ async fn read(api: &ClusterApi) -> anyhow::Result<StatusReport> {
         taints,
         impact,
         now_ms,
+        is_switch_on: installation.paused.is_some(),
         age_s: mesh.as_ref().map(|mesh| age(mesh, now_ms).as_secs()),
         mesh,
     })
@@ -216,12 +223,33 @@ fn missing_pods(component: Component, workload: Option<&Workload>, waiting: &[St
     })
 }
 
-fn installation_problems(installation: &Installation) -> Vec<String> {
+/// The command that brings the ConfigMap of the pause switch back.
+pub(super) fn create_switch() -> String {
+    format!(
+        "`kubectl -n {} create configmap {}`",
+        names::NAMESPACE,
+        names::SETTINGS
+    )
+}
+
+fn installation_problems(installation: &Installation, mesh: Option<&MeshStatus>) -> Vec<String> {
     let mut problems = Vec::new();
     if let Some(reason) = &installation.paused {
+        problems.push(match mesh.filter(|mesh| !mesh.paused) {
+            Some(_) => format!(
+                "the pause switch is on ({reason:?}), but the stewards have not confirmed it, so pods may still move: \
+                 if this stays for 20 s, see deploy/troubleshooting.md#stop-every-write"
+            ),
+            None => format!(
+                "the pause switch is on ({reason:?}), so no pod is moved: remove the key `paused` from the ConfigMap {}",
+                names::SETTINGS
+            ),
+        });
+    }
+    if installation.lacks_switch && installation.stewards.is_some() {
         problems.push(format!(
-            "the pause switch is on ({reason:?}), so no pod is moved: remove the key `paused` from the ConfigMap {}",
-            names::SETTINGS
+            "the ConfigMap of the pause switch is missing: run {}",
+            create_switch()
         ));
     }
     if !installation.has_incidents && installation.stewards.is_some() {
@@ -310,8 +338,12 @@ impl StatusReport {
             Mode::Observe => "observe",
             Mode::Enforce => "enforce",
         };
+        let paused = match (mesh.paused, self.is_switch_on) {
+            (true, false) => ", still paused although the switch is off",
+            _ => "",
+        };
         text.push_str(&format!(
-            "mode {mode}, {} members, stewards on {}, {} s ago\n\n",
+            "mode {mode}{paused}, {} members, stewards on {}, {} s ago\n\n",
             mesh.members,
             list(&mesh.stewards),
             self.age_s.unwrap_or_default()
@@ -327,7 +359,8 @@ impl StatusReport {
         let healthy = mesh.omitted_nodes.saturating_add(mesh.nodes.len() - shown.len());
         let mut rows =
             vec![["NODE", "VERDICT", "ROUND TRIP", "LOSS", "ECHO", "AGENT", "REMARK"].map(str::to_owned)];
-        rows.extend(shown.into_iter().map(|(name, node)| row(name, node)));
+        let is_late = age(mesh, self.now_ms) > write_interval(mesh.members) + PUNCTUAL;
+        rows.extend(shown.into_iter().map(|(name, node)| row(name, node, is_late)));
         if rows.len() > 1 {
             text.push_str(&table(&rows));
         }
@@ -394,7 +427,7 @@ pub(super) fn long_windows(mesh: &MeshStatus) -> Vec<(WindowReason, String)> {
     by_reason.into_iter().map(sentence).collect()
 }
 
-fn row(name: &str, node: &MemberStatus) -> [String; 7] {
+fn row(name: &str, node: &MemberStatus, is_late: bool) -> [String; 7] {
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let known = |text: &str| or_dash((!text.is_empty()).then(|| text.to_owned()));
     let round_trip = node
@@ -409,7 +442,7 @@ fn row(name: &str, node: &MemberStatus) -> [String; 7] {
     let is_heard = |_: &String| node.heard_by > 0 && !node.silent && node.verdict != Verdict::Dead;
     [
         name.to_owned(),
-        format!("{:?}", node.verdict),
+        format!("{}{:?}", if is_late { "was " } else { "" }, node.verdict),
         or_dash(round_trip.filter(is_heard)),
         or_dash(loss.filter(is_heard)),
         known(&node.echo),
@@ -430,6 +463,7 @@ pub(super) fn remark(node: &MemberStatus) -> String {
         node.long_window
             .map(|window| format!("its window is {} ms", window.ms)),
     );
+    remarks.extend(node.move_after.map(|time| format!("its move-after is {time}")));
     if node.silent && node.verdict != Verdict::Dead {
         remarks.push(String::from("its observers miss it"));
     } else if node.heard_by < node.observers && node.verdict != Verdict::Dead {

@@ -1,5 +1,6 @@
 //! The kinds of which `plan` reads all objects. This file does no IO.
 
+use detector_core::names::{NAMESPACE, SILENCES};
 use detector_k8s::objects::lease::LIST_PATH;
 
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
@@ -24,10 +25,13 @@ impl Listed {
     pub(super) const MUTATING: Self = Self::new(ADMISSION, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations");
     pub(super) const VALIDATING: Self = Self::new(ADMISSION, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations");
     pub(super) const ANNOUNCEMENTS: Self = Self::new("metallb.io/v1beta1", "ServiceL2Status", "servicel2statuses");
+    pub(super) const QUOTAS: Self = Self::new("v1", "ResourceQuota", "resourcequotas");
+    /// Only the ConfigMap with the pauses of the nodes.
+    pub(super) const SILENCES: Self = Self::new("v1", "ConfigMap", "configmaps");
 
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 11] = [
         Self::NODES, Self::PODS, Self::SERVICES, Self::SLICES, Self::LEASES, Self::VOLUMES,
-        Self::MUTATING, Self::VALIDATING, Self::ANNOUNCEMENTS,
+        Self::MUTATING, Self::VALIDATING, Self::ANNOUNCEMENTS, Self::QUOTAS, Self::SILENCES,
     ];
 }
 
@@ -49,6 +53,9 @@ impl Listed {
     pub(super) fn path(self) -> String {
         match self.api_version {
             _ if self == Self::LEASES => LIST_PATH.to_owned(),
+            _ if self == Self::SILENCES => {
+                format!("/api/v1/namespaces/{NAMESPACE}/configmaps?fieldSelector=metadata.name%3D{SILENCES}")
+            }
             "v1" => format!("/api/v1/{}?limit=500", self.resource),
             group => format!("/apis/{group}/{}?limit=500", self.resource),
         }

@@ -7,12 +7,13 @@ mod group;
 mod inventory;
 mod leases;
 mod overview;
+mod quota;
 mod recovery;
 mod report;
 mod room;
 mod services;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
@@ -27,7 +28,10 @@ use crate::kube::saved_objects::{SavedFiles, SavedObjects};
 use damage::{Damage, Scene};
 use detector_controller::Force;
 use detector_controller::cache::Cache;
-use detector_controller::plan::{DecidingKind, NodePlan, Prospects};
+use detector_controller::decide::room::Room;
+use detector_controller::plan::{AllNodes, DecidingKind, NodePlan, Prospects};
+use detector_core::move_after::{MoveAfter, Pauses};
+use detector_core::names;
 use detector_k8s::call::{Call, build_request};
 use detector_k8s::http::get;
 use detector_k8s::objects::selector::NodeSelector;
@@ -35,7 +39,7 @@ use detector_k8s::objects::{Labels, Node};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::{self, Outcome, TryResult};
 use detector_k8s::scope::Scope;
-use detector_k8s::view::{NodeView, Page, ResourceClaimView};
+use detector_k8s::view::{ConfigMapView, NodeView, Page, ResourceClaimView};
 use detector_options::plan::{PlanConfig, Subject};
 use detector_support::operator::OperatorApi;
 use group::GroupPlan;
@@ -53,8 +57,11 @@ const RESOURCE_VERSIONS: [&str; 3] = ["v1", "v1beta2", "v1beta1"];
 #[derive(Default)]
 struct Reads {
     cache: Cache,
+    /// The resources that a proof depends on, and that could not be read.
+    refused: BTreeSet<&'static str>,
     nodes: OnceCell<Vec<(NodeView, Node)>>,
-    inventory: Option<Arc<Inventory>>,
+    pauses: OnceCell<Pauses>,
+    candidates: OnceCell<Arc<AllNodes>>,
 }
 
 impl Reads {
@@ -74,7 +81,11 @@ impl Reads {
                 let calls: Vec<Call> = some.iter().cloned().map(Call::Read).collect();
                 let outcomes = join_all(calls.iter().map(|call| source.read(call, scope))).await;
                 for (read, outcome) in some.iter().zip(outcomes) {
-                    self.cache.insert(read.clone(), outcome?);
+                    let outcome = outcome?;
+                    if matches!(outcome, Outcome::Refused(_)) {
+                        self.refused.extend(resource_for_proof(read));
+                    }
+                    self.cache.insert(read.clone(), outcome);
                 }
             }
         }
@@ -95,11 +106,41 @@ impl Reads {
         Ok(views.iter().map(|(_, node)| node.clone()).collect())
     }
 
-    /// Reads the whole cluster, unless that was done.
-    async fn inventory<S: Source>(&mut self, source: &S, scope: &Scope) -> anyhow::Result<Arc<Inventory>> {
-        if let Some(inventory) = &self.inventory {
-            return Ok(Arc::clone(inventory));
-        }
+    /// The Nodes that replacements may go to. A plan ignores its own, so only nodes that die together need a mark.
+    async fn candidates(
+        &self,
+        source: &impl Source,
+        scope: &Scope,
+        lost: &BTreeSet<String>,
+    ) -> anyhow::Result<Arc<AllNodes>> {
+        let read = async || {
+            let mut nodes = self.nodes(source, scope).await?;
+            for node in &mut nodes {
+                node.is_lost |= lost.len() > 1 && lost.contains(&node.name);
+            }
+            anyhow::Ok(Arc::new(AllNodes::from_iter(nodes)))
+        };
+        self.candidates.get_or_try_init(read).await.cloned()
+    }
+
+    /// The pauses that the nodes have survived. Empty: they could not be read.
+    async fn pauses(&self, source: &impl Source) -> anyhow::Result<&Pauses> {
+        let read = async || {
+            let maps = source
+                .list::<ConfigMapView>(Listed::SILENCES)
+                .await?
+                .unwrap_or_default();
+            let map = maps.iter().find(|map| map.metadata.name == names::SILENCES);
+            anyhow::Ok(
+                map.and_then(|map| Pauses::decode(&map.data).ok())
+                    .unwrap_or_default(),
+            )
+        };
+        self.pauses.get_or_try_init(read).await
+    }
+
+    /// Reads the whole cluster.
+    async fn inventory<S: Source>(&mut self, source: &S, scope: &Scope) -> anyhow::Result<Inventory> {
         let nodes = self.node_views(source, scope).await?;
         let mut inventory = Inventory::new(nodes, read_lists(source).await?, S::HAS_ALL_NODES);
         let names = inventory.needed_namespaces();
@@ -112,7 +153,7 @@ impl Reads {
         for name in names {
             inventory.namespaces.insert(name.clone(), self.labels_of(&name));
         }
-        Ok(Arc::clone(self.inventory.insert(Arc::new(inventory))))
+        Ok(inventory)
     }
 
     /// The labels of a namespace. If it was not read, only its name is known.
@@ -124,17 +165,16 @@ impl Reads {
         labels.insert("kubernetes.io/metadata.name".to_owned(), namespace.to_owned());
         labels
     }
+}
 
-    /// The resources that a proof depends on, and that could not be read.
-    fn refused(&self) -> BTreeSet<&'static str> {
-        let resources = self.cache.refused().filter_map(|read| match read {
-            Read::Claim { .. } => Some("persistentvolumeclaims"),
-            Read::Volume { .. } => Some("persistentvolumes"),
-            Read::Driver { .. } => Some("csidrivers"),
-            Read::Attachments { .. } => Some("volumeattachments"),
-            _ => None,
-        });
-        resources.collect()
+/// The resource of a read that a proof depends on.
+const fn resource_for_proof(read: &Read) -> Option<&'static str> {
+    match read {
+        Read::Claim { .. } => Some("persistentvolumeclaims"),
+        Read::Volume { .. } => Some("persistentvolumes"),
+        Read::Driver { .. } => Some("csidrivers"),
+        Read::Attachments { .. } => Some("volumeattachments"),
+        _ => None,
     }
 }
 
@@ -177,6 +217,7 @@ async fn read_lists(source: &impl Source) -> anyhow::Result<Lists> {
             read(source, Listed::VALIDATING, &mut unread).await?,
         ],
         announcements: read(source, Listed::ANNOUNCEMENTS, &mut unread).await?,
+        quotas: read(source, Listed::QUOTAS, &mut unread).await?,
         unread,
     })
 }
@@ -185,7 +226,6 @@ async fn read_lists(source: &impl Source) -> anyhow::Result<Lists> {
 struct Forecast {
     /// The plan for each of them.
     plans: Vec<(String, PlanReport)>,
-    inventory: Arc<Inventory>,
     damage: Arc<Damage>,
     /// The pods whose replacements fit on no Node.
     without_room: Vec<String>,
@@ -212,23 +252,25 @@ async fn decide<S: Source>(
     }
     let mut lacks_nodes = false;
     if plan.needs_nodes() {
-        let mut nodes = reads.nodes(source, scope).await?;
-        for node in &mut nodes {
-            node.is_lost |= lost.contains(&node.name);
-        }
-        lacks_nodes = nodes.is_empty();
-        plan.set_nodes(nodes);
+        plan.set_nodes(reads.candidates(source, scope, lost).await?);
+        lacks_nodes = reads.node_views(source, scope).await?.is_empty();
     }
     let mut kinds = plan.unreadable_kinds();
     if !lacks_nodes && S::HAS_ALL_NODES {
         kinds.remove(&DecidingKind::Node);
     }
-    let hint = source.hint(node, kinds, force.map(|_| reads.refused()).unwrap_or_default());
+    let hint = source.hint(
+        node,
+        kinds,
+        force.map(|_| reads.refused.clone()).unwrap_or_default(),
+    );
     Ok((plan, hint))
 }
 
-async fn forecast<S: Source>(
+async fn forecast<'a, S: Source>(
     lost: &BTreeSet<String>,
+    inventory: &'a Inventory,
+    room: &mut Room<'a>,
     source: &S,
     config: &PlanConfig,
     reads: &mut Reads,
@@ -245,12 +287,18 @@ async fn forecast<S: Source>(
             decide(node, lost, source, &config.scope, force, reads).await?,
         ));
     }
-    let inventory = reads.inventory(source, &config.scope).await?;
     let survivors = inventory.survivors(lost);
+    let pauses = reads.pauses(source).await?;
+    let times = BTreeMap::from_iter(lost.iter().map(|name| {
+        let floor = inventory.nodes.get(name).and_then(|node| node.floor);
+        (name, MoveAfter::of(config.move_after, name, floor, pauses))
+    }));
+    // Several nodes count with the longest of their times.
+    let move_after = times.values().map(|time| time.time()).max().unwrap_or_default();
     let mut prospects = Prospects {
         nothing_moves: survivors.standstill().is_some(),
         restraint: survivors.restraint(),
-        move_after: config.move_after,
+        move_after,
         ..Prospects::default()
     };
     let (mut replacements, mut remediated) = (Vec::new(), BTreeSet::new());
@@ -260,28 +308,30 @@ async fn forecast<S: Source>(
         remediated.extend((plan.left_alone().is_none() && !prospects.nothing_moves).then(|| (*node).clone()));
     }
     prospects.set_backlog(&replacements);
-    let room = room::check(&inventory, lost, &replacements);
+    let room = room::check(inventory, room, lost, &replacements);
+    let without_room = room.obstacles.keys().cloned().collect();
+    prospects.obstacles = room.obstacles;
+    (prospects.obstacles).extend(quota::check(inventory, lost, &replacements));
     let tenants = inventory.tenants_of(&remediated);
     let placed = replacements
         .iter()
-        .filter(|new| !room.obstacles.contains_key(&new.of.to_string()));
+        .filter(|new| !prospects.obstacles.contains_key(&new.of.to_string()));
     let moving = placed.filter_map(|new| {
         Some(Moving {
-            pod: &tenants.get(&new.of)?.pod,
+            pod: tenants.get(&new.of)?,
             namespace: reads.labels_of(&new.of.namespace),
             after: new.after?,
         })
     });
     let scene = Scene {
-        inventory: &inventory,
+        inventory,
         config,
+        move_after,
         survivors: &survivors,
         lost,
         remediated,
         moving: moving.collect(),
     };
-    let without_room = room.obstacles.keys().cloned().collect();
-    prospects.obstacles = room.obstacles;
     let damage = Arc::new(scene.damage(&mut prospects));
 
     let (prospects, mut plans) = (Arc::new(prospects), Vec::new());
@@ -294,25 +344,38 @@ async fn forecast<S: Source>(
         let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
         (report.standstill, report.is_certain) = (survivors.standstill(), S::HAS_ALL_NODES);
         report.restraint = survivors.restraint().zip(survivors.earlier_losses());
+        report.move_after = times.get(node).copied();
         report.damage = Arc::clone(&damage);
         plans.push((node.clone(), report));
     }
     Ok(Forecast {
         plans,
-        inventory,
         damage,
         without_room,
     })
 }
 
-/// The plan for one node.
-async fn make(
-    node: &str,
+/// Reads the cluster for a single forecast.
+async fn only_forecast(
+    lost: &BTreeSet<String>,
     source: &impl Source,
     config: &PlanConfig,
-    reads: &mut Reads,
-) -> anyhow::Result<PlanReport> {
-    let mut forecast = forecast(&BTreeSet::from([node.to_owned()]), source, config, reads).await?;
+    mut reads: Reads,
+) -> anyhow::Result<(Forecast, Inventory)> {
+    let inventory = reads.inventory(source, &config.scope).await?;
+    let mut room = room::of(&inventory);
+    let forecast = forecast(lost, &inventory, &mut room, source, config, &mut reads).await?;
+    Ok((forecast, inventory))
+}
+
+/// The plan for one node.
+async fn make(node: &str, source: &impl Source, config: &PlanConfig) -> anyhow::Result<PlanReport> {
+    let (lost, mut reads) = (BTreeSet::from([node.to_owned()]), Reads::default());
+    // A wrong name must not wait for the lists of a large cluster.
+    reads
+        .complete(source, &config.scope, |cache| NodePlan::new(node, None, cache))
+        .await?;
+    let (mut forecast, _) = only_forecast(&lost, source, config, reads).await?;
     Ok(forecast.plans.pop().context("the plan is missing")?.1)
 }
 
@@ -331,19 +394,24 @@ async fn make_all(source: &impl Source, config: &PlanConfig) -> anyhow::Result<(
         !names.is_empty(),
         "no Node could be read; --all-nodes needs the output of `kubectl get nodes -o json`, or the right to run it"
     );
+    let inventory = reads.inventory(source, scope).await?;
+    let mut room = room::of(&inventory);
     for name in names {
-        let plan = make(&name, source, config, &mut reads).await?;
-        plans.push((name, plan));
+        plans.extend(
+            forecast(&[name].into(), &inventory, &mut room, source, config, &mut reads)
+                .await?
+                .plans,
+        );
     }
     Ok(overview::texts(&plans, config.json)?)
 }
 
 /// The texts of a plan for several nodes at once.
 async fn make_group<S: Source>(source: &S, config: &PlanConfig) -> anyhow::Result<(String, String)> {
-    let mut reads = Reads::default();
+    let reads = Reads::default();
     let lost = group::select(&reads.nodes(source, &config.scope).await?, &config.subject)?;
-    let forecast = forecast(&lost, source, config, &mut reads).await?;
-    let plan = GroupPlan::new(&forecast);
+    let (forecast, inventory) = only_forecast(&lost, source, config, reads).await?;
+    let plan = GroupPlan::new(&forecast, &inventory);
     let output = if config.json {
         plan.json()?
     } else {
@@ -376,7 +444,7 @@ pub async fn texts_from_cluster(
 ) -> anyhow::Result<(String, String)> {
     match &config.subject {
         Subject::Node(node) => {
-            let plan = make(node, &Cluster(api), config, &mut Reads::default()).await?;
+            let plan = make(node, &Cluster(api), config).await?;
             Ok(plan.texts(config.json)?)
         }
         Subject::EachNode => make_all(&Cluster(api), config).await,
@@ -402,7 +470,7 @@ fn from_saved(node: &str, saved: &SavedObjects, config: &PlanConfig) -> anyhow::
             .map(|remark| format!("\n{remark}"))
             .collect::<String>()
     );
-    let mut report = at_once(make(node, saved, config, &mut Reads::default()))?;
+    let mut report = at_once(make(node, saved, config))?;
     if saved.lacks_node(node) {
         report.remark = Some(format!(
             "{node} was not checked, as its Node could not be read. If it has an agent and no opt-out, and two other nodes are left, stewards would do this:"
@@ -423,7 +491,7 @@ pub async fn from_cluster(
     force: Option<&Force>,
 ) -> anyhow::Result<PlanReport> {
     let (source, mut reads) = (Cluster(api), Reads::default());
-    let (mut plan, hint) = decide(node, &BTreeSet::new(), &source, scope, force, &mut reads).await?;
+    let (plan, hint) = decide(node, &BTreeSet::new(), &source, scope, force, &mut reads).await?;
     let ways_out = reads
         .complete(&source, scope, |cache| plan.ways_out(cache))
         .await?;
@@ -564,6 +632,7 @@ fn resources(kinds: &BTreeSet<DecidingKind>, mut others: BTreeSet<&str>) -> Stri
         DecidingKind::PersistentVolume => "persistentvolumes",
         DecidingKind::ReplicationController => "replicationcontrollers",
         DecidingKind::ReplicaSet | DecidingKind::Deployment => "replicasets,deployments",
+        DecidingKind::Rollout => "rollouts.argoproj.io",
         DecidingKind::Job => "jobs",
         DecidingKind::ResourceClaim => "resourceclaims",
     });

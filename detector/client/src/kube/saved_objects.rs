@@ -45,11 +45,34 @@ impl SavedObject<'_> {
     }
 }
 
+/// Objects that belong to a node.
+#[derive(Default)]
+struct OnNodes<'a> {
+    /// The node of each object.
+    nodes: BTreeMap<String, String>,
+    /// The objects of each node.
+    objects: BTreeMap<String, BTreeMap<String, SavedObject<'a>>>,
+}
+
+impl<'a> OnNodes<'a> {
+    fn insert(&mut self, name: String, Placement { node_name }: Placement, object: SavedObject<'a>) {
+        let node = node_name.unwrap_or_default();
+        if let Some(earlier) = self.nodes.insert(name.clone(), node.clone()) {
+            self.objects.entry(earlier).or_default().remove(&name);
+        }
+        self.objects.entry(node).or_default().insert(name, object);
+    }
+
+    fn on(&self, node: &str) -> impl Iterator<Item = (&String, &SavedObject<'a>)> {
+        self.objects.get(node).into_iter().flatten()
+    }
+}
+
 /// The objects of all files. If two files have the same object, the last one counts.
 #[derive(Default)]
 pub struct SavedObjects<'a> {
-    /// Pods by path, each with the name of its node.
-    pods: BTreeMap<String, (String, SavedObject<'a>)>,
+    /// Pods by namespace and name.
+    pods: OnNodes<'a>,
     /// The other objects that decide about pods, by path.
     others: BTreeMap<String, SavedObject<'a>>,
     /// The objects that are read as whole lists: Nodes by name, and the others by namespace and name.
@@ -57,7 +80,7 @@ pub struct SavedObjects<'a> {
     /// ResourceClaims by namespace and name.
     resource_claims: BTreeMap<String, SavedObject<'a>>,
     /// VolumeAttachments by name.
-    attachments: BTreeMap<String, SavedObject<'a>>,
+    attachments: OnNodes<'a>,
     has_namespaces: bool,
     /// The errors of files in directories.
     left_out: Vec<String>,
@@ -181,13 +204,16 @@ impl<'a> SavedObjects<'a> {
             self.listed.entry(listed).or_default().insert(key, object);
         }
         if listed == Some(Listed::PODS) {
-            let placement: Placement = parse_part(header.spec).map_err(part)?;
-            let node = placement.node_name.unwrap_or_default();
-            self.pods.insert(format!("{namespace}/{name}"), (node, object));
+            self.pods.insert(
+                format!("{namespace}/{name}"),
+                parse_part(header.spec).map_err(part)?,
+                object,
+            );
         } else if is_resource_claim {
             self.resource_claims.insert(format!("{namespace}/{name}"), object);
         } else if is_attachment {
-            self.attachments.insert(name, object);
+            self.attachments
+                .insert(name, parse_part(header.spec).map_err(part)?, object);
         } else if let Some(call) = read_call(&own, namespace, name) {
             self.others.insert(build_request(&call, "").path, object);
             self.has_namespaces |= matches!(call, Call::Read(Read::Namespace { .. }));
@@ -241,13 +267,13 @@ impl<'a> SavedObjects<'a> {
     /// Whether there is a pod on any node.
     #[must_use]
     pub fn has_pods(&self) -> bool {
-        !self.pods.is_empty()
+        !self.pods.nodes.is_empty()
     }
 
     /// Whether an object or a pod shows that there is a node with this name.
     #[must_use]
     pub fn has_node(&self, name: &str) -> bool {
-        !self.lacks_node(name) || self.pods.values().any(|(node, _)| node == name)
+        !self.lacks_node(name) || self.pods.on(name).next().is_some()
     }
 
     /// All objects of a kind. None: the files have none. The error is as for [`Self::answer`].
@@ -282,16 +308,16 @@ impl<'a> SavedObjects<'a> {
         match call {
             Call::Read(Read::PodsOn { node }) => {
                 let mut all = Vec::new();
-                for (name, (_, object)) in self.pods.iter().filter(|(_, (on, _))| on == node) {
+                for (name, object) in self.pods.on(node) {
                     if let Outcome::Done(Answer::Pods(pods)) = read(call, *object, name, scope, as_list)? {
                         all.extend(pods);
                     }
                 }
                 Ok(Outcome::Done(Answer::Pods(all)))
             }
-            Call::Read(Read::Attachments { .. }) if !self.attachments.is_empty() => {
+            Call::Read(Read::Attachments { node }) if !self.attachments.nodes.is_empty() => {
                 let mut all = Vec::new();
-                for (name, object) in &self.attachments {
+                for (name, object) in self.attachments.on(node) {
                     if let Outcome::Done(Answer::Attachments(some)) =
                         read(call, *object, name, scope, as_list)?
                     {
@@ -370,6 +396,7 @@ fn read_call(object: &ObjectType, namespace: String, name: String) -> Option<Cal
         ("v1", "ReplicationController") => Call::Read(Read::ReplicationController { namespace, name }),
         ("apps/v1", "ReplicaSet") => Call::Read(Read::ReplicaSet { namespace, name }),
         ("apps/v1", "Deployment") => Call::Read(Read::Deployment { namespace, name }),
+        ("argoproj.io/v1alpha1", "Rollout") => Call::Read(Read::Rollout { namespace, name }),
         ("batch/v1", "Job") => Call::Read(Read::Job { namespace, name }),
         ("storage.k8s.io/v1", "CSIDriver") => Call::Read(Read::Driver { name }),
         _ => return None,

@@ -160,6 +160,7 @@ impl Cluster {
         let object = match path.rsplit('/').next().unwrap() {
             names::STATUS => json!({"data": {"status.json": self.mesh.to_string()}}),
             names::SETTINGS if self.paused.is_some() => json!({"data": {"paused": self.paused}}),
+            names::SETTINGS => json!({}),
             "daemonsets" | "deployments" => {
                 json!({"items": [{"spec": {"replicas": 3}, "status": {"readyReplicas": 3}}]})
             }
@@ -512,4 +513,13 @@ fn give_back_returns_the_pods() {
         Cluster::healthy().ask(&["give-back"]).text,
         "no pod is handed over\n"
     );
+}
+
+#[test]
+fn damaged_number_in_an_incident_is_a_note() {
+    let mut cluster = Cluster::dead();
+    cluster.incidents[0]["heardAgainMs"] = json!(-1);
+    cluster
+        .ask(&["status"])
+        .says(&["NOTE", "damaged", "heardAgainMs: -1"]);
 }

@@ -80,3 +80,35 @@ fn check_takes_the_age_of_the_state_from_the_api_server() {
         "{text}"
     );
 }
+
+/// A large cluster's state leaves out the healthy nodes.
+#[test]
+fn node_that_was_created_anew_is_not_told_as_dead() {
+    for (ready_since, is_back) in [("2025-12-31T23:59:30Z", true), ("2025-12-01T00:00:00Z", false)] {
+        let api = Server::https(move |request| {
+            let (path, _) = request.target.split_once('?').unwrap_or((&request.target, ""));
+            let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": ready_since});
+            let db = json!({"outcome": "stayed", "decidedMs": 1, "why": "StatefulSet: it may still run under its name"});
+            let death = json!({"metadata": {"name": "n1.1"}, "node": "n1", "verdict": "Dead", "mode": "enforce",
+                "startedMs": NOW_MS - 40_000, "pods": {"shop/db-0": db}});
+            match path.rsplit('/').next() {
+                Some("n1") => (
+                    200,
+                    json!({"metadata": {"name": "n1"}, "status": {"conditions": [ready]}}),
+                ),
+                Some("nodeincidents") => (200, json!({"items": [death]})),
+                _ => not_found(),
+            }
+        });
+        let laptop = Laptop::new(&api, json!({}), &json!({}));
+        let output = laptop.program().arg("explain").output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        let text = Vec::from_iter(text.split_whitespace()).join(" ");
+        assert_eq!(
+            text.contains("n1 was declared dead, but has come back"),
+            is_back,
+            "{text}"
+        );
+        assert_eq!(text.contains("delete its Node"), !is_back, "{text}");
+    }
+}

@@ -274,8 +274,7 @@ impl Context {
                     _ => &[OwnTaint::Dead],
                 };
                 for &own in written {
-                    self.nodes
-                        .note_dry_run_taint(subject, own, taints.iter().any(|taint| own.is(taint)));
+                    self.nodes.note_dry_run_taint(subject, own, own.effect_in(taints));
                 }
             }
             Call::Condition { verdict, .. } => {

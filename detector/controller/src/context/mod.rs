@@ -5,6 +5,7 @@ mod effects;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use crate::know::mesh::Mesh;
 use crate::know::nodes::Nodes;
 use crate::know::outage::Outage;
 use crate::know::pace::Pace;
+use crate::know::priorities::Priorities;
 use crate::know::sick::SickNodes;
 use crate::know::slices::{LastEndpoints, SliceIndex};
 use crate::know::verdicts::Verdicts;
@@ -35,11 +37,12 @@ use detector_core::agent::alive::Announcement;
 use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeEvent;
+use detector_core::move_after::{MoveAfter, Pauses};
 use detector_core::time::{Instant, Wall};
 use detector_core::verdict::Hold;
 use detector_k8s::call::{Call, WriteKind};
-use detector_k8s::objects::OwnTaint;
 use detector_k8s::objects::ledger::Progress;
+use detector_k8s::objects::{EndpointSlice, OwnTaint};
 use detector_k8s::read::Read;
 
 /// Everything that the rules share.
@@ -60,7 +63,9 @@ pub(crate) struct Context {
     pub(crate) slices: SliceIndex,
     pub(crate) watches: Watches,
     pub(crate) webhooks: Webhooks,
+    pub(crate) priorities: Priorities,
     pub(crate) ledger: LedgerStore,
+    pub(crate) pauses: Pauses,
     pub(crate) cache: Cache,
 
     // What this steward has done.
@@ -116,7 +121,9 @@ impl Context {
             slices: SliceIndex::default(),
             watches: Watches::default(),
             webhooks: Webhooks::default(),
+            priorities: Priorities::default(),
             ledger: LedgerStore::default(),
+            pauses: Pauses::default(),
             cache: Cache::default(),
             pace: Pace::default(),
             counts: Counts::default(),
@@ -144,6 +151,24 @@ impl Context {
         doubtful
     }
 
+    /// Learns the ranges of the pods from the addresses in an EndpointSlice.
+    pub(crate) fn learn_pod_ranges(&mut self, slice: &EndpointSlice) {
+        for endpoint in slice.endpoints.iter().flatten() {
+            let addresses = endpoint.addresses.iter();
+            for address in addresses.filter(|address| !self.mesh.node_addresses.contains(address)) {
+                self.config
+                    .settings
+                    .pod_ranges
+                    .learn_from(&endpoint.node, *address);
+            }
+        }
+    }
+
+    /// Whether agents may be told about this address. A pod with `hostNetwork` has that of its Node.
+    pub(crate) fn is_of_pod(&self, address: IpAddr) -> bool {
+        self.config.settings.pod_ranges.covers(address) && !self.mesh.node_addresses.contains(&address)
+    }
+
     /// The endpoints of this node that are the last ones of their Services.
     pub(crate) fn last_endpoints(&self, node: &str) -> LastEndpoints {
         self.slices.last_on(node, &self.doubtful_nodes())
@@ -155,6 +180,13 @@ impl Context {
         suspected_at.map_or(Instant(0), |at| {
             *at + self.config.profile.window + schedule::VERDICT_SPREAD
         })
+    }
+
+    /// The silence after which the pods of this member are given up.
+    pub(crate) fn move_after(&self, subject: MemberId) -> MoveAfter {
+        let node = self.nodes.get(subject);
+        let (name, floor) = node.map_or(("", None), |node| (node.name.as_str(), node.floor));
+        MoveAfter::of(self.config.settings.move_after, name, floor, &self.pauses)
     }
 
     /// The time that a slow API server adds to a wait for this number of calls in a row.

@@ -18,14 +18,10 @@ pub enum PodAction {
 /// Why a pod is deleted, and not handed over.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeleteReason {
-    /// The Deployment or DeploymentConfig with this name has the strategy `Recreate`, or `maxSurge: 0`.
-    NoSurge(String),
     /// Its controller belongs to no Deployment.
     NoDeployment,
     /// Its controller or Deployment was deleted.
     OwnerGone,
-    /// Its controller or Deployment could not be read.
-    OwnerUnreadable,
     /// The API server has refused its handover.
     HandoverRefused,
     /// It cannot be handed over, and has the annotation `move-early`.
@@ -50,13 +46,17 @@ pub enum DeleteWait {
     ForceAfter,
     /// Ten seconds from the verdict, so that a pause of the host costs no pod.
     TenSeconds,
-    /// Until Kubernetes has noticed the death too, because an earlier delete may do harm or cannot help.
+    /// Until Kubernetes has noticed the death too, because an earlier delete cannot help.
     Kubernetes,
 }
 
 impl DeleteWait {
     /// Why each delete waits while more than a third of the members are silent. It is stored too.
     pub const IN_STORM: &'static str = "its delete waits until at most a third of the nodes are silent";
+
+    /// Why a handover or delete waits whose replacement has found no room. It is stored too.
+    pub const FOR_ROOM: &'static str =
+        "its replacement could preempt other pods, so it waits until Kubernetes has noticed the death";
 
     /// Why the pod stays for now, in incident records and `NodeIncident` objects. These are stored, so a text must not
     /// change. None: the wait is too short to report.
@@ -77,12 +77,7 @@ impl DeleteReason {
         match self {
             Self::MovesEarly | Self::KeepsSpread => DeleteWait::Confirmation,
             Self::NoDeployment | Self::OwnerGone | Self::HandoverRefused => DeleteWait::TenSeconds,
-            // An owner that could not be read may forbid a second pod, too.
-            Self::NoSurge(_)
-            | Self::OwnerUnreadable
-            | Self::NoOtherNode
-            | Self::NoNodeInDomain
-            | Self::VolumeUnreadable => DeleteWait::Kubernetes,
+            Self::NoOtherNode | Self::NoNodeInDomain | Self::VolumeUnreadable => DeleteWait::Kubernetes,
         }
     }
 }
@@ -146,11 +141,17 @@ pub enum StayReason {
     Suspect,
     /// It asks its network plugin for a fixed IP or MAC address.
     FixedAddress,
+    /// Its Deployment, Rollout or DeploymentConfig has the strategy `Recreate`, or `maxSurge: 0`.
+    NoSurge,
+    /// It tolerates a lost Node for longer than Kubernetes' default.
+    ToleratesLong,
+    /// Its controller or the owner of that could not be read, and may forbid a second pod.
+    OwnerUnreadable,
 }
 
 impl StayReason {
     /// All reasons.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 31] = [
         Self::OptedOut,
         Self::NamespaceOptedOut,
         Self::NamespaceObserved,
@@ -179,6 +180,9 @@ impl StayReason {
         Self::VolumeOnHost,
         Self::Suspect,
         Self::FixedAddress,
+        Self::NoSurge,
+        Self::ToleratesLong,
+        Self::OwnerUnreadable,
     ];
 
     /// Whether the pod is marked all the same. Otherwise nothing is written to it.
@@ -212,7 +216,10 @@ impl StayReason {
             | Self::BoundToHost
             | Self::VolumeOnHost
             | Self::Suspect
-            | Self::FixedAddress => true,
+            | Self::FixedAddress
+            | Self::NoSurge
+            | Self::ToleratesLong
+            | Self::OwnerUnreadable => true,
         }
     }
 
@@ -267,6 +274,9 @@ impl StayReason {
             Self::VolumeOnHost => "has a volume that is bound to this host",
             Self::Suspect => "its workload may kill its hosts",
             Self::FixedAddress => "has a fixed IP or MAC address, which no second pod may have",
+            Self::NoSurge => "its owner allows no new pod beside the old one",
+            Self::ToleratesLong => "tolerates an unreachable node for more than 300 s",
+            Self::OwnerUnreadable => "its owner could not be read, and may allow no second pod",
         }
     }
 

@@ -32,13 +32,22 @@ pub(crate) struct Candidates<'a> {
 impl<'a> Candidates<'a> {
     /// None: the Node of the dead host is not known.
     pub(crate) fn new(subject: MemberId, nodes: &'a Nodes, verdicts: &'a Verdicts) -> Option<Self> {
-        let host = nodes.get(subject)?;
-        Some(Self {
+        Some(Self::beside(nodes.get(subject)?, subject, nodes, verdicts))
+    }
+
+    /// The same for a Node that `nodes` may lack.
+    pub(crate) const fn beside(
+        host: &'a Node,
+        subject: MemberId,
+        nodes: &'a Nodes,
+        verdicts: &'a Verdicts,
+    ) -> Self {
+        Self {
             subject,
             host,
             nodes,
             verdicts,
-        })
+        }
     }
 
     /// Whether the dead host is [reserved](Node::is_reserved) for the control plane.
@@ -47,7 +56,7 @@ impl<'a> Candidates<'a> {
     }
 
     fn others(self) -> impl Iterator<Item = (MemberId, &'a Node)> {
-        self.nodes.iter().filter(move |(id, _)| *id != self.subject)
+        self.nodes.around(self.subject)
     }
 
     /// Whether a pod or template allows only the dead host.
@@ -67,21 +76,25 @@ impl<'a> Candidates<'a> {
         selector.asks_for(&names) && !self.others().any(|(_, node)| selector.selects(node))
     }
 
-    /// Where the replacement of this pod can run. `volumes`: the node affinity of each of its volumes.
-    pub(crate) fn fit(self, pod: &Pod, volumes: &[&NodeSelector]) -> Fit {
+    /// The other Nodes on which a pod like this one can run if they have room. `volumes`: the node affinity of each of its volumes.
+    pub(crate) fn fitting(self, pod: &Pod, volumes: &[&NodeSelector]) -> impl Iterator<Item = &'a Node> {
         let selectors = pod.placement.selectors();
-        let mut fit = Fit::Nowhere;
-        for (id, node) in self.others() {
-            let label = |key: &str| node.labels.get(key);
-            let fits = (selectors.iter().chain(volumes.iter().copied()))
-                .all(|selector| selector.selects(node))
+        let fits = move |&(id, node): &(MemberId, &Node)| {
+            (selectors.iter().chain(volumes.iter().copied())).all(|selector| selector.selects(node))
                 && admits(node, pod)
-                && self.starts_pods(id, node);
-            if fits && domain_keys(pod).all(|key| label(key) == self.host.labels.get(key)) {
+                && self.starts_pods(id, node)
+        };
+        self.others().filter(fits).map(|(_, node)| node)
+    }
+
+    /// Where the replacement of this pod can run.
+    pub(crate) fn fit(self, pod: &Pod, volumes: &[&NodeSelector]) -> Fit {
+        let mut fit = Fit::Nowhere;
+        for node in self.fitting(pod, volumes) {
+            if domain_keys(pod).all(|key| node.labels.get(key) == self.host.labels.get(key)) {
                 return Fit::OtherNode;
-            } else if fits {
-                fit = Fit::OtherDomain;
             }
+            fit = Fit::OtherDomain;
         }
         fit
     }

@@ -75,7 +75,8 @@ pub(crate) enum Role {
         /// Whether the Job hangs until this pod has ended. Only then is the pod worth a fence, which may be a power cut.
         hangs: bool,
     },
-    /// It is released without a proof, or its Job cannot be read. It asks for no fence, and only Off forces it.
+    /// It is released without a proof, only its spec holds it, or its Job cannot be read. It asks for no fence, and only Off
+    /// forces it.
     OnlyOff,
     /// It would wait, but no proof moves it.
     Held(Blocker),
@@ -331,6 +332,7 @@ impl PodSurvey<'_> {
         };
         let is_exclusive = pod.claims.iter().any(|claim| !self.survey.is_shared(pod, claim));
         let writes = pod.writes_inline_volume || self.written().next().is_some();
+        let mut is_held = false;
         let waits = if policy::has_replacement(pod) {
             return Role::Replaced;
         } else if self.has_fixed_address() {
@@ -347,20 +349,17 @@ impl PodSurvey<'_> {
             } else {
                 VolumeAccess::ReadOnly
             };
-            let forbids_surge = set.is_some_and(|set| set.forbids_surge)
-                || deployment.is_some_and(|deployment| !deployment.surges);
             // Routers and our own stewards allow no surge only because two of them cannot share the ports of one host.
-            let bears_twin = pod.host_network
-                || (pod.moves_early)
-                    .unwrap_or_else(|| deployment.is_some_and(|deployment| deployment.moves_early));
+            let bears_twin = pod.host_network || policy::moves_early(pod, deployment);
+            is_held = policy::held_by_spec(pod, set, deployment).is_some();
             is_exclusive
                 || pod.shared_volume
                 || policy::held_by_volume(pod, set, access).is_some()
-                || (forbids_surge && (writes || !bears_twin))
+                || (policy::forbids_surge(set, deployment) && (writes || !bears_twin))
         };
         if waits {
             Role::Waits
-        } else if read_of_job(pod).is_some_and(|read| self.survey.is_refused(&read)) {
+        } else if is_held || read_of_job(pod).is_some_and(|read| self.survey.is_refused(&read)) {
             Role::OnlyOff
         } else if owner.is_job() {
             let hangs = self.survey.job(pod).is_some_and(|job| job.awaits_pod_end);

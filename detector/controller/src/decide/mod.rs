@@ -8,6 +8,7 @@ pub(crate) mod owner;
 pub mod policy;
 pub(crate) mod release;
 pub(crate) mod release_request;
+pub mod room;
 pub(crate) mod surplus;
 pub(crate) mod survey;
 pub(crate) mod volumes;

@@ -69,7 +69,8 @@ pub(crate) fn reason_without_owner(pod: &Pod, survey: &Survey) -> Option<(Option
 /// that send its clients to another pod, so these wait for no read of an owner.
 pub(crate) fn is_likely_moved(pod: &Pod, survey: &Survey) -> Option<bool> {
     let (reason, _) = reason_without_owner(pod, survey)?;
-    Some(reason.is_none() && pod.deployment_name().is_some())
+    let is_free = reason.or_else(|| policy::held_by_spec(pod, None, None)).is_none();
+    Some(is_free && pod.deployment_name().is_some())
 }
 
 /// Where the replacement of a pod can run.

@@ -11,7 +11,7 @@ pub(crate) enum PodOwner {
     Gone,
     /// The API server does not tell.
     Unreadable,
-    /// The ReplicaSet, and its Deployment if it has one.
+    /// The ReplicaSet, and its Deployment or Rollout if it has one.
     Known(Box<ReplicaSet>, Option<Box<Deployment>>),
 }
 
@@ -68,15 +68,17 @@ pub(crate) fn likely_reads(pod: &Pod) -> Option<(Read, Read)> {
     Some((read_of(namespace, set)?, deployment))
 }
 
-/// The read of the Deployment of `set`, which is the answer to `read`.
+/// The read of the Deployment or Rollout of `set`, which is the answer to `read`.
 pub(super) fn read_of_deployment(read: &Read, set: &ReplicaSet) -> Option<Read> {
     let (Read::ReplicaSet { namespace, .. }, Some(owner)) = (read, &set.owner) else {
         return None;
     };
-    owner.is_deployment().then(|| Read::Deployment {
-        namespace: namespace.clone(),
-        name: owner.name.clone(),
-    })
+    let (namespace, name) = (namespace.clone(), owner.name.clone());
+    if owner.is_rollout() {
+        Some(Read::Rollout { namespace, name })
+    } else {
+        (owner.is_deployment()).then_some(Read::Deployment { namespace, name })
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Which nodes and pods the remediation may change. It changes only what this list allows, and records why it
 //! leaves the rest alone.
 
-use crate::decide::action::{DeleteReason, DeleteWait, PodAction, StayReason};
+use crate::decide::action::{DeleteReason, PodAction, StayReason};
 use crate::decide::candidates::Fit;
 use crate::decide::owner::PodOwner;
 use crate::model::settings::Force;
@@ -9,7 +9,7 @@ use detector_core::names;
 use detector_core::profile::OBSERVERS;
 use detector_core::verdict::Hold;
 use detector_k8s::objects::{
-    ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, placement,
+    Deployment, ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, placement,
 };
 use detector_k8s::read::Answer;
 use detector_k8s::scope::{OFF_TAINTS, REMOVED_BY_OTHERS};
@@ -179,7 +179,32 @@ pub(crate) fn is_held_by_host_data(pod: &Pod, set: Option<&ReplicaSet>) -> bool 
         && held_by_volume(pod, set, VolumeAccess::Shared).is_some()
 }
 
-/// How a pod that need not stay gets its replacement. `may_hand_over` is false once the API server has refused that.
+/// Whether the annotation `move-early` accepts a twin of this pod. That of the pod wins over that of its Deployment.
+pub(crate) fn moves_early(pod: &Pod, deployment: Option<&Deployment>) -> bool {
+    (pod.moves_early).unwrap_or_else(|| deployment.is_some_and(|deployment| deployment.moves_early))
+}
+
+/// Whether the strategy of these owners allows no new pod beside an old one.
+pub(crate) fn forbids_surge(set: Option<&ReplicaSet>, deployment: Option<&Deployment>) -> bool {
+    set.is_some_and(|set| set.forbids_surge) || deployment.is_some_and(|deployment| !deployment.surges)
+}
+
+/// Why the workload's own spec allows no replacement before Kubernetes would start one.
+pub(crate) fn held_by_spec(
+    pod: &Pod,
+    set: Option<&ReplicaSet>,
+    deployment: Option<&Deployment>,
+) -> Option<StayReason> {
+    if moves_early(pod, deployment) {
+        None
+    } else if forbids_surge(set, deployment) {
+        Some(StayReason::NoSurge)
+    } else {
+        placement::tolerates_long(pod).then_some(StayReason::ToleratesLong)
+    }
+}
+
+/// How a pod that only its owners could hold gets its replacement. `may_hand_over` is false once the API server has refused that.
 /// `fit` looks at all Nodes, so it is not called for an ordinary pod.
 pub(crate) fn how_to_move(
     pod: &Pod,
@@ -187,33 +212,30 @@ pub(crate) fn how_to_move(
     may_hand_over: bool,
     fit: impl Fn() -> Fit,
 ) -> PodAction {
-    let allows_early = |of_deployment: bool| pod.moves_early.unwrap_or(of_deployment);
-    let reason = match owner {
-        PodOwner::Known(set, Some(deployment)) if deployment.surges => {
+    let (set, deployment) = match owner {
+        PodOwner::Known(set, deployment) => (Some(&**set), deployment.as_deref()),
+        PodOwner::Gone | PodOwner::Unreadable => (None, None),
+    };
+    if let Some(reason) = held_by_spec(pod, set, deployment) {
+        return PodAction::Stay(reason);
+    }
+    let heir = set.and_then(|set| set.owner.clone()).filter(Owner::is_deployment);
+    let reason = match (owner, heir) {
+        (_, Some(heir)) if deployment.is_some_and(|deployment| deployment.surges) => {
             if placement::has_hard_spread(pod) && fit() == Fit::OtherNode {
                 return PodAction::Delete(DeleteReason::KeepsSpread);
             }
             if may_hand_over {
                 // This is right even if no Node fits: it can be undone, and an autoscaler may add a machine.
-                return PodAction::HandOver(set.owner.clone().unwrap_or_default());
+                return PodAction::HandOver(heir);
             }
             DeleteReason::HandoverRefused
         }
-        PodOwner::Known(set, Some(deployment)) if !allows_early(deployment.moves_early) => {
-            DeleteReason::NoSurge(set.owner.clone().unwrap_or_default().name)
-        }
-        PodOwner::Known(_, Some(_)) => DeleteReason::MovesEarly,
-        _ if allows_early(false) => DeleteReason::MovesEarly,
-        PodOwner::Known(set, None) if set.forbids_surge => {
-            DeleteReason::NoSurge(set.owner.clone().unwrap_or_default().name)
-        }
-        PodOwner::Known(_, None) => DeleteReason::NoDeployment,
-        PodOwner::Gone => DeleteReason::OwnerGone,
-        PodOwner::Unreadable => DeleteReason::OwnerUnreadable,
+        _ if moves_early(pod, deployment) => DeleteReason::MovesEarly,
+        (PodOwner::Known(..), _) => DeleteReason::NoDeployment,
+        (PodOwner::Gone, _) => DeleteReason::OwnerGone,
+        (PodOwner::Unreadable, _) => return PodAction::Stay(StayReason::OwnerUnreadable),
     };
-    if reason.wait() == DeleteWait::Kubernetes {
-        return PodAction::Delete(reason);
-    }
     PodAction::Delete(match fit() {
         Fit::OtherNode => reason,
         Fit::OtherDomain => DeleteReason::NoNodeInDomain,
@@ -262,7 +284,7 @@ pub const fn describe_hold(hold: Hold) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detector_k8s::objects::{Deployment, Taint};
+    use detector_k8s::objects::Taint;
 
     fn owned(api_version: &str, kind: &str) -> Pod {
         Pod {
@@ -424,10 +446,7 @@ mod tests {
             Some(action(Some(true))),
             set.owner.clone().map(PodAction::HandOver)
         );
-        assert_eq!(
-            action(Some(false)),
-            PodAction::Delete(DeleteReason::NoSurge("web".into()))
-        );
+        assert_eq!(action(Some(false)), PodAction::Stay(StayReason::NoSurge));
         assert_eq!(action(None), PodAction::Delete(DeleteReason::NoDeployment));
     }
 

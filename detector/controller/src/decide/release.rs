@@ -86,6 +86,10 @@ fn stay_reason(
             request == Request::Namespace && placement::tolerates_unreachable(pod),
             StayReason::ToleratesUnreachable,
         ),
+        (
+            request == Request::Namespace && policy::held_by_spec(pod, None, None).is_some(),
+            StayReason::ToleratesLong,
+        ),
         (candidates.is_bound(&pod.placement), StayReason::BoundToHost),
         (
             volumes.any(|(_, volume)| candidates.selects_only_host(&volume.nodes)),

@@ -43,7 +43,7 @@ pub enum Resource {
     ReplicationControllers,
     /// `replicasets`.
     ReplicaSets,
-    /// `deployments`.
+    /// `deployments` and `rollouts`.
     Deployments,
     /// `jobs`.
     Jobs,
@@ -120,7 +120,7 @@ impl<'a> Access<'a> {
             Call::Read(Read::ReplicaSet { namespace, name }) => {
                 new(Verb::Read, R::ReplicaSets, namespace, name)
             }
-            Call::Read(Read::Deployment { namespace, name }) => {
+            Call::Read(Read::Deployment { namespace, name } | Read::Rollout { namespace, name }) => {
                 new(Verb::Read, R::Deployments, namespace, name)
             }
             Call::Read(Read::Job { namespace, name }) => new(Verb::Read, R::Jobs, namespace, name),

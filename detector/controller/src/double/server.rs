@@ -284,7 +284,7 @@ impl ApiServer {
             | Call::Read(Read::ReplicationController { namespace, name }) => {
                 get(&self.replica_sets, &key(namespace, name)).map(Answer::ReplicaSet)
             }
-            Call::Read(Read::Deployment { namespace, name }) => {
+            Call::Read(Read::Deployment { namespace, name } | Read::Rollout { namespace, name }) => {
                 get(&self.deployments, &key(namespace, name)).map(Answer::Deployment)
             }
             Call::Read(Read::Job { namespace, name }) => {
@@ -401,8 +401,10 @@ impl ApiServer {
         let (ours, others): (Vec<&Taint>, Vec<&Taint>) = taints.iter().partition(|taint| taint.is_ours());
         require(
             node.taints.iter().filter(|taint| !taint.is_ours()).eq(others)
-                && ours.iter().all(|taint| taint.effect == names::NO_SCHEDULE),
-            Rejection::Invalid("admission: only our own taints, with the effect NoSchedule"),
+                && ours
+                    .iter()
+                    .all(|taint| [names::NO_SCHEDULE, names::PREFER_NO_SCHEDULE].contains(&&*taint.effect)),
+            Rejection::Invalid("admission: only our own taints, and none that evicts"),
         )?;
         if node.taints == taints {
             // A write that changes nothing leaves the version as it is.

@@ -82,12 +82,6 @@ impl Cache {
         self.ended.get(read).map(|ended| &ended.outcome)
     }
 
-    /// The reads that the API server has refused.
-    pub fn refused(&self) -> impl Iterator<Item = &Read> {
-        let all = self.ended.iter();
-        all.filter_map(|(read, ended)| matches!(ended.outcome, Outcome::Refused(_)).then_some(read))
-    }
-
     /// The newest reading, if it is fresh enough.
     pub(crate) fn get(&self, read: &Read, fresh: Fresh) -> Option<&Arc<Reading>> {
         self.ended.get(read).filter(|reading| match fresh {

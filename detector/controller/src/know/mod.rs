@@ -7,6 +7,7 @@ pub(crate) mod mesh;
 pub(crate) mod nodes;
 pub(crate) mod outage;
 pub(crate) mod pace;
+pub(crate) mod priorities;
 pub(crate) mod sick;
 pub(crate) mod slices;
 pub mod verdicts;

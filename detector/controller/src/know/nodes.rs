@@ -1,18 +1,22 @@
 //! Nodes as the API server shows them, and what a dry run would have written to them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use detector_core::identity::{BootId, MemberId};
 use detector_core::time::Instant;
 use detector_k8s::objects::labels::LabelPool;
-use detector_k8s::objects::{Node, OwnTaint, is_older};
+use detector_k8s::objects::{Node, OwnTaint, TaintEffect, is_older};
+
+/// The effect of a taint. None: the Node does not have it.
+type Tainted = Option<TaintEffect>;
 
 /// Writes to one Node that a dry run only recorded. None: there was no such write.
 #[derive(Clone, Copy, Debug, Default)]
 struct DryRun {
-    dead: Option<bool>,
-    degraded: Option<bool>,
-    evacuation: Option<bool>,
+    dead: Option<Tainted>,
+    degraded: Option<Tainted>,
+    evacuation: Option<Tainted>,
     reachable: Option<&'static str>,
 }
 
@@ -54,6 +58,13 @@ impl Nodes {
     /// All Nodes, without the writes of a dry run.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (MemberId, &Node)> {
         self.seen.iter().map(|(&subject, node)| (subject, node))
+    }
+
+    /// The other Nodes, beginning behind this one. A plan numbers them by name, so those of the same pool come first.
+    pub(crate) fn around(&self, subject: MemberId) -> impl Iterator<Item = (MemberId, &Node)> {
+        let behind = self.seen.range((Bound::Excluded(subject), Bound::Unbounded));
+        let all = behind.chain(self.seen.range(..subject));
+        all.map(|(&member, node)| (member, node))
     }
 
     /// The members that have a Node.
@@ -135,15 +146,17 @@ impl Nodes {
 
     /// Whether the Node has this taint of ours. In a dry run: whether it would have it.
     pub(crate) fn has_taint(&self, subject: MemberId, own: OwnTaint) -> bool {
+        self.effect(subject, own).is_some()
+    }
+
+    /// The same with the effect of that taint.
+    pub(crate) fn effect(&self, subject: MemberId, own: OwnTaint) -> Tainted {
         let dry_run = self.dry_run.get(&subject).and_then(|written| match own {
             OwnTaint::Dead => written.dead,
             OwnTaint::Degraded => written.degraded,
             OwnTaint::Evacuation => written.evacuation,
         });
-        dry_run.unwrap_or_else(|| {
-            self.get(subject)
-                .is_some_and(|node| node.own_taint(own).is_some())
-        })
+        dry_run.unwrap_or_else(|| own.effect_in(&self.get(subject)?.taints))
     }
 
     /// Reason of the Node's condition `Reachable`. In a dry run: the reason that it would have.
@@ -152,18 +165,16 @@ impl Nodes {
         dry_run.or_else(|| self.get(subject)?.reachable.as_deref())
     }
 
-    /// Notes that a dry run has added or removed this taint of ours.
-    pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, has_taint: bool) {
+    /// Notes that a dry run has added, changed or removed this taint of ours.
+    pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, effect: Tainted) {
         // Nothing must hide a later change of the real taint.
-        let is_real = self
-            .get(subject)
-            .is_some_and(|node| node.own_taint(own).is_some());
-        let has_taint = (has_taint != is_real).then_some(has_taint);
+        let real = self.get(subject).and_then(|node| own.effect_in(&node.taints));
+        let effect = (effect != real).then_some(effect);
         let written = self.dry_run.entry(subject).or_default();
         match own {
-            OwnTaint::Dead => written.dead = has_taint,
-            OwnTaint::Degraded => written.degraded = has_taint,
-            OwnTaint::Evacuation => written.evacuation = has_taint,
+            OwnTaint::Dead => written.dead = effect,
+            OwnTaint::Degraded => written.degraded = effect,
+            OwnTaint::Evacuation => written.evacuation = effect,
         }
     }
 

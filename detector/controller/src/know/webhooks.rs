@@ -82,15 +82,15 @@ impl Webhooks {
             .collect()
     }
 
-    /// The webhooks with a backend on this node for which new pods should wait. If such a webhook is not reached, the
-    /// API server either skips its mutation for good, or rejects the pod, and the ReplicaSet backs off for minutes.
+    /// The webhooks with a backend on one of the `silent` nodes for which new pods should wait. If such a webhook is not reached,
+    /// the API server either skips its mutation for good, or rejects the pod, and the ReplicaSet backs off for minutes.
     /// Backends (UIDs) in `left_alone` do not count, as no wait changes their endpoints.
-    pub(crate) fn needed_on(
-        &self,
-        node: &str,
+    pub(crate) fn needed_on<'a>(
+        &'a self,
+        silent: &BTreeSet<&str>,
         left_alone: &BTreeSet<String>,
-        slices: &SliceIndex,
-    ) -> Vec<NeededWebhook<'_>> {
+        slices: &'a SliceIndex,
+    ) -> Vec<NeededWebhook<'a>> {
         let all = self.0.iter();
         all.flat_map(|((phase, _), webhooks)| webhooks.iter().map(move |webhook| (*phase, webhook)))
             .filter(|(phase, webhook)| *phase == Phase::Mutating || !webhook.is_optional())
@@ -100,11 +100,17 @@ impl Webhooks {
                     .of(service)
                     .flat_map(|slice| slice.endpoints.iter().flatten())
                     .filter(|endpoint| !endpoint.pod.as_ref().is_some_and(|pod| left_alone.contains(pod)));
-                let (dead, others): (Vec<&Endpoint>, Vec<_>) =
-                    endpoints.partition(|endpoint| endpoint.node == node);
+                let (lost, others): (Vec<&Endpoint>, Vec<_>) =
+                    endpoints.partition(|endpoint| silent.contains(endpoint.node.as_str()));
                 let is_ready = |endpoint: &&Endpoint| endpoint.ready;
-                let is_up = others.iter().any(is_ready) && !dead.iter().any(is_ready);
-                (!dead.is_empty()).then_some(NeededWebhook { webhook, is_up })
+                let has_spare = others.iter().any(is_ready);
+                let is_up = has_spare && !lost.iter().any(is_ready);
+                (!lost.is_empty()).then_some(NeededWebhook {
+                    webhook,
+                    has_spare,
+                    is_up,
+                    lost,
+                })
             })
             .collect()
     }
@@ -114,6 +120,10 @@ impl Webhooks {
 #[derive(Debug)]
 pub(crate) struct NeededWebhook<'a> {
     pub(crate) webhook: &'a Webhook,
-    /// Whether it has ready endpoints, and none of them is on the dead node.
+    /// Whether it has a ready endpoint on a node that is heard.
+    pub(crate) has_spare: bool,
+    /// Whether it has ready endpoints, and none of them is on a silent node.
     pub(crate) is_up: bool,
+    /// Its endpoints on silent nodes.
+    pub(crate) lost: Vec<&'a Endpoint>,
 }

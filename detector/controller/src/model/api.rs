@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use crate::model::incident::IncidentRecord;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::JudgeRequest;
+use detector_core::move_after::Pauses;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
@@ -165,6 +166,8 @@ pub enum ApiEvent {
         /// Its webhooks. There are none if it was deleted.
         webhooks: Vec<Webhook>,
     },
+    /// The watch shows the name and the value of a PriorityClass. None: it was deleted.
+    PriorityClass(String, Option<i32>),
     /// The watch shows our admission policy for Nodes, or that there is none.
     NodePolicy {
         /// Whether a [reserved](Node::is_reserved) Node may get the taint `dead`.
@@ -172,6 +175,8 @@ pub enum ApiEvent {
     },
     /// The watch shows the ledger.
     Ledger(LedgerObject),
+    /// The watch shows the pauses that the nodes have survived.
+    Pauses(Pauses),
     /// The API server was restored from a backup. Its versions have started again at a lower number, and the states
     /// that follow are the current ones.
     Restored,

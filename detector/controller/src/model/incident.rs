@@ -9,6 +9,7 @@ use thiserror::Error;
 use crate::model::sickness::{Sickness, Stop};
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::message::Ability;
+use detector_core::move_after::MoveAfter;
 use detector_core::verdict::{Causes, Evidence, Hold, Verdict};
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::fence::Proof;
@@ -113,6 +114,9 @@ pub enum Step {
         /// What each observer said last. Only if the host was not heard by all of them.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         reports: Vec<ObserverVote>,
+        /// With `Dead` and `Deaf`: how long the node's pods wait.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        move_after: Option<MoveAfter>,
     },
     /// The verdict or its remediation is on hold.
     Held {

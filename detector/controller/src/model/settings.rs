@@ -25,8 +25,8 @@ pub struct Settings {
     pub holds_storms: bool,
     /// The causes for which a living node is evacuated. The scope has the conditions that the user names.
     pub evacuate: BTreeSet<Sickness>,
-    /// The silence after which a node's pods are given up.
-    pub move_after: Duration,
+    /// The silence after which a node's pods are given up. None: each node has [its own](detector_core::move_after).
+    pub move_after: Option<Duration>,
     /// After this time, existing connections to the pods of a dead node end. None: agents refuse no connections at all.
     pub end_connections_after: Option<Duration>,
     /// Whether the operator has set that time. It then also holds for the clients that have another pod.

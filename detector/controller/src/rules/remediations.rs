@@ -169,7 +169,10 @@ impl Remediations {
         let failure = remediation.as_mut().map(|remediation| &mut remediation.node);
         let mut subject = Subject { incident, failure };
         let (is_delayed, incident) = (self.rules.step(&mut subject, context), subject.incident);
-        if !is_delayed && remediation.is_some_and(|remediation| remediation.is_over(context)) {
+        if !is_delayed
+            && !traffic.is_ending()
+            && remediation.is_some_and(|remediation| remediation.is_over(context))
+        {
             self.by_member.remove(&member);
             context.stop(&incident);
             context.forget_lists(member);
@@ -399,6 +402,8 @@ impl Remediations {
             } else {
                 Vec::new()
             },
+            move_after: matches!(verdict, Verdict::Dead | Verdict::Deaf)
+                .then(|| context.move_after(*subject)),
         };
         let Some(remediation) = self.by_member.get_mut(subject) else {
             // Nothing is suspected. The reason may be one observer alone, so the log names it.
@@ -453,13 +458,28 @@ impl Remediations {
         }
     }
 
-    /// Handles so many healthy rounds in a row.
-    pub(crate) fn handle_healthy_rounds(&mut self, subject: MemberId, rounds: u32, at: Instant) {
+    /// Handles so many healthy rounds in a row. A steward does not see a gap of its own host, and counts the rounds through it.
+    /// So its recovery begins when it has learned of the failure.
+    pub(crate) fn handle_healthy_rounds(
+        &mut self,
+        subject: MemberId,
+        rounds: u32,
+        at: Instant,
+        context: &Context,
+    ) {
         let needed_rounds = self.deaths.needed_rounds(subject, at);
+        let recovery_time = self.deaths.recovery_time(subject, context);
         if let Some(remediation) = self.touch(subject)
             && rounds >= needed_rounds
         {
-            remediation.handle_healthy_rounds(at);
+            let node = &remediation.node;
+            let is_own_host = node.incident().node == context.config.own_node;
+            let earliest = if is_own_host {
+                node.failed_at() + recovery_time
+            } else {
+                at
+            };
+            remediation.handle_healthy_rounds(at.max(earliest));
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! An address that moves ends its connections, so the label waits for `move-after`. It needs no ledger entry, and the write
 //! that removes our taint removes it too. Stewards cannot see which nodes may announce an address. A node that could still
-//! announce one therefore has the label only while all other nodes are well.
+//! announce one therefore has the label only while all other nodes are well, and while no address depends on its endpoints.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
 use detector_k8s::change::NodeChange;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{Node, OwnTaint};
+use detector_k8s::objects::{Node, OwnTaint, Tie};
 
 /// etcd loses the writes that it has passed to its dead leader, and says so only after seconds. A new try at this pace
 /// lands right after the election.
@@ -47,7 +47,7 @@ enum Reason {
     /// The node is given up, or shuts down.
     Lost,
     Evacuated,
-    /// The node lives, and another one is in trouble.
+    /// The node lives, and another one is in trouble or could not announce its addresses.
     Needed,
     /// An operator or an older steward has removed the taint alone.
     Untainted,
@@ -162,12 +162,27 @@ fn missing_write(
     // No change of another node runs this rule.
     context.wake_at(context.now + RETRY);
     let mut others = context.nodes.iter().filter(|(other, _)| *other != member);
-    let is_needed = others.any(|(other, node)| node.is_lost || has_taint(other, context));
+    let is_needed = others.any(|(other, node)| node.is_lost || has_taint(other, context))
+        || serves_local_address(node, is_evacuated, context);
     match (node.is_withdrawn, is_needed) {
         (true, true) => Some(Reason::Needed),
         (false, false) => Some(Reason::Evacuated),
         (true, false) | (false, true) => None,
     }
+}
+
+/// Only a node with a serving endpoint announces an address with `externalTrafficPolicy: Local`. An evacuated node leaves that to
+/// the others as long as they have one. After a pause it does not, because their endpoints may be the surplus that is about to go.
+fn serves_local_address(node: &Node, is_evacuated: bool, context: &Context) -> bool {
+    let (slices, name) = (&context.slices, &node.name);
+    slices.on(name).any(|slice| {
+        let (routing, mut endpoints) = (slices.routing_of(slice), slice.endpoints.iter().flatten());
+        let has_other = || slices.offers_alternative(&slice.service_name(), name, &context.doubtful_nodes());
+        routing.is_node_local
+            && routing.tie >= Some(Tie::LocalAddress)
+            && endpoints.any(|endpoint| endpoint.serving && endpoint.node == *name)
+            && !(is_evacuated && has_other())
+    })
 }
 
 /// Whether the taint is overdue, as the leader of etcd may have died with this node.

@@ -12,7 +12,7 @@ use detector_core::profile::{CONFIRMATION_VALID, LONGEST_TRY};
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;
 use detector_k8s::objects::ledger::Ledger;
-use detector_k8s::objects::{Endpoint, EndpointSlice, Node, OwnTaint, Pod, PodRef, Port, Taint};
+use detector_k8s::objects::{Endpoint, EndpointSlice, Node, OwnTaint, Pod, PodRef, Port, Taint, TaintEffect};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -96,6 +96,11 @@ impl RemediationHarness {
         nodes.map(|node| node.name.as_str()).collect()
     }
 
+    /// The effect of this taint of ours on a node.
+    pub(super) fn effect(&self, node: &str, own: OwnTaint) -> Option<TaintEffect> {
+        own.effect_in(&self.api.nodes.get(node)?.taints)
+    }
+
     fn check(&self, call: &Call) {
         let find = |pod: &PodRef| self.api.pods.get(&pod.uid);
         match call {
@@ -104,7 +109,12 @@ impl RemediationHarness {
                 ledger,
                 ..
             } if *resource_version == self.api.ledger.resource_version => self.check_budget(ledger),
-            Call::Taints { node, taints, .. } => self.check_taints(node, taints),
+            Call::Taints {
+                node,
+                resource_version,
+                taints,
+                ..
+            } => self.check_taints(node, resource_version, taints),
             Call::Slice { endpoints, .. } => endpoints
                 .values()
                 .for_each(|node| self.assert_listed(node, "slice")),
@@ -125,6 +135,14 @@ impl RemediationHarness {
             } if let Some(pod) = find(pod).filter(|pod| pod.resource_version == *resource_version) => {
                 self.assert_tainted(pod, "handed over");
                 assert_eq!(pod.owner.as_ref(), Some(&handover.owner));
+            }
+            Call::Force { pod, .. } | Call::FailPod { pod, .. } if let Some(pod) = find(pod) => {
+                let is_soft = self.effect(&pod.node, OwnTaint::Dead) == Some(TaintEffect::Soft);
+                assert!(
+                    !is_soft || !self.silent.contains(&id(&pod.node)),
+                    "{} ended behind a soft taint",
+                    pod.id
+                );
             }
             Call::Restore { pod, .. } if let Some(pod) = find(pod) => {
                 assert!(!pod.has_unready_part, "{} restored", pod.id);
@@ -147,11 +165,18 @@ impl RemediationHarness {
         );
     }
 
-    fn check_taints(&self, name: &str, taints: &[Taint]) {
+    fn check_taints(&self, name: &str, version: &str, taints: &[Taint]) {
         let has = |taints: &[Taint], own: OwnTaint| taints.iter().any(|taint| own.is(taint));
         let old = self.api.nodes.get(name).map_or(&[][..], |node| &node.taints);
         let adds = |own| has(taints, own) && !has(old, own);
-        if adds(OwnTaint::Dead) {
+        // A softening that arrives after the removal ends in a conflict.
+        let is_late = OwnTaint::Dead.effect_in(taints) == Some(TaintEffect::Soft)
+            && self
+                .api
+                .nodes
+                .get(name)
+                .is_some_and(|node| node.resource_version != version);
+        if adds(OwnTaint::Dead) && !is_late {
             // That of a dead node is sent together with its entry, which may fail or arrive later.
             if !self.silent.contains(&id(name)) {
                 self.assert_listed(name, "taint");
@@ -215,6 +240,12 @@ impl RemediationHarness {
         let keeps_pods_away = |node: &Node| node.is_tainted() || (self.waives_taints && node.is_unready());
         let is_tainted = self.api.nodes.get(&pod.node).is_some_and(keeps_pods_away);
         assert!(is_tainted, "{} {what}, but {} is not tainted", pod.id, pod.node);
+        let is_soft = self.effect(&pod.node, OwnTaint::Dead) == Some(TaintEffect::Soft);
+        assert!(
+            what == "marked" || !is_soft,
+            "{} {what} behind a soft taint",
+            pod.id
+        );
     }
 
     /// Moves an evicted pod to the node with the fewest pods, as ReplicaSet and scheduler do.

@@ -103,7 +103,8 @@ fn older_steward_causes_no_fight() {
         harness.kill_node("n0");
         harness.run(ms(60_000));
         let counts = ["taint", "untaint", "hand over"].map(|kind| harness.count(kind));
-        assert_eq!(counts, [1, 0, if surges { 2 } else { 0 }], "{older}");
+        // The taint is written twice: soft, and then hard.
+        assert_eq!(counts, [2, 0, if surges { 2 } else { 0 }], "{older}");
         assert!(harness.api.pods[&uid("n0-web-a")].marked && !has_alarm(&harness));
         let (writes, tries) = (harness.writes.len(), harness.tries.len());
         harness.run(ms(60_000));

@@ -49,7 +49,7 @@ fn death_and_recovery_write_in_a_fixed_order() {
     let deleted = first(&harness, "delete", verdict);
     assert!(ms(1_000) <= deleted && deleted <= ms(1_040), "{deleted:?}");
 
-    // Recovery: after enough healthy rounds, the taint is removed first, and then the ledger entry.
+    // Recovery: the taint becomes soft. After enough healthy rounds, it is removed first, and then the ledger entry.
     harness.verdict("n0", Verdict::Alive, None);
     harness.good("n0", 49);
     harness.run(ms(5_000));
@@ -60,7 +60,7 @@ fn death_and_recovery_write_in_a_fixed_order() {
     assert_eq!(harness.entries(), []);
     assert_eq!(
         harness.kinds()[kinds.len()..],
-        ["ledger", "restore", "untaint", "ledger"]
+        ["ledger", "restore", "taint", "untaint", "ledger"]
     );
     let steps = steps(&harness.stewards[0]);
     assert!(steps.contains(&Step::Returned));

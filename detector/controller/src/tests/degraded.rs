@@ -86,6 +86,7 @@ fn taint_is_set_and_removed_after_10_s() {
     harness.run(ms(60_000));
     let wanted = [
         (ms(10_100) + ms(2), 0, "degraded"),
+        (ms(45_100) + ms(5), 0, "degraded"),
         (ms(80_110) + ms(2), 0, "untaint"),
     ];
     for ((at, steward, kind), (no_sooner, by, wanted)) in taints(&harness).iter().zip(wanted) {
@@ -94,7 +95,7 @@ fn taint_is_set_and_removed_after_10_s() {
     }
     assert_eq!(
         taints(&harness).len(),
-        2,
+        3,
         "one steward writes each taint once: {:?}",
         taints(&harness)
     );
@@ -123,6 +124,7 @@ fn taint_write_names_uid_version_and_incident() {
             evidence: detector_core::verdict::Evidence::default(),
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         }
     );
     let written = harness
@@ -139,8 +141,8 @@ fn taint_write_names_uid_version_and_incident() {
                 harness.api.nodes["n1"].taints[0].clone(),
                 Taint {
                     key: detector_core::names::DEGRADED_TAINT.into(),
-                    value: Some(record.incident.to_string()),
-                    effect: "NoSchedule".into(),
+                    value: Some(format!("{}.soft", record.incident)),
+                    effect: "PreferNoSchedule".into(),
                     time_added: None,
                 }
             ],
@@ -531,7 +533,8 @@ fn verdict_is_checked_again_before_the_write_is_sent() {
     harness.run(ms(10_001));
     harness.degrade("n0", DOWN);
     harness.run(ms(60_000));
-    assert_eq!(taints(&harness).len(), 1);
+    let kinds = Vec::from_iter(taints(&harness).into_iter().map(|(.., kind)| kind));
+    assert_eq!(kinds, ["degraded"; 2], "soft and then hard, but never removed");
 }
 
 #[test]

@@ -1012,3 +1012,16 @@ fn evacuated_node_is_withdrawn_while_all_others_are_well() {
     cluster.harness.kill_node("n5");
     assert_eq!(cluster.harness.withdrawn_after(1_100), ["n5"]);
 }
+
+#[test]
+fn evacuated_node_is_not_withdrawn_while_it_has_the_last_endpoint_of_a_local_address() {
+    let mut cluster = Cluster::new();
+    cluster.harness.add_local_address(&["n0-agent"]);
+    cluster.sicken("n0", Cause::Runtime, 1_000);
+    assert_eq!(cluster.evacuated(), ["n0"]);
+    assert_eq!(cluster.harness.withdrawn_after(3_000), [""; 0]);
+    cluster.harness.add_local_address(&["n0-agent", "n1-agent"]);
+    assert_eq!(cluster.harness.withdrawn_after(1_100), ["n0"]);
+    cluster.harness.add_local_address(&["n0-agent"]);
+    assert_eq!(cluster.harness.withdrawn_after(1_100), [""; 0]);
+}

@@ -206,10 +206,9 @@ fn announced_reboot_has_two_minutes() {
 }
 
 #[test]
-fn pod_with_old_code_is_deleted_while_its_node_is_dead() {
+fn pod_without_a_replica_set_to_return_to_is_deleted_while_its_node_is_dead() {
     for change in [
         |harness: &mut RemediationHarness| harness.replica_set().replicas = 0,
-        |harness: &mut RemediationHarness| harness.deployment().revision = "new".into(),
         |harness: &mut RemediationHarness| harness.replica_set().uid = "another".into(),
     ] {
         let mut harness = dead_node(1);

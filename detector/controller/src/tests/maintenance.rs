@@ -287,7 +287,8 @@ fn taint_degraded_ends_if_kubernetes_finds_the_node_healthy() {
         harness.live(30);
         assert_eq!(harness.tainted(OwnTaint::Degraded).is_empty(), is_ready);
         harness.live(600);
-        assert_eq!(harness.count("degraded"), 1);
+        // It turns hard only while the cause is known.
+        assert_eq!(harness.count("degraded"), if causes.is_empty() { 1 } else { 2 });
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of the plan for a node that is still alive.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::world::{RemediationHarness, ms};
 use crate::know::cache::Cache;
@@ -52,7 +53,7 @@ fn plan(harness: &mut RemediationHarness, refuses: Choice) -> NodePlan {
     loop {
         let missing = match NodePlan::new("n0", None, &cache) {
             Ok(mut plan) => {
-                plan.set_nodes(harness.api.nodes.values().cloned().collect());
+                plan.set_nodes(Arc::new(harness.api.nodes.values().cloned().collect()));
                 return plan;
             }
             Err(missing) => missing,

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::judge::changed;
 use super::rejections::told;
+use super::resets::ADMIN_PORT;
 use super::slow_api::handed_over;
 use super::webhooks::{WEBHOOK_PORT, add_backend, add_webhook};
 use super::world::{RemediationHarness, kind, ms, steps, uid};
@@ -15,6 +16,7 @@ use detector_core::identity::BootId;
 use detector_core::message::GoodbyeReason;
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
+use detector_core::move_after::{Floor, MoveAfter, Pause, Pauses, Reason};
 use detector_core::verdict::{Causes, Verdict};
 use detector_k8s::objects::webhook::{Phase, STEWARDS_EXEMPTION};
 use detector_k8s::objects::{Routing, Tie};
@@ -32,16 +34,22 @@ fn address(pod: &str) -> IpAddr {
 }
 
 /// The pod of `tools` can be handed over, and those of `web` are deleted. `n0-replica` belongs to an operator.
-fn cluster(move_after: u64) -> RemediationHarness {
+pub(super) fn cluster(move_after: u64) -> RemediationHarness {
+    cluster_with(Some(move_after))
+}
+
+/// The same, perhaps without the option.
+fn cluster_with(move_after: Option<u64>) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
-    harness.move_after = ms(move_after);
+    (harness.move_after, harness.learns_pauses) = (ms(move_after.unwrap_or_default()), move_after.is_none());
     harness.add_workload("tools", "n0", 1);
     harness.add_pod("n0", "db", "StatefulSet");
     harness.add_pod("n0", "worker", "StatefulSet");
     let replica = harness.add_pod("n0", "replica", "Cluster");
     replica.owner.as_mut().unwrap().api_version = "postgresql.cnpg.io/v1".into();
     for pod in PODS {
-        harness.api.pods.get_mut(&uid(pod)).unwrap().addresses = vec![address(pod)];
+        let state = harness.api.pods.get_mut(&uid(pod)).unwrap();
+        (state.addresses, state.ports) = (vec![address(pod)], vec![ADMIN_PORT]);
     }
     harness.add_slice("db", "db", &["n0-db"]);
     harness.add_slice("replicas", "replicas", &["n0-replica", "n1-web-a"]);
@@ -54,16 +62,24 @@ fn cluster(move_after: u64) -> RemediationHarness {
 
 impl RemediationHarness {
     /// `n0` is silent for so many ms, and then heard for so many.
-    fn pause(&mut self, silent: u64, heard: u64) {
+    pub(super) fn pause(&mut self, silent: u64, heard: u64) {
         self.run(ms(WINDOW / 2));
         self.kill_node("n0");
         self.run(ms(silent - WINDOW));
         self.verdict("n0", Verdict::Alive, None);
         self.run(ms(heard));
     }
+
+    /// The stewards see that this node, and no other, has survived a pause of so many ms.
+    fn teach(&mut self, node: &str, length_ms: u64) {
+        let (mut pauses, began_ms) = (Pauses::default(), 1);
+        pauses.add(node, Pause { began_ms, length_ms });
+        self.show(&ApiEvent::Pauses(pauses));
+        self.run(ms(10));
+    }
 }
 
-fn moves(harness: &RemediationHarness) -> (usize, usize) {
+pub(super) fn moves(harness: &RemediationHarness) -> (usize, usize) {
     (harness.count("hand over"), harness.count("delete"))
 }
 
@@ -104,8 +120,63 @@ fn each_step_waits_for_its_stage() {
     assert_eq!(moves(&harness), (1, 2));
     assert_eq!(are_ready(&harness), [false; 4]);
     assert_eq!(harness.endpoint("db"), (false, false));
+    // Further ports wait for the pace of the resets.
+    harness.run(ms(250));
     let ended = PODS.map(address).into_iter().zip([true, false, false, true]);
     assert_eq!(told(&harness, 0), Some(ended.collect()));
+}
+
+#[test]
+fn pods_wait_for_the_time_of_their_own_node_unless_the_option_is_set() {
+    for (option, floor, (node, pause_ms), expected) in [
+        (None, None, ("n1", 8_000), (1_000, Reason::Default)),
+        (None, None, ("n0", 8_000), (16_000, Reason::Pause)),
+        (None, Some(Floor::Vmware), ("n0", 3_000), (8_000, Reason::Vmware)),
+        (
+            Some(2_000),
+            Some(Floor::HyperV),
+            ("n0", 8_000),
+            (2_000, Reason::Option),
+        ),
+    ] {
+        let mut harness = cluster_with(option);
+        harness.change_node("n0", |node| node.floor = floor);
+        harness.teach(node, pause_ms);
+        harness.kill_node("n0");
+        let time = MoveAfter {
+            ms: expected.0,
+            reason: expected.1,
+        };
+        harness.run(ms(time.ms - WINDOW - 1));
+        assert_eq!(moves(&harness), (0, 0), "{time}");
+        harness.run(ms(20));
+        assert_eq!(harness.count("hand over"), 1, "{time}");
+        let is_recorded =
+            |step: &Step| matches!(step, Step::Verdict { move_after, .. } if *move_after == Some(time));
+        assert!(steps(&harness.stewards[0]).iter().any(is_recorded), "{time}");
+    }
+}
+
+#[test]
+fn series_of_the_pauses_that_a_node_has_learned_moves_nothing() {
+    let mut harness = cluster_with(None);
+    harness.teach("n0", 19_000);
+    for count in 1..=4 {
+        harness.pause(19_000, 3_000);
+        assert_eq!((moves(&harness), pauses(&harness)), ((0, 0), count));
+    }
+}
+
+#[test]
+fn pods_of_a_dead_node_move_as_soon_as_its_pauses_are_forgotten() {
+    let mut harness = cluster_with(None);
+    harness.teach("n0", 20_000);
+    harness.kill_node("n0");
+    harness.run(ms(5_000));
+    assert_eq!(moves(&harness), (0, 0));
+    harness.teach("n1", 20_000);
+    harness.run(ms(50));
+    assert_eq!(harness.count("hand over"), 1);
 }
 
 #[test]
@@ -373,7 +444,7 @@ fn silence_after_the_restart_of_an_agent_waits_too() {
 fn wait_for_a_webhook_counts_from_move_after() {
     let mut harness = cluster(40_000);
     harness.set_deployment();
-    add_webhook(&mut harness, Phase::Mutating, "CREATE", "Ignore");
+    add_webhook(&mut harness, Phase::Mutating, "CREATE", "Fail");
     add_backend(&mut harness, "n0");
     harness.kill_node("n0");
     harness.run(ms(69_800));

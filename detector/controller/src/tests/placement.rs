@@ -10,7 +10,7 @@ use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{AddressRequest, Labels, Pod, Volume};
+use detector_k8s::objects::{AddressRequest, Labels, Pod, Toleration, Volume};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -49,6 +49,28 @@ fn in_zone_a(pod: &mut Pod) {
     place(pod, json!({"nodeSelector": {"zone": "a"}}));
 }
 
+fn fits_nowhere(pod: &mut Pod) {
+    place(pod, json!({"nodeSelector": {"zone": "c"}}));
+}
+
+fn tolerate(pod: &mut Pod, seconds: i64) {
+    pod.tolerations = vec![Toleration {
+        key: Some("node.kubernetes.io/unreachable".into()),
+        operator: Some("Exists".into()),
+        value: None,
+        effect: Some("NoExecute".into()),
+        toleration_seconds: Some(seconds),
+    }];
+}
+
+/// The pods belong to an Argo Rollout.
+fn rollout(surges: bool) -> RemediationHarness {
+    let mut harness = cluster(Some(surges), 1, |_| ());
+    let owner = harness.replica_set().owner.as_mut().unwrap();
+    (owner.api_version, owner.kind) = ("argoproj.io/v1alpha1".into(), "Rollout".into());
+    harness
+}
+
 fn spread(pod: &mut Pod) {
     let spread = json!({"topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "labelSelector": {}});
     place(pod, json!({"topologySpreadConstraints": [spread]}));
@@ -71,13 +93,55 @@ fn assert_wait_for_kubernetes(harness: &mut RemediationHarness) {
 }
 
 #[test]
-fn pod_without_a_surge_waits_for_kubernetes() {
-    assert_wait_for_kubernetes(&mut cluster(Some(false), 3, |_| ()));
+fn pod_whose_spec_forbids_a_twin_is_only_marked() {
+    let mut unreadable = rollout(true);
+    unreadable.fault =
+        |call, _| matches!(call, Call::Read(Read::Rollout { .. })).then(|| Outcome::Refused("403".into()));
+    for (mut harness, reason) in [
+        (cluster(Some(false), 1, |_| ()), StayReason::NoSurge),
+        (rollout(false), StayReason::NoSurge),
+        (unreadable, StayReason::OwnerUnreadable),
+        (
+            cluster(Some(true), 1, |pod| tolerate(pod, 301)),
+            StayReason::ToleratesLong,
+        ),
+        (
+            cluster(None, 1, |pod| tolerate(pod, 3_600)),
+            StayReason::ToleratesLong,
+        ),
+    ] {
+        harness.kill_node("n0");
+        harness.run(ms(45_000));
+        harness.lose_node("n0");
+        harness.run(ms(15_000));
+        assert_eq!(
+            (harness.count("hand over"), harness.count("delete")),
+            (0, 0),
+            "{reason:?}"
+        );
+        assert!(harness.api.pods["uid-n0-web-a"].marked);
+        let spared = Step::Spared {
+            pod: "shop/n0-web-a".into(),
+            reason: reason.text().into(),
+        };
+        assert!(steps(&harness.stewards[0]).contains(&spared), "{reason:?}");
+    }
+}
+
+#[test]
+fn usual_toleration_or_the_annotation_allows_the_handover() {
+    let mut annotated = cluster(Some(true), 1, |pod| tolerate(pod, 3_600));
+    annotated.deployment().moves_early = true;
+    for mut harness in [annotated, cluster(Some(true), 1, |pod| tolerate(pod, 300))] {
+        harness.kill_node("n0");
+        harness.run(ms(30));
+        assert_eq!(harness.count("hand over"), 2);
+    }
 }
 
 #[test]
 fn incident_says_once_that_a_delete_waits() {
-    let mut harness = cluster(Some(false), 1, |_| ());
+    let mut harness = cluster(None, 1, fits_nowhere);
     assert_wait_for_kubernetes(&mut harness);
     let waits = Step::Spared {
         pod: "shop/n0-web-a".into(),
@@ -89,7 +153,7 @@ fn incident_says_once_that_a_delete_waits() {
 
 #[test]
 fn node_that_was_lost_before_its_death_does_not_end_the_wait() {
-    let mut harness = cluster(Some(false), 1, |_| ());
+    let mut harness = cluster(None, 1, fits_nowhere);
     harness.lose_node("n0");
     harness.kill_node("n0");
     harness.run(ms(39_900));
@@ -100,7 +164,7 @@ fn node_that_was_lost_before_its_death_does_not_end_the_wait() {
 
 #[test]
 fn pod_is_deleted_after_a_wait_that_outlasts_its_mark() {
-    let mut harness = cluster(Some(false), 1, |_| ());
+    let mut harness = cluster(None, 1, fits_nowhere);
     harness.kill_node("n0");
     harness.run(ms(130_000));
     for pod in harness.api.pods.values_mut() {
@@ -122,18 +186,24 @@ fn annotation_of_the_deployment_allows_the_delete_after_the_confirmation() {
 
 #[test]
 fn pod_without_a_deployment_waits_ten_seconds() {
-    let mut harness = cluster(None, 3, |_| ());
-    harness.kill_node("n0");
-    harness.run(ms(9_900));
-    assert_eq!(harness.terminating("n0"), NONE);
-    harness.run(ms(300));
-    assert_eq!(harness.terminating("n0"), WEB);
+    for mut harness in [cluster(None, 3, |_| ()), rollout(true)] {
+        harness.kill_node("n0");
+        harness.run(ms(9_900));
+        assert_eq!(
+            (harness.count("hand over"), harness.terminating("n0")),
+            (0, vec![])
+        );
+        harness.run(ms(300));
+        assert_eq!(harness.terminating("n0"), WEB);
+    }
 }
 
 #[test]
 fn pause_within_the_wait_costs_no_pod() {
-    for (surges, pause) in [(None, 9_000), (Some(false), 39_000)] {
-        let mut harness = cluster(surges, 3, |_| ());
+    for (mut harness, pause) in [
+        (cluster(None, 3, |_| ()), 9_000),
+        (cluster(None, 3, fits_nowhere), 39_000),
+    ] {
         harness.kill_node("n0");
         harness.run(ms(pause));
         harness.verdict("n0", Verdict::Alive, None);
@@ -145,7 +215,7 @@ fn pause_within_the_wait_costs_no_pod() {
 
 #[test]
 fn wait_holds_no_budget_is_no_stall_and_causes_no_takeover() {
-    let mut harness = cluster(Some(false), 3, |_| ());
+    let mut harness = cluster(None, 3, fits_nowhere);
     harness.kill_node("n0");
     harness.run(ms(8_000));
     assert!(!harness.entries().iter().any(needs_budget));
@@ -175,7 +245,7 @@ fn wait_holds_no_budget_is_no_stall_and_causes_no_takeover() {
 
 #[test]
 fn next_steward_ends_the_wait() {
-    let mut harness = cluster(Some(false), 2, |_| ());
+    let mut harness = cluster(None, 2, fits_nowhere);
     harness.kill_node("n0");
     harness.run(ms(20_000));
     harness.stewards[0].alive = false;
@@ -188,7 +258,7 @@ fn next_steward_ends_the_wait() {
 
 #[test]
 fn wait_does_not_delay_a_pod_that_is_assigned_late() {
-    let mut harness = cluster(Some(false), 1, |_| ());
+    let mut harness = cluster(None, 1, fits_nowhere);
     harness.kill_node("n0");
     harness.run(ms(500));
     harness.add_workload("blog", "n0", 1);

@@ -3,12 +3,13 @@
 use std::net::IpAddr;
 
 use super::judge::{BOOT, changed};
+use super::resets::ADMIN_PORT;
 use super::world::{RemediationHarness, id, ms, steps, uid};
 use crate::model::api::ApiEvent;
 use crate::model::incident::Step;
 use detector_core::identity::{BootId, IncidentId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
-use detector_core::message::refusal_list::{ListKind, RefusalScope};
+use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::pod_ranges::PodRanges;
 use detector_core::verdict::{Causes, Verdict};
@@ -28,6 +29,7 @@ fn dead_node(mode: Mode) -> RemediationHarness {
     for (name, last) in PODS {
         let pod = harness.api.pods.get_mut(&uid(&format!("n0-{name}"))).unwrap();
         pod.addresses = vec![address(last)];
+        pod.ports = vec![ADMIN_PORT];
         pod.opted_out = name == "private";
     }
     harness.run(ms(100));
@@ -37,20 +39,20 @@ fn dead_node(mode: Mode) -> RemediationHarness {
 
 /// The last list that this steward has sent: each address, and whether its connections end. None: it has sent no list.
 pub(super) fn told(harness: &RemediationHarness, steward: usize) -> Option<Vec<(IpAddr, bool)>> {
-    let mut asks = harness.stewards[steward].asks.iter().rev();
-    asks.find_map(|request| match request {
-        JudgeRequest::SendRefusalList {
-            kind: ListKind::Reject,
-            addresses,
-            ..
-        } => Some(
-            addresses
-                .iter()
-                .map(|refused| (refused.address, refused.scope == RefusalScope::All))
-                .collect(),
-        ),
-        _ => None,
-    })
+    let last = |wanted| {
+        let mut asks = harness.stewards[steward].asks.iter().rev();
+        asks.find_map(|request| match request {
+            JudgeRequest::SendRefusalList { kind, addresses, .. } if *kind == wanted => Some(addresses),
+            _ => None,
+        })
+    };
+    let ends = |refused: &RefusedAddress| {
+        let port = RefusedAddress::port((refused.address, ADMIN_PORT).into(), RefusalScope::All);
+        refused.scope == RefusalScope::All
+            || last(ListKind::Reset).is_some_and(|resets| resets.contains(&port))
+    };
+    let rejected = last(ListKind::Reject)?.iter();
+    Some(rejected.map(|refused| (refused.address, ends(refused))).collect())
 }
 
 fn count_lists(harness: &RemediationHarness) -> usize {
@@ -86,7 +88,8 @@ fn connections_are_refused_at_once_and_end_if_no_pod_returns() {
         "the database has no replacement"
     );
     harness.lose_node("n0");
-    harness.run(ms(100));
+    // Further ports wait for the pace of the resets.
+    harness.run(ms(250));
     assert_eq!(told(&harness, 0), list([true; 3]));
     let before = count_lists(&harness);
     harness.run(ms(60_000));

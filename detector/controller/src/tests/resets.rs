@@ -2,15 +2,18 @@
 
 use std::net::IpAddr;
 
+use super::judge::{BOOT, changed};
 use super::world::{RemediationHarness, START, WALL, id, ms, uid};
 use crate::Force;
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use crate::model::api::ApiEvent;
+use detector_core::identity::BootId;
 use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::names;
-use detector_core::verdict::Verdict;
+use detector_core::verdict::{Causes, Verdict};
+use detector_k8s::objects::fence::{Fence, Proof};
 use detector_k8s::objects::webhook::ServiceName;
 use detector_k8s::objects::{ConnectionsEnd, Routing, Taint};
 use detector_k8s::reply::Outcome;
@@ -18,6 +21,9 @@ use detector_k8s::reply::Outcome;
 /// A pod of a Deployment with a twin on `n1`, and the primary of a database.
 const WEB: [u8; 4] = [10, 1, 0, 1];
 pub(super) const DB: [u8; 4] = [10, 1, 0, 3];
+
+/// A port that these pods declare, and that is in no Service.
+pub(super) const ADMIN_PORT: u16 = 9000;
 
 pub(super) type Change = fn(&mut RemediationHarness);
 
@@ -52,7 +58,11 @@ impl RemediationHarness {
         match [entries(ListKind::Reject), entries(ListKind::Reset)].concat()[..] {
             [] | [(None, RefusalScope::New)] => "none",
             [(None, RefusalScope::New), (Some(80), RefusalScope::All)] => "to its port",
-            [(None, RefusalScope::All)] => "to it",
+            [
+                (None, RefusalScope::New),
+                (Some(80), RefusalScope::All),
+                (Some(ADMIN_PORT), RefusalScope::All),
+            ] => "to it",
             [(None, RefusalScope::All), (None, RefusalScope::BothWays)] => "both ways",
             ref other => panic!("{other:?}"),
         }
@@ -83,6 +93,9 @@ fn death(options: impl FnOnce(&mut RemediationHarness), change: Change) -> Remed
     harness.set_deployment();
     harness.add_pod("n0", "db", "StatefulSet").addresses = vec![DB.into()];
     harness.add_pod("n1", "db", "StatefulSet");
+    for pod in harness.api.pods.values_mut() {
+        pod.ports = vec![ADMIN_PORT];
+    }
     options(&mut harness);
     harness.add_steward();
     harness.address_endpoints();
@@ -96,7 +109,7 @@ fn death(options: impl FnOnce(&mut RemediationHarness), change: Change) -> Remed
 }
 
 #[test]
-fn clients_go_first_and_silent_servers_last() {
+fn clients_go_first_and_servers_keep_their_connections() {
     for (move_after, early) in [(0, 1_000), (1_000, 1_000), (5_000, 5_000)] {
         let mut harness = death(|harness| harness.move_after = ms(move_after), |_| {});
         let window = detector_core::time::nanos(detector_core::profile::Profile::LAN.window) / 1_000_000;
@@ -106,10 +119,68 @@ fn clients_go_first_and_silent_servers_last() {
         assert_eq!(harness.ended_after(30_000, WEB), "to it");
         assert_eq!(harness.ended_after(0, DB), "none");
         harness.lose_node("n0");
-        assert_eq!(harness.ended_after(10, WEB), "both ways");
+        assert_eq!(harness.ended_after(600_000, WEB), "to it");
         assert_eq!(harness.ended_after(0, DB), "to it");
         harness.verdict("n0", Verdict::Alive, None);
         assert_eq!(harness.ended_after(1, WEB), "none");
+    }
+}
+
+const NEW_BOOT: Change = |harness| {
+    harness.silent.clear();
+    harness.judge(&changed(
+        "n0",
+        BootId(77),
+        Verdict::Alive,
+        Causes::NONE,
+        None,
+        harness.now,
+    ));
+};
+
+#[test]
+fn new_boot_and_deleted_node_end_the_connections_that_pods_have_opened() {
+    let deletion: Change = |harness| {
+        harness.api.nodes.remove("n0");
+        harness.show(&ApiEvent::NodeGone { uid: uid("n0") });
+        harness.run(ms(5));
+        harness.members.remove(0);
+        let (roster, now) = (harness.roster(), harness.now);
+        harness.stewards[0].remediator.set_roster(&roster, now);
+    };
+    for end in [NEW_BOOT, deletion] {
+        let mut harness = death(|harness| harness.annotate("n0-db", "never"), |_| {});
+        assert_eq!(harness.ended_after(30_000, WEB), "to it");
+        end(&mut harness);
+        assert_eq!(harness.ended_after(10, WEB), "both ways");
+        assert_eq!(harness.ended_after(0, DB), "none");
+        assert_eq!(harness.ended_after(1_900, WEB), "both ways");
+        harness.run(ms(200));
+        assert_eq!(harness.last_list(ListKind::Reject), []);
+        assert_eq!(harness.last_list(ListKind::Reset), []);
+    }
+}
+
+/// Agents would not know which addresses have got a new owner meanwhile.
+#[test]
+fn new_boot_ends_nothing_once_the_rejections_are_over() {
+    let mut harness = death(|_| {}, |_| {});
+    assert_eq!(harness.ended_after(901_000, WEB), "none");
+    NEW_BOOT(&mut harness);
+    assert_eq!(harness.ended_after(10, WEB), "none");
+}
+
+#[test]
+fn fence_frees_the_locks_of_other_pods_unless_it_rests_on_storage() {
+    for (proof, ended) in [
+        (Proof::Storage, "to it"),
+        (Proof::Gate, "both ways"),
+        (Proof::Off, "both ways"),
+    ] {
+        let mut harness = death(|_| {}, |_| {});
+        harness.run(ms(20_000));
+        harness.change_node("n0", |node| node.fence = Some(Fence { boot: BOOT, proof }));
+        assert_eq!(harness.ended_after(300, WEB), ended, "{proof:?}");
     }
 }
 
@@ -294,5 +365,6 @@ fn proof_lets_it_fail_over_at_once() {
         time_added: None,
     };
     harness.change_node("n0", |node| node.taints.push(off));
-    assert_eq!(primary_after(&mut harness, 50), (true, "to it"));
+    assert_eq!(primary_after(&mut harness, 300), (true, "both ways"));
+    assert_eq!(harness.ended_after(0, WEB), "both ways");
 }

@@ -258,6 +258,8 @@ fn old_replica_set_gets_its_pod_back_in_a_stuck_rollout() {
     let mut harness = single_pod(false);
     let rollout = harness.deployment();
     (rollout.is_complete, rollout.revision) = (false, "new".into());
+    harness.pass(23_000);
+    assert_eq!(harness.count("delete"), 0, "the node may only be paused");
     harness.come_back("n0", 100);
     assert!(harness.pod("n0-old").ready);
     assert_eq!(
@@ -430,6 +432,34 @@ fn clients_stay_with_their_pod_when_a_rollout_ends_both() {
 }
 
 #[test]
+fn clients_do_not_visit_the_old_pod_when_a_rollout_ends_the_replacement_first() {
+    for ends_after in [200, 1_400] {
+        let mut harness = single_pod(true);
+        harness.come_back("n0", ends_after);
+        harness.replica_set().replicas = 0;
+        for pod in ["n1-new", "n0-old"] {
+            harness.change_pod(pod, |pod| pod.terminating = true);
+            for _ in 0..40 {
+                harness.pass(20);
+                assert_eq!(harness.avoided(), ["n0-old"], "{ends_after} {pod}");
+            }
+        }
+    }
+}
+
+#[test]
+fn old_pod_has_its_clients_when_kube_proxy_has_dropped_a_deleted_replacement() {
+    let mut harness = single_pod(true);
+    harness.come_back("n0", 200);
+    harness.change_pod("n1-new", |pod| pod.terminating = true);
+    harness.pass(1_600);
+    assert_eq!(
+        (harness.avoided(), harness.handed_over()),
+        (vec!["n1-new"], vec![])
+    );
+}
+
+#[test]
 fn settlement_ends_with_another_death() {
     let mut harness = single_pod(true);
     harness.come_back("n0", 1_550);
@@ -454,7 +484,7 @@ fn clients_are_not_sent_to_a_node_that_only_some_hear() {
 }
 
 #[test]
-fn pod_outside_the_scope_keeps_its_traffic() {
+fn pod_outside_the_scope_keeps_its_traffic_and_gets_no_deletion_cost() {
     let exemptions: [Change; 3] = [
         |harness| harness.change_node("n3", |node| node.is_observed = true),
         |harness| harness.change_node("n3", |node| node.spared = Some("opt-out")),
@@ -465,6 +495,7 @@ fn pod_outside_the_scope_keeps_its_traffic() {
         harness.gap("n0", &["n1-new", "n3-new"], true);
         exempt(&mut harness);
         harness.come_back("n0", 1_900);
+        assert!(harness.chosen().contains(&"n1-new") && !harness.chosen().contains(&"n3-new"));
         harness.change_pod("n3-new", |pod| pod.terminating = true);
         harness.pass(100);
         assert!(harness.avoided().contains(&"n1-new") && !harness.avoided().contains(&"n3-new"));

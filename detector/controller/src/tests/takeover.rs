@@ -254,6 +254,24 @@ fn taint_without_a_ledger_entry_is_removed() {
     assert!(!harness.api.nodes["n0"].is_tainted());
 }
 
+/// The steward has been cut off with its host, so its count of healthy rounds began long before.
+#[test]
+fn steward_does_not_cut_the_recovery_of_its_own_host_short() {
+    let mut harness = RemediationHarness::new(9, 1, Mode::Enforce);
+    harness.run(ms(100));
+    let own = harness.roster().stewards[0].node.clone();
+    harness.change_node(&own, |node| {
+        node.taints = OwnTaint::Dead.add_to(&node.taints, super::judge::INCIDENT);
+    });
+    harness.run(ms(100));
+    harness.verdict(&own, Verdict::Alive, None);
+    harness.good(&own, 5_000);
+    harness.run(ms(7_000));
+    assert!(harness.api.nodes[&own].is_tainted());
+    harness.run(ms(2_000));
+    assert!(!harness.api.nodes[&own].is_tainted());
+}
+
 #[test]
 fn late_watch_events_do_not_replace_newer_objects() {
     let run = |late: bool| {

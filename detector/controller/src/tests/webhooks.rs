@@ -14,8 +14,10 @@ use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::names;
+use detector_core::roster::PublicKey;
+use detector_core::verdict::Verdict;
 use detector_k8s::objects::webhook::Phase;
-use detector_k8s::objects::{Endpoint, EndpointSlice, Port};
+use detector_k8s::objects::{ConnectionsEnd, Endpoint, EndpointSlice, Port};
 
 const BACKEND: &str = "n0-tools-0";
 pub(super) const WEBHOOK_PORT: u16 = 8443;
@@ -161,13 +163,76 @@ fn replacements_wait_for_a_webhook_that_they_need() {
 }
 
 #[test]
-fn replacements_wait_for_a_webhook_for_30_s_at_most() {
-    let mut harness = cluster(Phase::Mutating, "CREATE", "Ignore");
+fn replacements_wait_for_a_webhook_that_fails_closed_for_30_s_at_most() {
+    let mut harness = cluster(Phase::Mutating, "CREATE", "Fail");
     harness.kill_node("n0");
     harness.run(ms(29_900));
     assert_eq!(handed_over(&harness, "n0").len(), 2);
     harness.run(ms(200));
     assert_eq!(handed_over(&harness, "n0").len(), 4);
+}
+
+#[test]
+fn replacements_wait_for_a_webhook_that_fails_open_however_long_it_takes() {
+    let mut harness = cluster(Phase::Mutating, "CREATE", "Ignore");
+    harness.kill_node("n0");
+    harness.run(ms(45_000));
+    harness.lose_node("n0");
+    harness.run(ms(150_000));
+    assert_eq!(harness.count("hand over"), 2);
+    add_backend(&mut harness, "n1");
+    harness.run(ms(100));
+    assert_eq!(harness.count("hand over"), 4);
+    assert!(harness.stewards.iter().all(|steward| steward.alarms.is_empty()));
+}
+
+/// An ingress controller checks Ingresses, and another injector changes the pods of all namespaces.
+#[test]
+fn backend_of_another_webhook_waits_unless_the_injector_waits_for_it() {
+    for (resource, waits) in [("ingresses", true), ("pods", false)] {
+        let mut harness = cluster(Phase::Mutating, "CREATE", "Ignore");
+        harness.add_slice("other", "other", &["n0-web-a"]);
+        let webhooks = json!([{
+            "clientConfig": {"service": {"namespace": "shop", "name": "other"}},
+            "failurePolicy": "Ignore",
+            "rules": [{"operations": ["CREATE"], "apiGroups": ["*"], "resources": [resource]}],
+        }]);
+        harness.show(&ApiEvent::Webhooks {
+            phase: Phase::Mutating,
+            name: "other".into(),
+            webhooks: serde_json::from_value(webhooks).unwrap(),
+        });
+        harness.show_changes();
+        harness.kill_node("n0");
+        harness.run(ms(20_000));
+        let moved = handed_over(&harness, "n0");
+        assert!(
+            moved.contains(&BACKEND) && !moved.contains(&"n0-web-b"),
+            "{moved:?}"
+        );
+        assert_eq!(!moved.contains(&"n0-web-a"), waits, "{moved:?}");
+    }
+}
+
+#[test]
+fn replacements_wait_for_a_webhook_that_has_died_with_another_node() {
+    let mut harness = cluster(Phase::Mutating, "CREATE", "Ignore");
+    harness.kill_node("n0");
+    harness.kill_node("n1");
+    harness.run(ms(20_000));
+    assert_eq!(handed_over(&harness, "n1"), [""; 0]);
+    add_backend(&mut harness, "n2");
+    harness.run(ms(8_000));
+    assert_eq!(handed_over(&harness, "n1").len(), 2);
+}
+
+#[test]
+fn replacements_do_not_wait_for_a_backend_on_a_node_that_some_still_hear() {
+    let mut harness = cluster(Phase::Mutating, "CREATE", "Ignore");
+    harness.verdict("n0", Verdict::Partial, None);
+    harness.kill_node("n1");
+    harness.run(ms(2_000));
+    assert_eq!(handed_over(&harness, "n1").len(), 2);
 }
 
 #[test]
@@ -181,7 +246,7 @@ fn replacements_do_not_wait_for_a_backend_that_has_opted_out() {
 
 #[test]
 fn webhook_with_other_backends_delays_only_what_it_could_miss() {
-    for (failure_policy, at_once) in [("Fail", 4), ("Ignore", 2)] {
+    for (failure_policy, at_once) in [("Fail", 4), ("Ignore", 1)] {
         let mut harness = cluster(Phase::Mutating, "CREATE", failure_policy);
         add_backend(&mut harness, "n1");
         harness.kill_node("n0");
@@ -190,6 +255,55 @@ fn webhook_with_other_backends_delays_only_what_it_could_miss() {
         harness.run(ms(200));
         assert_eq!(handed_over(&harness, "n0").len(), 4);
     }
+}
+
+const API_SERVER: [u8; 4] = [192, 168, 0, 1];
+
+/// The injector has a second pod on `n1`, and the API server runs beside the agent of `n5`, or on no node.
+fn with_api_server(failure_policy: &str, has_agent: bool) -> RemediationHarness {
+    let mut harness = cluster(Phase::Mutating, "CREATE", failure_policy);
+    add_backend(&mut harness, "n1");
+    harness.members[5].addresses = vec![API_SERVER.into()];
+    harness.members[5].key = has_agent.then_some(PublicKey([9; 32]));
+    let (roster, now) = (harness.roster(), harness.now);
+    for steward in &mut harness.stewards {
+        steward.remediator.set_roster(&roster, now);
+    }
+    harness.show(&ApiEvent::ApiServers(vec![(API_SERVER, 6443).into()]));
+    harness
+}
+
+#[test]
+fn replacements_outwait_the_dead_connections_that_no_agent_ends() {
+    for (failure_policy, has_agent, is_annotated, early) in [
+        ("Ignore", false, false, 1),
+        ("Ignore", true, true, 1),
+        ("Ignore", true, false, 4),
+        ("Fail", false, false, 4),
+    ] {
+        let mut harness = with_api_server(failure_policy, has_agent);
+        let backend = harness.api.pods.get_mut(&uid(BACKEND)).unwrap();
+        backend.connections_end = is_annotated.then_some(Ok(ConnectionsEnd::Never));
+        harness.kill_node("n0");
+        for time in [300, 90_000] {
+            harness.run(ms(time));
+            assert_eq!(harness.count("hand over"), early, "{failure_policy} {has_agent}");
+        }
+        harness.run(ms(1_000));
+        assert_eq!(harness.count("hand over"), 4);
+    }
+}
+
+#[test]
+fn wait_for_dead_connections_counts_from_the_death_of_the_backend() {
+    let mut harness = with_api_server("Ignore", false);
+    harness.kill_node("n0");
+    harness.run(ms(60_000));
+    harness.kill_node("n2");
+    harness.run(ms(30_000));
+    assert_eq!(handed_over(&harness, "n2"), [""; 0]);
+    harness.run(ms(8_000));
+    assert_eq!(handed_over(&harness, "n2").len(), 2);
 }
 
 #[test]

@@ -2,12 +2,13 @@
 
 use super::world::{RemediationHarness, ms};
 use crate::double::{ApiFault, Effect, Resource, Verb};
+use crate::model::api::ApiEvent;
 use detector_core::message::GoodbyeReason;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::change::NodeChange;
-use detector_k8s::objects::OwnTaint;
+use detector_k8s::objects::{OwnTaint, Routing, Tie};
 use detector_k8s::reply::Outcome;
 
 /// Nine nodes, whose pods are given up after 1 s. The stewards run on the last three.
@@ -28,6 +29,19 @@ impl RemediationHarness {
         self.run(ms(time));
         let nodes = self.api.nodes.values().filter(|node| node.is_withdrawn);
         nodes.map(|node| node.name.as_str()).collect()
+    }
+
+    /// These pods serve a LoadBalancer with `externalTrafficPolicy: Local`.
+    pub(super) fn add_local_address(&mut self, pods: &[&str]) {
+        self.add_slice("mail", "mail", pods);
+        let name = self.api.slices["shop/mail"].service_name();
+        let routing = Routing {
+            is_node_local: true,
+            tie: Some(Tie::LocalAddress),
+            ..Routing::default()
+        };
+        self.show(&ApiEvent::Service { name, routing });
+        self.show_changes();
     }
 }
 
@@ -110,6 +124,19 @@ fn recovering_node_announces_again_when_another_is_lost() {
     harness.kill_node("n1");
     assert_eq!(harness.withdrawn_after(1_100), ["n1"]);
     assert_eq!(harness.tainted(OwnTaint::Dead), ["n0", "n1"]);
+}
+
+#[test]
+fn recovering_node_announces_its_local_address_again() {
+    let mut harness = cluster(Mode::Enforce);
+    harness.add_local_address(&["n0-agent"]);
+    harness.kill_node("n0");
+    assert_eq!(harness.withdrawn_after(3_000), ["n0"]);
+    harness.verdict("n0", Verdict::Alive, None);
+    harness.run(ms(100));
+    harness.add_local_address(&["n0-agent"]);
+    assert_eq!(harness.withdrawn_after(1_100), [""; 0]);
+    assert_eq!(harness.tainted(OwnTaint::Dead), ["n0"]);
 }
 
 #[test]

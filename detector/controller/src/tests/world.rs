@@ -88,6 +88,8 @@ pub(super) struct RemediationHarness {
     pub(super) latency: Duration,
     /// The option `move-after` of the next stewards. With 0, a test sees the time that each step has of its own.
     pub(super) move_after: Duration,
+    /// Whether that option is left out.
+    pub(super) learns_pauses: bool,
     pub(super) delays_early_ends: bool,
     /// Whether the next stewards rebalance.
     pub(super) rebalances: bool,
@@ -162,6 +164,7 @@ impl RemediationHarness {
             kill_after: None,
             latency: ms(5),
             move_after: Duration::ZERO,
+            learns_pauses: false,
             delays_early_ends: false,
             rebalances: false,
             release_leases: Vec::new(),
@@ -380,7 +383,7 @@ impl RemediationHarness {
             profile: Profile::LAN,
             settings: Settings {
                 mode: self.mode,
-                move_after: self.move_after,
+                move_after: (!self.learns_pauses).then_some(self.move_after),
                 delays_early_ends: self.delays_early_ends,
                 rebalances: self.rebalances,
                 holds_storms: self.holds_storms,

@@ -26,7 +26,7 @@ pub enum AgentCommand {
     },
     /// Another agent has sent a newer roster. Check its digest, and use it.
     Roster(ReceivedRoster),
-    /// The roster of this host is still valid at this resource version.
+    /// The roster of this host is still valid at this resource version. 0: no steward confirms it any more.
     RosterRevision(u64),
     /// Send this datagram.
     Datagram(Transmit),

@@ -12,7 +12,7 @@ use crate::identity::MemberId;
 use crate::message::news::LostSubject;
 use crate::message::{Ability, Message};
 use crate::observer::SubjectStatus;
-use crate::profile::Profile;
+use crate::profile::{HEARTBEAT_INTERVAL, PING_IDLE, Profile};
 use crate::time::Instant;
 
 /// Shortest interval at which the state of this host is compared with its news. The comparison has no timer, as the agent
@@ -90,10 +90,7 @@ impl Agent {
         now: Instant,
     ) -> bool {
         match message {
-            Message::StewardNews(news) => {
-                let revision = self.gossip.handle_steward_news(news, now);
-                self.commands.extend(revision.map(AgentCommand::RosterRevision));
-            }
+            Message::StewardNews(news) => self.gossip.handle_steward_news(news, now),
             _ if is_steward => return false,
             Message::News(news) => self.gossip.handle_news(news, now),
             Message::NewsDigest(digest) => self.gossip.handle_digest(from, digest, now),
@@ -115,6 +112,12 @@ impl Agent {
                 // The length of the last stall changes often, and says nothing to people elsewhere.
                 let bits = self.heartbeats.health_word() & health::BITS;
                 self.gossip.update_own(bits, lost, now);
+            }
+            // A steward pings each agent, and tries again if it gets no answer.
+            let since = now.before(PING_IDLE + HEARTBEAT_INTERVAL * 3);
+            let revision = (self.gossip).confirmed_revision(|steward| self.control.is_heard(steward, since));
+            if std::mem::replace(&mut self.confirmed_revision, revision) != revision {
+                self.commands.push_back(AgentCommand::RosterRevision(revision));
             }
         }
         self.gossip.handle_timeout(now);

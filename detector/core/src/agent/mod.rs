@@ -79,6 +79,8 @@ pub struct Agent {
     pod_pings: PodPings,
     gossip: Gossip,
     lost_subjects: LostSubjects,
+    /// As in the last [`AgentCommand::RosterRevision`].
+    confirmed_revision: u64,
     stewards: Vec<StewardHost>,
     /// Tag keys of all members.
     keys: BTreeMap<u64, PeerKey>,
@@ -119,6 +121,7 @@ impl Agent {
             pod_pings: PodPings::default(),
             gossip: Gossip::new(own, boot, incarnation, now),
             lost_subjects: LostSubjects::new(&profile, now),
+            confirmed_revision: 0,
             stewards: Vec::new(),
             keys: BTreeMap::new(),
             members: 0,

@@ -94,10 +94,8 @@ enum Next {
 
 impl Agent {
     /// Lets this agent ping pods in these ranges too.
-    #[must_use]
-    pub fn with_pod_ranges(mut self, ranges: PodRanges) -> Self {
+    pub fn set_pod_ranges(&mut self, ranges: PodRanges) {
         self.pod_pings.ranges = ranges;
-        self
     }
 
     pub(super) fn begin_pod_ping(&mut self, ping: PodPing, now: Instant) {

@@ -202,13 +202,24 @@ impl Gossip {
         }
     }
 
-    /// Handles the news of a steward, which it or another agent has sent. If the steward uses the roster of this host, returns
-    /// the resource version up to which this roster contains all changes.
-    pub fn handle_steward_news(&mut self, news: &SignedNews, now: Instant) -> Option<u64> {
+    /// Handles the signed news of a steward.
+    pub fn handle_steward_news(&mut self, news: &SignedNews, now: Instant) {
         self.heard_at = Some(now);
-        let news = self.stewards.insert(news, now)?;
-        self.round_at = self.round_at.min(now + ROUND_INTERVAL);
-        self.rosters.handle_version(news.roster, now)
+        if let Some(news) = self.stewards.insert(news, now) {
+            self.round_at = self.round_at.min(now + ROUND_INTERVAL);
+            self.rosters.handle_version(news.roster, now);
+        }
+    }
+
+    /// The resource version up to which the own roster contains all changes, by the word of a steward that is still heard.
+    /// 0: none of them uses this roster.
+    pub fn confirmed_revision(&self, is_heard: impl Fn(MemberId) -> bool) -> u64 {
+        let news = self.stewards.latest();
+        let confirming = news.filter(|news| is_heard(news.steward) && self.rosters.is_own(news.roster));
+        confirming
+            .map(|news| news.roster.revision.complete)
+            .max()
+            .unwrap_or(0)
     }
 
     /// Handles a request of another agent for a part of the roster.

@@ -101,16 +101,19 @@ impl RosterCopies {
             .take_if(|wanted| wanted.version.digest == digest || wanted.version.revision.newest <= revision);
     }
 
-    /// Handles the version that a steward uses. If this is the own roster, returns the resource version up to which it
-    /// contains all changes.
-    pub(super) fn handle_version(&mut self, version: RosterVersion, now: Instant) -> Option<u64> {
-        if version.digest == self.own.digest {
+    /// Handles the version that a steward uses.
+    pub(super) fn handle_version(&mut self, version: RosterVersion, now: Instant) {
+        if self.is_own(version) {
             self.revision = self.revision.max(version.revision.newest);
             self.forget_old_wanted();
-            return Some(version.revision.complete).filter(|complete| *complete > 0);
+        } else {
+            self.want(version, now);
         }
-        self.want(version, now);
-        None
+    }
+
+    /// Whether this host uses this roster.
+    pub(super) fn is_own(&self, version: RosterVersion) -> bool {
+        version.digest == self.own.digest
     }
 
     /// Without an own resource version, the roster does not come from an API server, and nothing can be newer.

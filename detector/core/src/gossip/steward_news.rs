@@ -124,6 +124,11 @@ impl StewardNewsTable {
         self.known().map(move |known| known.signed(now))
     }
 
+    /// The last news of each steward.
+    pub(super) fn latest(&self) -> impl Iterator<Item = &StewardNews> {
+        self.known().map(|known| &known.news)
+    }
+
     /// All news, for people.
     pub(super) fn snapshot(&self, now: Instant) -> Vec<KnownStewardNews> {
         let of = |known: &Known| KnownStewardNews {

@@ -264,10 +264,13 @@ impl HostHealth {
         self.word(records).is_some_and(|word| word & bit != 0)
     }
 
-    /// Whether the agent's socket sends the echoes. They then end with the agent.
+    /// Whether the agent's socket sends the echoes. They then end with the agent. Only echoes say so, which is why a later
+    /// heartbeat does not replace their word.
     #[must_use]
-    pub(super) fn echoes_by_socket(&self, records: &ObserverRecords) -> bool {
-        self.has_bit(records, health::USER_ECHO)
+    pub(super) fn echoes_by_socket(records: &ObserverRecords) -> bool {
+        let agents = records.iter().filter_map(|record| record.agent);
+        let by_socket = agents.filter(|agent| agent.health & health::USER_ECHO != 0);
+        by_socket.count() >= records.quorum().max(1)
     }
 
     /// Whether a network plugin of the host can bypass the refusals.
@@ -332,7 +335,7 @@ impl HostHealth {
     #[must_use]
     pub(super) fn excuses_silence(&self, records: &ObserverRecords, now: Instant) -> bool {
         self.valid_goodbye(records)
-            .is_some_and(|goodbye| goodbye.excuses_silence(self.echoes_by_socket(records), now))
+            .is_some_and(|goodbye| goodbye.excuses_silence(Self::echoes_by_socket(records), now))
     }
 
     /// Whether the agent has not come back from a restart in time, or its time stamp is stale.

@@ -468,7 +468,9 @@ impl Judge {
             .hold_of(subject.standing(&weighed), now)
             .or(subject.identity_hold());
         subject.update_verdicts(&weighed, &self.profile, hold, now);
-        if let Some(silence) = subject.measure_silence(losses, &weighed, &self.profile, hold, now) {
+        if let Some(silence) =
+            subject.measure_silence(losses, &weighed, &self.profile, hold, &self.guard, now)
+        {
             self.silences.push(silence);
         }
         subject.request_missing_reports(&weighed, hold, &mut self.rounds, now);

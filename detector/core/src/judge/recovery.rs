@@ -71,7 +71,7 @@ impl Recovery {
         records: &ObserverRecords,
         now: Instant,
     ) -> Duration {
-        let restart = if health.echoes_by_socket(records) {
+        let restart = if HostHealth::echoes_by_socket(records) {
             SOCKET_RESTART
         } else {
             Duration::ZERO

@@ -1,5 +1,5 @@
-//! Measures the silences from which a subject came back. No verdict depends on them: they tell an operator which window
-//! is safe, see [`crate::steward::silences`].
+//! Measures the silences from which a subject came back. No verdict depends on them. They tell an operator which window
+//! is safe, see [`crate::steward::silences`], and give each node its [`crate::move_after`].
 //!
 //! A silence is measured as `Dead` measures it, from the first lost probe to the last. So its length is the longest
 //! window with which it would have caused a verdict.
@@ -11,8 +11,10 @@ use std::time::Duration;
 use crate::identity::MemberId;
 use crate::judge::dead::DeadState;
 use crate::judge::records::ObserverRecords;
+use crate::judge::storm_guard::StormGuard;
 use crate::judge::weigh::{ObserverView, WeighContext, WeighedEvidence};
 use crate::message::Ability;
+use crate::move_after;
 use crate::profile::{EVIDENCE, MIN_PROBING_TIME};
 use crate::time::Instant;
 
@@ -28,6 +30,8 @@ pub struct Silence {
     pub began_at: Instant,
     /// The member that was silent.
     pub subject: MemberId,
+    /// Whether it says something about this member, and not only about the network around it.
+    pub is_own: bool,
 }
 
 /// Silences that wait to be counted. If there are too many, the shortest are dropped, as they matter least.
@@ -87,6 +91,8 @@ pub(super) fn common_losses<'a>(
 /// A silence that has not ended yet.
 #[derive(Clone, Copy, Debug)]
 struct OpenSilence {
+    /// The sign of life before it.
+    since: Instant,
     first_loss: Instant,
     last_loss: Instant,
     /// It has caused a `Dead`.
@@ -110,17 +116,20 @@ impl SilenceMeter {
     }
 
     /// Follows one evaluation. `losses` is the result of [`common_losses`], and `is_held` says whether something prevents
-    /// each new `Dead` of the subject. Returns the start and the length of a silence that has ended.
+    /// each new `Dead` of the subject. Returns a silence that has ended.
     pub(super) fn update(
         &mut self,
+        subject: MemberId,
         losses: Option<(Instant, Instant)>,
         last_sign: Instant,
         dead: &DeadState,
         is_held: bool,
-    ) -> Option<(Instant, Duration)> {
+        guard: &StormGuard,
+    ) -> Option<Silence> {
         let ended = self.open.take_if(|open| last_sign > open.first_loss);
         if let Some((first_loss, last_loss)) = losses.filter(|(first, _)| *first >= self.drill_until) {
             let open = self.open.get_or_insert(OpenSilence {
+                since: last_sign,
                 first_loss,
                 last_loss,
                 was_dead: false,
@@ -141,6 +150,15 @@ impl SilenceMeter {
         } else {
             ended.last_loss.min(last_sign)
         };
-        Some((ended.first_loss, end.since(ended.first_loss)))
+        let length = end.since(ended.first_loss);
+        // A hypervisor pauses several VMs at once, but not for as long as the switch of a rack needs to reboot.
+        let is_rack = length > move_after::LONGEST && guard.several_silent_at > ended.since;
+        Some(Silence {
+            length,
+            began_at: ended.first_loss,
+            subject,
+            // This steward may learn of a drill only after its start.
+            is_own: guard.most_unheard_at <= ended.since && !is_rack && ended.first_loss >= self.drill_until,
+        })
     }
 }

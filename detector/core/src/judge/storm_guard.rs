@@ -65,6 +65,10 @@ pub(super) struct StormGuard {
     pub(super) all: Census,
     /// When more than a third of all members were last silent.
     beyond_a_third_at: Option<Instant>,
+    /// When this steward last missed most members.
+    pub(super) most_unheard_at: Instant,
+    /// When two or more members were last silent.
+    pub(super) several_silent_at: Instant,
     /// Time since which this steward listens.
     pub(super) listens_since: Instant,
     /// The newest late tick of this steward.
@@ -95,6 +99,8 @@ impl StormGuard {
             heard: 0,
             all: Census::default(),
             beyond_a_third_at: None,
+            most_unheard_at: now,
+            several_silent_at: now,
             listens_since: now,
             late_at: None,
             fault: None,
@@ -176,6 +182,12 @@ impl StormGuard {
         }
         if self.all.is_beyond_a_third() {
             self.beyond_a_third_at = Some(now);
+        }
+        if self.extent(now) == Extent::Most {
+            self.most_unheard_at = now;
+        }
+        if self.all.silent > 1 {
+            self.several_silent_at = now;
         }
         let is_any_silent = self.silent > 0 || self.all.silent > self.all.decided;
         let hold = self.shown_hold(now).filter(|_| is_any_silent);

@@ -382,18 +382,15 @@ impl Subject {
         weighed: &WeighedEvidence,
         profile: &Profile,
         hold: Option<Hold>,
+        guard: &StormGuard,
         now: Instant,
     ) -> Option<Silence> {
         let is_held = hold.is_some() || self.health.excuses_silence(&self.records, now);
         let last_sign = weighed.last_sign.unwrap_or_default();
-        let (began_at, length) = self.silences.update(losses, last_sign, &self.dead, is_held)?;
+        let silence = (self.silences).update(self.id, losses, last_sign, &self.dead, is_held, guard)?;
         // A host that can stall keeps its longer window in every profile.
         let own_window = weighed.profile.window;
-        (own_window == profile.window || length >= own_window).then_some(Silence {
-            length,
-            began_at,
-            subject: self.id,
-        })
+        (own_window == profile.window || silence.length >= own_window).then_some(silence)
     }
 
     /// Starts a confirmation round without answers. Returns the round that it replaces.

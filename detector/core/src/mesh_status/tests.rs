@@ -8,6 +8,7 @@ use crate::judge::{JudgeCounters, LostPath, SubjectStatus};
 use crate::long_window::{LongWindow, WindowReason};
 use crate::message::{AgentInfo, Link};
 use crate::mode::Mode;
+use crate::move_after::{MoveAfter, Reason};
 use crate::roster::{Member, Roster};
 use crate::steward::StewardStatus;
 use crate::verdict::{Causes, Verdict};
@@ -17,6 +18,7 @@ const FACTS: MeshFacts<'static> = MeshFacts {
     mode: Mode::Observe,
     is_paused: false,
     wall_ms: 1_000,
+    own_times: &BTreeMap::new(),
 };
 
 /// The members `n0` to `n{count}`. Each is observed by the next eight, as far as there are so many.
@@ -184,6 +186,21 @@ fn longer_windows_are_counted_and_are_left_out_last() {
     assert!(document.encode().unwrap().len() < 900_000);
     assert_eq!(document.long_windows, 10_000);
     assert_eq!(document.nodes.get("n0").unwrap().verdict, Verdict::Dead);
+}
+
+#[test]
+fn own_times_of_all_members_fit_into_the_text() {
+    let (mut status, roster) = mesh(10_000);
+    let (ms, reason) = (3_000, WindowReason::MayStall);
+    for subject in &mut status.subjects {
+        subject.long_window = Some(LongWindow { ms, reason });
+    }
+    let (ms, reason) = (20_000, Reason::HyperV);
+    let own_times = &BTreeMap::from_iter(roster.members.keys().map(|id| (*id, MoveAfter { ms, reason })));
+    let text = MeshStatus::new(&status, &roster, MeshFacts { own_times, ..FACTS })
+        .encode()
+        .unwrap();
+    assert!(text.len() < 900_000 && text.contains(r#""move_after":{"ms":20000,"reason":"hyper_v"}"#));
 }
 
 #[test]

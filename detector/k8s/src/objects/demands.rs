@@ -1,4 +1,4 @@
-//! What a pod demands of a Node and of the pods around it. Only `plan` checks this, because stewards do not watch all pods.
+//! What a pod demands of a Node and of the pods around it. Stewards and `plan` look for room with that.
 
 use serde::Deserialize;
 
@@ -6,23 +6,33 @@ use crate::objects::selector::Selector;
 use crate::objects::{Labels, Pod};
 use crate::view::Amounts;
 
+/// What a Node offers to pods. It is empty if a saved Node does not say that.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Allocatable(pub Amounts);
+
+// No amount is NaN.
+impl Eq for Allocatable {}
+impl Eq for Demands {}
+
 /// The demands of one pod.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Demands {
     /// What the scheduler reserves for it.
     pub requests: Amounts,
+    /// Its limits, which only a ResourceQuota counts.
+    pub limits: Amounts,
     /// The ports of the host that it takes.
     pub host_ports: Vec<Port>,
     /// It must be near a pod that all these terms select.
     pub affinity: Vec<PodTerm>,
     /// It must not be near a pod that one of these terms selects.
     pub anti_affinity: Vec<PodTerm>,
-    /// It may preempt pods with a lower priority.
-    pub priority: i32,
+    /// Whether its `preemptionPolicy` is `Never`.
+    pub never_preempts: bool,
 }
 
 /// A port of a container, in the API's format.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Port {
     /// The number on the host. 0: it has none.
@@ -34,6 +44,12 @@ pub struct Port {
 }
 
 impl Port {
+    /// The number in the pod, if this is a TCP port.
+    pub(crate) fn of_tcp(&self) -> Option<u16> {
+        let is_tcp = self.protocol.as_deref().is_none_or(|protocol| protocol == "TCP");
+        self.container_port.try_into().ok().filter(|_| is_tcp)
+    }
+
     /// This port, if it is one of the host. In the host's network, each one is.
     pub(crate) fn on_host(&self, has_host_network: bool) -> Option<Self> {
         let host_port = match self.host_port {
@@ -57,7 +73,7 @@ impl Port {
 }
 
 /// A term of the affinity or anti-affinity between pods, in the API's format.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PodTerm {
     /// Two pods are near each other if their Nodes have the same value in this label.
@@ -74,6 +90,12 @@ impl PodTerm {
     #[must_use]
     pub fn needs_namespaces(&self) -> bool {
         (self.namespace_selector.as_ref()).is_some_and(|selector| *selector != Selector::default())
+    }
+
+    /// Whether it selects only pods in the namespace of its holder.
+    #[must_use]
+    pub const fn is_local(&self) -> bool {
+        self.namespaces.is_empty() && self.namespace_selector.is_none()
     }
 
     /// Whether this term of `holder` selects `other`, whose namespace has these labels.

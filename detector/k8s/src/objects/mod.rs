@@ -20,6 +20,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::http::milliseconds;
+use crate::objects::demands::{Allocatable, Demands};
 use crate::objects::fence::{Fence, FenceRequest};
 use crate::objects::labels::NodeLabels;
 use crate::objects::placement::Placement;
@@ -27,6 +28,7 @@ use crate::objects::selector::NodeSelector;
 use crate::objects::webhook::ServiceName;
 use detector_core::gate::{Label, NodeState, Record};
 use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::move_after::Floor;
 use detector_core::names;
 pub use service::{Port, Routing, Tie};
 
@@ -74,6 +76,19 @@ pub enum OwnTaint {
 /// The end of the value of [`OwnTaint::Evacuation`], after the number of the incident.
 const EVACUATION: &str = ".evacuation";
 
+/// The same for a soft taint. Stewards of 0.5.0 ignore the effect, but find no incident in such a value. They therefore replace
+/// the taint by their own before they move a pod.
+const SOFT: &str = ".soft";
+
+/// How strictly one of our taints keeps new pods away.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaintEffect {
+    /// [`names::PREFER_NO_SCHEDULE`].
+    Soft,
+    /// [`names::NO_SCHEDULE`].
+    Hard,
+}
+
 impl OwnTaint {
     /// Key of this taint.
     #[must_use]
@@ -112,7 +127,18 @@ impl OwnTaint {
         }
     }
 
-    /// The list of taints, with this taint in it exactly once.
+    /// The effect of this taint, if the list has it.
+    #[must_use]
+    pub fn effect_in(self, taints: &[Taint]) -> Option<TaintEffect> {
+        Some(
+            match taints.iter().find(|taint| self.is(taint))?.effect.as_str() {
+                names::PREFER_NO_SCHEDULE => TaintEffect::Soft,
+                _ => TaintEffect::Hard,
+            },
+        )
+    }
+
+    /// The list of taints, with this taint in it exactly once, and hard.
     #[must_use]
     pub fn add_to(self, taints: &[Taint], incident: IncidentId) -> Vec<Taint> {
         let mut all = self.remove_from(taints);
@@ -149,7 +175,13 @@ impl Taint {
     /// The incident whose number is in this taint, if it is one of ours.
     #[must_use]
     pub fn incident(&self) -> Option<IncidentId> {
-        self.value.as_deref()?.trim_end_matches(EVACUATION).parse().ok()
+        self.value.as_deref()?.split('.').next()?.parse().ok()
+    }
+
+    /// Makes this taint of ours soft.
+    pub fn soften(&mut self) {
+        self.value = Some(format!("{}{SOFT}", self.incident().unwrap_or_default()));
+        self.effect = names::PREFER_NO_SCHEDULE.into();
     }
 
     /// When it was added, if it says so: wall clock in ms since the epoch, rounded down to seconds.
@@ -195,6 +227,8 @@ pub struct Node {
     pub is_withdrawn: bool,
     /// Whether `spec.unschedulable` is set.
     pub is_cordoned: bool,
+    /// What it offers to pods.
+    pub allocatable: Allocatable,
     /// Whether its kubelet says that the host is shutting down.
     pub reports_shutdown: bool,
     /// Whether a volume is attached to it.
@@ -211,6 +245,8 @@ pub struct Node {
     pub gate: Option<Record>,
     /// When an operator last asked for a drill: wall clock in ms since the epoch.
     pub drill_ms: Option<u64>,
+    /// Its kind of machine, if that is known to pause.
+    pub floor: Option<Floor>,
     /// A condition that it has, and that the option `evacuate` names. Of several, it is the one with the shortest wait.
     pub sick_condition: Option<Box<SickCondition>>,
 }
@@ -337,6 +373,12 @@ impl Owner {
         (self.api_version.as_str(), self.kind.as_str()) == ("v1", "ReplicationController")
     }
 
+    /// Whether the controller is an Argo Rollout.
+    #[must_use]
+    pub fn is_rollout(&self) -> bool {
+        (self.api_version.as_str(), self.kind.as_str()) == ("argoproj.io/v1alpha1", "Rollout")
+    }
+
     /// Whether the controller is a Kubernetes Job.
     #[must_use]
     pub fn is_job(&self) -> bool {
@@ -454,11 +496,13 @@ pub struct ReplicaSet {
     pub fixed_address: Option<Box<str>>,
 }
 
-/// The wishes of a Deployment for its pods.
+/// The wishes of a Deployment or an Argo Rollout for its pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Deployment {
     /// UID of the Deployment.
     pub uid: String,
+    /// Its own controller, which writes it.
+    pub operator: Option<Owner>,
     /// Whether a new pod may run beside an old one. `Recreate` and `maxSurge: 0` forbid it.
     pub surges: bool,
     /// Whether the annotation [`names::MOVE_EARLY`] is `true`.
@@ -689,6 +733,8 @@ pub struct Pod {
     pub due_ms: Option<u64>,
     /// When its grace period began, in the same way.
     pub deleted_ms: Option<u64>,
+    /// Whether Kubernetes deletes it because of a taint of its Node, or because that is gone.
+    pub is_evicted: bool,
     /// Whether the phase is `Succeeded` or `Failed`.
     pub finished: bool,
     /// Whether our mark says that a steward has set the phase to `Failed`.
@@ -759,6 +805,10 @@ pub struct Pod {
     pub has_no_grace: bool,
     /// The value of its PriorityClass.
     pub priority: i32,
+    /// What it demands of a Node and of other pods.
+    pub demands: Box<Demands>,
+    /// The TCP ports that its containers and sidecars declare.
+    pub ports: Vec<u16>,
     /// All tolerations of the pod.
     pub tolerations: Vec<Toleration>,
     /// The Nodes that it allows. Unlike its template, this includes what admission has added.

@@ -1,5 +1,5 @@
 //! The scheduler's filters that need only a pod and a Node. Free resources, host ports and the affinity between pods are not
-//! among them, because stewards do not watch all pods.
+//! among them, because they depend on the [other pods](super::demands).
 
 use serde::Deserialize;
 
@@ -112,13 +112,22 @@ fn tolerates(toleration: &Toleration, key: &str, value: &str, effect: &str) -> b
         }
 }
 
-/// Whether Kubernetes never evicts this pod from a lost Node. It takes the limit of the first toleration that matches.
+/// The toleration that decides when Kubernetes evicts this pod from a lost Node: the first one that matches.
+fn of_unreachable(pod: &Pod) -> Option<&Toleration> {
+    let mut tolerations = pod.tolerations.iter();
+    tolerations.find(|toleration| tolerates(toleration, "node.kubernetes.io/unreachable", "", "NoExecute"))
+}
+
+/// Whether Kubernetes never evicts this pod from a lost Node.
 #[must_use]
 pub fn tolerates_unreachable(pod: &Pod) -> bool {
-    pod.tolerations
-        .iter()
-        .find(|toleration| tolerates(toleration, "node.kubernetes.io/unreachable", "", "NoExecute"))
-        .is_some_and(|toleration| toleration.toleration_seconds.is_none())
+    of_unreachable(pod).is_some_and(|toleration| toleration.toleration_seconds.is_none())
+}
+
+/// Whether the pod stays on a lost Node for longer than the 300 s that Kubernetes gives to each pod.
+#[must_use]
+pub fn tolerates_long(pod: &Pod) -> bool {
+    of_unreachable(pod).is_some_and(|toleration| toleration.toleration_seconds.is_none_or(|time| time > 300))
 }
 
 /// Whether Kubernetes deletes this pod at once, because of a taint of its Node.

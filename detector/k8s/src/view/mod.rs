@@ -42,11 +42,11 @@ pub use node::{ManagedNodeView, NodeView};
 pub use pod::PodView;
 pub use policy::{NODE_POLICY, PolicyView};
 pub use resource_claim::ResourceClaimView;
-pub use resources::Amounts;
+pub use resources::{Amounts, ResourceList};
 pub use share::ShareView;
 pub use slice::{MANAGED_BY, SLICE_CONTROLLER, ServiceView, SliceView};
 pub use storage::{AttachmentView, ClaimView, VolumeView};
-pub use workload::{DeploymentView, ReplicaSetView};
+pub use workload::{DeploymentView, ReplicaSetView, RolloutView};
 
 /// Metadata of any object.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -222,6 +222,17 @@ pub struct WebhooksView {
     pub webhooks: Vec<Webhook>,
 }
 object!(WebhooksView);
+
+/// `scheduling.k8s.io/v1/PriorityClass`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct PriorityClassView {
+    /// Metadata.
+    pub metadata: Meta,
+    /// The priority of its pods.
+    pub value: i32,
+}
+object!(PriorityClassView);
 
 /// One page of a list.
 #[derive(Clone, Debug, Deserialize)]

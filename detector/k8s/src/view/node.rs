@@ -6,13 +6,15 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::resources::{Amounts, ResourceList};
+use super::resources::ResourceList;
 use super::{ConditionView, Meta, Object};
+use crate::objects::demands::Allocatable;
 use crate::objects::fence::{Fence, FenceRequest};
 use crate::objects::{Node, SickCondition, Taint};
 use crate::scope::{self, Scope, is_control_plane};
 use detector_core::gate::Record;
 use detector_core::identity::BootId;
+use detector_core::move_after::Floor;
 use detector_core::names;
 use detector_core::roster::{MAX_ADDRESSES, Member, PublicKey};
 
@@ -86,12 +88,6 @@ struct Address {
 }
 
 impl NodeView {
-    /// What it offers to pods.
-    #[must_use]
-    pub fn allocatable(&self) -> Amounts {
-        self.status.allocatable.amounts()
-    }
-
     /// The condition of this type.
     #[must_use]
     pub fn condition(&self, r#type: &str) -> Option<&ConditionView> {
@@ -148,6 +144,7 @@ impl NodeView {
                 .and_then(ConditionView::since_ms),
             is_withdrawn: self.metadata.labels.contains_key(names::WITHDRAWN),
             is_cordoned: self.spec.unschedulable,
+            allocatable: Allocatable(self.status.allocatable.amounts()),
             reports_shutdown: ready
                 .is_some_and(|ready| ready.status == "False" && ready.message.contains(SHUTDOWN)),
             has_volumes: !self.status.volumes_attached.is_empty(),
@@ -164,8 +161,28 @@ impl NodeView {
                 .map(|wanted| FenceRequest::parse(&wanted.message)),
             gate: (self.metadata.annotations.get(names::GATE)).and_then(|text| Record::parse(text)),
             drill_ms: self.silence_requested_ms(),
+            floor: self.floor(),
             sick_condition: self.sick_condition(scope).cloned().map(Box::new),
         }
+    }
+
+    /// The kind of machine that its agent has found.
+    #[must_use]
+    pub fn machine(&self) -> Option<Floor> {
+        Floor::parse(self.metadata.annotations.get(names::MACHINE)?)
+    }
+
+    /// The highest floor that the agent, the cloud provider or AKS shows.
+    fn floor(&self) -> Option<Floor> {
+        let provider = match self.spec.provider_id.split_once("://") {
+            Some(("vsphere", _)) => Some(Floor::Vmware),
+            Some(("azure", _)) => Some(Floor::HyperV),
+            _ => None,
+        };
+        // The same condition announces reboots and the end of spot machines.
+        let event = self.condition("VMEventScheduled");
+        let freeze = event.filter(|event| event.status == "True" && event.message.contains("Freeze"));
+        self.machine().max(provider).max(freeze.map(|_| Floor::Freeze))
     }
 
     fn sick_condition<'a>(&self, scope: &'a Scope) -> Option<&'a SickCondition> {
@@ -289,7 +306,7 @@ impl ManagedNodeView {
 #[cfg(test)]
 #[expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 mod tests {
-    use super::{NodeView, Scope};
+    use super::{Floor, NodeView, Scope};
     use crate::scope::Labels;
     use crate::view::read;
     use serde_json::{Value, json};
@@ -378,6 +395,35 @@ mod tests {
         assert!(going.member().leaving);
         let deleted = with(json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}));
         assert!(deleted.member().leaving);
+    }
+
+    #[test]
+    fn floor_is_the_highest_that_agent_provider_and_aks_show() {
+        for (machine, provider, (status, event), expected) in [
+            ("", "aws:///a/i-1", ("False", "VM has no scheduled event"), None),
+            ("later", "", ("True", "Preempt Scheduled"), None),
+            ("vmware", "", ("False", ""), Some(Floor::Vmware)),
+            ("", "vsphere://4237", ("False", ""), Some(Floor::Vmware)),
+            ("tun", "vsphere://4237", ("False", ""), Some(Floor::Tun)),
+            (
+                "tun",
+                "azure:///a",
+                ("False", "Freeze Completed"),
+                Some(Floor::HyperV),
+            ),
+            ("hyper-v", "", ("True", "Freeze Scheduled"), Some(Floor::Freeze)),
+        ] {
+            let node: NodeView = read(&json!({
+                "metadata": {"annotations": {"node-failure-detector.io/machine": machine}},
+                "spec": {"providerID": provider},
+                "status": {"conditions": [{"type": "VMEventScheduled", "status": status, "message": event}]},
+            }));
+            assert_eq!(
+                node.node(&Scope::default()).floor,
+                expected,
+                "{machine} {provider}"
+            );
+        }
     }
 
     #[test]

@@ -64,6 +64,7 @@ struct PodSpec {
     node_selector: BTreeMap<String, String>,
     affinity: Affinities,
     priority: i32,
+    preemption_policy: String,
     topology_spread_constraints: Vec<Spread>,
     /// Whether the pod uses the network of its host.
     host_network: bool,
@@ -391,40 +392,44 @@ impl PodView {
             && gates.all(|gate| self.condition(&gate.condition_type, "True").is_some())
     }
 
-    /// What the scheduler reserves for it. An init container runs beside the sidecars before it.
-    pub(super) fn requests(&self) -> Amounts {
+    /// The sum of its requests, or of its limits. An init container runs beside the sidecars before it.
+    fn total(&self, of_container: fn(&Requirements) -> Amounts, of_pod: &ResourceList) -> Amounts {
         let (mut running, mut starting) = (Amounts::new(), Amounts::new());
         for init in &self.spec.init_containers {
-            let mut requests = init.resources.of_container();
-            combine(&mut requests, running.clone(), |a, b| a + b);
+            let mut amounts = of_container(&init.resources);
+            combine(&mut amounts, running.clone(), |a, b| a + b);
             if init.restart_policy == "Always" {
-                running = requests;
+                running = amounts;
             } else {
-                combine(&mut starting, requests, f64::max);
+                combine(&mut starting, amounts, f64::max);
             }
         }
         for container in &self.spec.containers {
-            combine(&mut running, container.resources.of_container(), |a, b| a + b);
+            combine(&mut running, of_container(&container.resources), |a, b| a + b);
         }
         combine(&mut running, starting, f64::max);
-        running.extend(self.spec.resources.requests.amounts());
+        running.extend(of_pod.amounts());
         combine(&mut running, self.spec.overhead.amounts(), |a, b| a + b);
-        running.insert(String::from("pods"), 1.0);
+        // Each pod has a container, so an object without one says nothing about its demands.
+        running.extend(self.spec.containers.first().map(|_| (String::from("pods"), 1.0)));
         running
     }
 
-    /// What it demands of a Node and of other pods.
-    #[must_use]
-    pub fn demands(&self) -> Demands {
-        let ports = self.lasting_containers().flat_map(|container| &container.ports);
+    fn ports(&self) -> impl Iterator<Item = &Port> {
+        self.lasting_containers().flat_map(|container| &container.ports)
+    }
+
+    fn demands(&self) -> Demands {
         Demands {
-            requests: self.requests(),
-            host_ports: ports
+            requests: self.total(Requirements::of_container, &self.spec.resources.requests),
+            limits: self.total(|own| own.limits.amounts(), &self.spec.resources.limits),
+            host_ports: self
+                .ports()
                 .filter_map(|port| port.on_host(self.spec.host_network))
                 .collect(),
             affinity: self.spec.affinity.pod_affinity.required.clone(),
             anti_affinity: self.spec.affinity.pod_anti_affinity.required.clone(),
-            priority: self.spec.priority,
+            never_preempts: self.spec.preemption_policy == "Never",
         }
     }
 
@@ -467,6 +472,9 @@ impl PodView {
             terminating: meta.deletion_timestamp.is_some(),
             due_ms,
             deleted_ms: due_ms.map(|due_ms| due_ms.saturating_sub(grace_s.saturating_mul(1_000))),
+            is_evicted: self.condition("DisruptionTarget", "True").is_some_and(|target| {
+                ["DeletionByTaintManager", "DeletionByPodGC"].contains(&&*target.reason)
+            }),
             finished: matches!(self.status.phase.as_str(), "Succeeded" | "Failed"),
             is_failed_by_steward: self
                 .own_condition("DisruptionTarget", "True")
@@ -474,6 +482,8 @@ impl PodView {
                     [change::FAILED_MESSAGE, change::RELEASED_MESSAGE].contains(&&*mark.message)
                 }),
             priority: self.spec.priority,
+            demands: Box::new(self.demands()),
+            ports: self.ports().filter_map(Port::of_tcp).collect(),
             ready: self.is_ready(),
             ready_ms: self.condition("Ready", "True").and_then(ConditionView::since_ms),
             obstacle: self.obstacle(),
@@ -550,6 +560,20 @@ mod tests {
     use detector_core::identity::BootId;
     use serde_json::json;
     use std::net::IpAddr;
+
+    #[test]
+    fn ports_are_those_for_tcp_of_containers_and_sidecars() {
+        let pod = read::<PodView>(&json!({"spec": {
+            "preemptionPolicy": "Never",
+            "containers": [{"ports": [{"containerPort": 80}, {"containerPort": 53, "protocol": "UDP"}]}],
+            "initContainers": [
+                {"ports": [{"containerPort": 81}]},
+                {"restartPolicy": "Always", "ports": [{"containerPort": 4143, "protocol": "TCP"}]},
+            ],
+        }}))
+        .pod();
+        assert_eq!((pod.ports, pod.demands.never_preempts), (vec![80, 4143], true));
+    }
 
     #[test]
     fn only_a_file_protocol_is_no_disk() {
@@ -677,6 +701,17 @@ mod tests {
         assert_eq!(deleted_ms(evicted(30)), Some(345_000));
         assert_eq!(deleted_ms(evicted(i64::MAX)), Some(0));
         assert_eq!(deleted_ms(json!({})), None);
+    }
+
+    #[test]
+    fn drain_is_no_eviction_from_a_lost_node() {
+        let is_evicted = |reason: &str| {
+            let target = json!({"type": "DisruptionTarget", "status": "True", "reason": reason});
+            let pod = json!({"status": {"conditions": [target]}});
+            read::<PodView>(&pod).pod().is_evicted
+        };
+        assert!(is_evicted("DeletionByTaintManager") && is_evicted("DeletionByPodGC"));
+        assert!(!is_evicted("EvictionByEvictionAPI"));
     }
 
     #[test]

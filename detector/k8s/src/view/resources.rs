@@ -30,11 +30,12 @@ const SUFFIXES: [(&str, f64); 15] = [
 /// A `ResourceList`. The API server writes each quantity as a text, but a saved file may have numbers.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(transparent)]
-pub(super) struct ResourceList(BTreeMap<String, Value>);
+pub struct ResourceList(BTreeMap<String, Value>);
 
 impl ResourceList {
     /// The amounts. One that is no quantity is left out, as the API server accepts none.
-    pub(super) fn amounts(&self) -> Amounts {
+    #[must_use]
+    pub fn amounts(&self) -> Amounts {
         let amount = |value: &Value| value.as_f64().or_else(|| parse(value.as_str()?));
         let amounts = self
             .0
@@ -51,7 +52,7 @@ impl ResourceList {
 #[serde(default)]
 pub(super) struct Requirements {
     pub(super) requests: ResourceList,
-    limits: ResourceList,
+    pub(super) limits: ResourceList,
 }
 
 impl Requirements {
@@ -107,7 +108,7 @@ mod tests {
         let pod: PodView = serde_json::from_value(json!({"spec": spec})).unwrap();
         let wanted = [("cpu", 5.0), ("memory", 105.0), ("pods", 1.0)];
         assert_eq!(
-            pod.requests(),
+            pod.pod().demands.requests,
             wanted.map(|(name, amount)| (name.to_owned(), amount)).into()
         );
     }

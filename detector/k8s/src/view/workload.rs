@@ -1,4 +1,4 @@
-//! The fields of ReplicaSets and Deployments that decide about their pods.
+//! The fields of ReplicaSets, Deployments and Argo Rollouts that decide about their pods.
 
 use std::time::Duration;
 
@@ -34,6 +34,14 @@ pub struct DeploymentView {
     status: Status,
 }
 
+/// `argoproj.io/v1alpha1/Rollout`. Its status has other types than that of a Deployment.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RolloutView {
+    metadata: Meta,
+    spec: Spec,
+}
+
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Spec {
@@ -58,6 +66,8 @@ struct Strategy {
     rolling_update: Option<RollingUpdate>,
     /// The same in a DeploymentConfig.
     rolling_params: Option<RollingUpdate>,
+    /// The same in a Rollout.
+    canary: Option<RollingUpdate>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -163,12 +173,16 @@ impl DeploymentView {
     #[must_use]
     pub fn deployment(&self) -> Deployment {
         let status = &self.status;
-        // The API server fills this in for each Deployment with the strategy `RollingUpdate`.
-        let surge = self.spec.strategy.rolling_update.as_ref();
+        // A saved manifest may lack the defaults, by which a Deployment surges.
+        let (strategy, surge) = (
+            &self.spec.strategy.r#type,
+            self.spec.strategy.rolling_update.as_ref(),
+        );
         let surge = surge.and_then(|update| update.max_surge.as_ref());
         Deployment {
             uid: self.metadata.uid.clone(),
-            surges: surge.is_some_and(is_above_zero),
+            operator: self.metadata.controller(),
+            surges: strategy != "Recreate" && surge.is_none_or(is_above_zero),
             // Not the copy on the ReplicaSet: that one stays when the user removes the annotation.
             moves_early: self.metadata.allows(names::MOVE_EARLY) == Some(true),
             revision: revision(&self.metadata),
@@ -176,6 +190,23 @@ impl DeploymentView {
                 && status.updated_replicas == status.replicas,
             is_halted: self.spec.paused || status.create_failure().is_some(),
             min_ready: Duration::from_secs(self.spec.min_ready_seconds),
+        }
+    }
+}
+
+impl RolloutView {
+    /// The Rollout for the remediation. Its pods are never handed over, so its progress does not matter.
+    #[must_use]
+    pub fn deployment(&self) -> Deployment {
+        // A canary surges by 25 % unless it says otherwise, and a blue-green Rollout always runs two versions.
+        let canary = self.spec.strategy.canary.as_ref();
+        Deployment {
+            uid: self.metadata.uid.clone(),
+            surges: canary
+                .and_then(|canary| canary.max_surge.as_ref())
+                .is_none_or(is_above_zero),
+            moves_early: self.metadata.allows(names::MOVE_EARLY) == Some(true),
+            ..Deployment::default()
         }
     }
 }
@@ -210,6 +241,8 @@ mod tests {
                 false,
             ),
             (json!({"type": "Recreate"}), false),
+            (json!({"type": "RollingUpdate"}), true),
+            (json!({}), true),
         ] {
             let deployment: DeploymentView = read(&json!({"spec": {"strategy": strategy}}));
             assert_eq!(deployment.deployment().surges, surges, "{strategy}");

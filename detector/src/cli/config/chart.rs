@@ -78,7 +78,7 @@ fn allowed(kind: Kind) -> Value {
             "type": ["number", "string"],
             "minimum": 0,
             "maximum": 60,
-            "pattern": r"^([1-5]?[0-9](\.[0-9]+)?|60(\.0+)?)$",
+            "pattern": r"^([1-5]?[0-9](\.[0-9]+)?|60(\.0+)?)?$",
         }),
         Kind::Keys => names("[a-zA-Z0-9][a-zA-Z0-9._/-]*"),
         Kind::Ranges => names("[0-9a-fA-F:.]+/([4-9]|[1-9][0-9]{1,2})"),
@@ -250,7 +250,7 @@ fn schema() -> String {
             "dashboard": switch,
             "labels": texts(),
         })),
-        "openshift": switch,
+        "openshift": {"enum": ["auto", true, false]},
         "global": {"description": "Helm adds this to the values of a chart that another chart contains."},
         "enabled": {"description": "Only for another chart that contains this one: its usual condition.", "type": "boolean"},
     }));

@@ -213,20 +213,12 @@ fn option_names_are_unique_and_have_a_help_text() {
 
 #[test]
 fn own_rules_keep_the_time_that_k3s_needs_for_a_restart() {
-    let values = include_str!("../../../../deploy/examples/values-k3s.yaml");
-    let of_agent = values
-        .lines()
-        .skip_while(|line| *line != "agent:")
-        .take_while(|line| *line != "steward:");
-    let options = of_agent
-        .filter(|line| !line.contains('#'))
-        .filter_map(|line| line.trim().split_once(": "));
     for (own, seconds) in [
         ("TaskHung.times=3", 45),
         ("ContainerRuntimeNotRunning.calms=9", 45),
         ("ContainerRuntimeNotRunning.lasts=15", 15),
     ] {
-        let flags = Vec::from_iter(options.clone().chain([("problem-rules", own)]));
+        let flags = [("runtime-down-after", "45"), ("problem-rules", own)];
         let rules = AgentConfig::validate(&raw(Role::Agent, &flags))
             .unwrap()
             .health

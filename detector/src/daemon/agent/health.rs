@@ -124,7 +124,8 @@ impl HealthMonitor {
             pid_problem: None,
             may_have_missed_signal: false,
             has_hung_task: false,
-            services: Services::new(&config.health.container_runtimes, &config.health.network_agents),
+            services: Services::new(&config.health.container_runtimes, &config.health.network_agents)
+                .expecting_each(&config.health.each_of),
             problems: Problems::new(config.health.rules.clone()),
         };
         tokio::spawn(task.run(signal_receiver, other_problems, update_sender, new_problems));

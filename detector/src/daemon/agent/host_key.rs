@@ -32,10 +32,14 @@ impl StoredKeys {
                 PinnedKey::PairsAlone
             }
         };
-        Ok(Self {
-            file: state.read_key()?,
-            pinned,
-        })
+        let file = match state.read_key() {
+            Err(error) if error.is_damaged_key() => {
+                tracing::error!("the host's key file is damaged, and counts as gone");
+                None
+            }
+            read => read?,
+        };
+        Ok(Self { file, pinned })
     }
 
     /// UID of the Node that the stored key was made for. An agent that cannot reach the API uses it.
@@ -126,7 +130,7 @@ impl HostKeyStore {
         self.is_lost
     }
 
-    /// Checks whether the key is still in its file. It writes a missing file again.
+    /// Checks whether the key is still in its file. It writes a missing or damaged file again.
     pub(super) fn check(&mut self) {
         let Some(record) = &self.record else { return };
         match self.state.read_key() {
@@ -137,6 +141,10 @@ impl HostKeyStore {
             }
             Ok(None) => {
                 self.raise_alarm("the host's key file was gone; the agent writes it again".to_owned());
+                self.rewrite_file();
+            }
+            Err(error) if error.is_damaged_key() => {
+                self.raise_alarm("the host's key file was damaged; the agent writes it again".to_owned());
                 self.rewrite_file();
             }
             Ok(Some(other)) => {
@@ -267,6 +275,7 @@ mod tests {
         assert_eq!(state.read_key().unwrap(), Some(other));
         std::fs::write(directory.path().join("key"), "{").unwrap();
         key_store.check();
-        assert!(key_store.is_lost() && key_store.alarm().unwrap().contains("not a key file"));
+        assert!(key_store.is_lost() && key_store.alarm().unwrap().contains("was damaged"));
+        assert_eq!(state.read_key().unwrap(), key_store.record);
     }
 }

@@ -5,6 +5,7 @@ mod gate;
 mod health;
 mod host_key;
 mod node;
+mod public_key;
 mod replacement;
 mod service;
 mod signals;
@@ -150,9 +151,9 @@ async fn start(config: &AgentConfig) -> anyhow::Result<Started> {
         "--port chooses another port, the same on all agents and stewards",
     )?;
     let mut agent = Agent::new(own, boot, incarnation, common.port, common.profile, clock::now())
-        .with_pod_ranges(common.pod_ranges.clone())
         .with_guard(NonZeroU64::try_from(clock::random()?)?)
         .with_gate(may_be_virtual(), hooks.is_gate_left(), clock::now());
+    agent.set_pod_ranges(common.pod_ranges.clone());
     let gate_map = datapath.gate().cloned();
     let is_gate_on = gate_map.as_ref().is_some_and(|map| map.is_on());
     agent.handle_health(health_bits, clock::now());
@@ -349,6 +350,9 @@ async fn main_loop(config: &AgentConfig, started: Started) -> anyhow::Result<()>
                 service.set_health_bit(NO_API_SERVER, node.has_lost_api(clock::now()));
                 let coverage = service.refusals.status().coverage;
                 service.set_health_bit(REFUSES_PARTLY, coverage == Coverage::Partly);
+                if let Some(ranges) = service.refusals.take_pod_ranges() {
+                    service.mesh.post(ToAgent::PodRanges(Box::new(ranges)));
+                }
                 // A full mailbox may have lost the last request, or its answer.
                 service.request_snapshot();
             }

@@ -18,6 +18,7 @@ use detector::kube::client::Servers;
 use detector::kube::conditions::ConditionNames;
 use detector::kube::roster_watch::RosterWatch;
 use detector_core::agent::alive::Announcement;
+use detector_core::identity::MemberId;
 use detector_core::limit::Limit;
 use detector_core::roster::{PublicKey, Roster};
 use detector_core::time::Instant;
@@ -25,11 +26,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::health::HealthUpdate;
 use super::host_key::StoredKeys;
+use super::public_key;
 use crate::daemon::roster::RosterSource;
-
-/// Interval between two tries to write the public key. Until the key is on the Node, no observer probes this
-/// host.
-const KEY_RETRY: Duration = Duration::from_secs(1);
 
 /// Delay before a failed write of the conditions is repeated. The API server itself may have the fault.
 const CONDITIONS_RETRY: Duration = Duration::from_secs(10);
@@ -51,6 +49,8 @@ pub(super) struct HostNode {
     pub(super) api: Option<AgentApi>,
     /// The announcements for the task that writes the annotation `alive`. The first one starts it.
     announcements: Option<watch::Sender<Announcement>>,
+    /// This host's key in the roster, for the task that keeps it on the Node.
+    in_roster: Option<watch::Sender<Option<PublicKey>>>,
     /// Since when no API server has answered.
     unreachable_since: Option<Instant>,
 }
@@ -66,6 +66,7 @@ impl HostNode {
                 stored_roster: None,
                 api: None,
                 announcements: None,
+                in_roster: None,
                 unreachable_since: None,
             }),
             RosterConfig::Kubernetes { kubeconfig } => {
@@ -106,18 +107,24 @@ impl HostNode {
                     stored_roster,
                     api: Some(api),
                     announcements: None,
+                    in_roster: None,
                     unreachable_since: None,
                 })
             }
         }
     }
 
-    /// Tells the request limit the size of a new roster, and stores a copy for the next API outage.
+    /// Tells the request limit the size of a new roster, checks the own key in it, and stores a copy for the next API outage.
     pub(super) fn handle_roster(&self, state: &StateDir, roster: &Roster, revision: u64) {
         let Some(api) = &self.api else {
             return;
         };
         api.set_members(roster.members.len());
+        if let Some(in_roster) = &self.in_roster
+            && let Some(own) = roster.members.get(&MemberId::of_node(&self.uid))
+        {
+            in_roster.send_if_modified(|key| std::mem::replace(key, own.key) != own.key);
+        }
         if let Err(error) = state.write_roster(roster, revision) {
             tracing::warn!(%error, "cannot store a copy of the roster");
         }
@@ -133,22 +140,9 @@ impl HostNode {
         now.since(*self.unreachable_since.get_or_insert(now)) >= API_LOST_AFTER
     }
 
-    /// Starts to write the public key to the Node. The task repeats this until it succeeds.
-    pub(super) fn publish_key(&self, key: PublicKey) {
-        let Some(api) = self.api.clone() else {
-            return;
-        };
-        let uid = self.uid.clone();
-        tokio::spawn(async move {
-            while let Err(error) = api.publish_key(&uid, &key).await {
-                tracing::warn!(
-                    error = error.to_string(),
-                    "cannot write the public key to the Node; the agent tries again"
-                );
-                tokio::time::sleep(KEY_RETRY).await;
-            }
-            tracing::info!(%key, "the public key is on the Node");
-        });
+    /// Starts to keep the public key on the Node.
+    pub(super) fn publish_key(&mut self, key: PublicKey) {
+        self.in_roster = (self.api.clone()).map(|api| public_key::keep(api, self.uid.clone(), key));
     }
 
     /// Starts to write the annotation `alive` to the Node. It says that this boot is alive.

@@ -1,5 +1,6 @@
-//! The task that takes the silences from the judge, and adds them to the stored history.
+//! The task that takes the silences from the judge, and adds them to the stored history and to the pauses of each node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use detector::kube::client::{Reply, Servers};
 use detector::mailbox::Outbox;
 use detector::metrics::silences::SilenceMetric;
 use detector::realtime::steward::ToSteward;
+use detector_core::move_after::{self, Pauses};
 use detector_core::names;
 use detector_core::profile::Profile;
 use detector_core::steward::silences::{INTERVAL, KEY, SeenSilences, SilenceHistory, SilenceRecorder};
@@ -24,11 +26,17 @@ use crate::daemon::roster::Names;
 /// Time limit for a request. A read and a write together take less than [`INTERVAL`].
 const TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How often the judge is asked. A node must have learned from a pause before the next one moves its pods.
+const ASK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The stored texts, by their keys.
+type Texts = BTreeMap<String, String>;
+
 /// Where the history is stored.
 pub(super) enum SilenceStore {
     /// The ConfigMap that all stewards share.
     ConfigMap(Arc<Servers>),
-    /// With a static roster, each steward has a file of its own.
+    /// With a static roster, each steward has a file of its own. It has no pauses, because no pod moves.
     File(StateDir),
 }
 
@@ -41,42 +49,42 @@ impl SilenceStore {
         }
     }
 
-    /// Reads the history, and the resource version of a ConfigMap that exists.
-    async fn read(&self) -> anyhow::Result<(SilenceHistory, Option<String>)> {
-        let (text, version) = match self {
-            Self::File(state) => (state.read_silences()?, None),
-            Self::ConfigMap(servers) => {
-                match send(servers, &http::get(config_map(names::SILENCES)), 404).await? {
-                    Some(reply) => {
-                        let mut map: ConfigMapView = serde_json::from_slice(&reply.body)?;
-                        (map.data.remove(KEY), Some(map.metadata.resource_version))
-                    }
-                    None => (None, None),
-                }
+    /// Reads the texts, and the resource version of a ConfigMap that exists.
+    async fn read(&self) -> anyhow::Result<(Texts, Option<String>)> {
+        let servers = match self {
+            Self::File(state) => {
+                let history = state.read_silences()?.map(|text| (KEY.to_owned(), text));
+                return Ok((Texts::from_iter(history), None));
             }
+            Self::ConfigMap(servers) => servers,
         };
-        // A newer steward may have written it, so it is not replaced.
-        let history = text.as_deref().map(SilenceHistory::decode).transpose();
-        let history = history.map_err(anyhow::Error::msg);
-        let history = history.context("delete the stored history to start a new one")?;
-        Ok((history.unwrap_or_default(), version))
+        let Some(reply) = send(servers, &http::get(config_map(names::SILENCES)), 404).await? else {
+            return Ok((Texts::new(), None));
+        };
+        let map: ConfigMapView = serde_json::from_slice(&reply.body)?;
+        Ok((map.data, Some(map.metadata.resource_version)))
     }
 
-    /// Replaces the history that had this version. Returns false if another steward was faster.
-    async fn write(&self, history: &SilenceHistory, version: Option<String>) -> anyhow::Result<bool> {
-        let text = history.encode()?;
+    /// Replaces these texts of the state that had this version. Returns false if another steward was faster.
+    async fn write(&self, texts: &Texts, version: Option<String>) -> anyhow::Result<bool> {
         let servers = match self {
-            Self::File(state) => return Ok(state.write_silences(&text).map(|()| true)?),
+            Self::File(state) => {
+                texts
+                    .get(KEY)
+                    .map(|text| state.write_silences(text))
+                    .transpose()?;
+                return Ok(true);
+            }
             Self::ConfigMap(servers) => servers,
         };
         let request = match version {
             Some(version) => {
-                let body = json!({"metadata": {"resourceVersion": version}, "data": {KEY: text}});
+                let body = json!({"metadata": {"resourceVersion": version}, "data": texts});
                 http::patch(config_map(names::SILENCES), http::MERGE, body)
             }
             None => {
                 let path = format!("/api/v1/namespaces/{}/configmaps", names::NAMESPACE);
-                let body = json!({"metadata": {"name": names::SILENCES}, "data": {KEY: text}});
+                let body = json!({"metadata": {"name": names::SILENCES}, "data": texts});
                 http::with_body("POST", path, body)
             }
         };
@@ -107,8 +115,8 @@ impl SilenceKeeper {
     /// Runs until `answers` of the judge is closed.
     pub(super) async fn run(self, profile: Profile, mut answers: mpsc::Receiver<SeenSilences>) {
         let mut recorder = SilenceRecorder::new(profile);
-        let mut timer = clock::shared_interval(INTERVAL);
-        let mut is_failing = false;
+        let mut timer = clock::shared_interval(ASK_INTERVAL);
+        let (mut is_failing, mut save_at) = (false, clock::now());
         loop {
             let seen = tokio::select! {
                 _ = timer.tick() => {
@@ -122,9 +130,11 @@ impl SilenceKeeper {
             };
             let name = |id| self.names.borrow().get(&id).cloned();
             recorder.handle_seen(&seen, name, self.store.wall());
-            if !recorder.is_due() {
+            let is_urgent = !is_failing && recorder.pauses().next().is_some();
+            if !is_urgent && (!recorder.is_due() || clock::now() < save_at) {
                 continue;
             }
+            save_at = clock::now() + INTERVAL;
             let result = self.save(&mut recorder).await;
             if let (Err(error), false) = (&result, is_failing) {
                 let problem = format!("{error:#}");
@@ -137,15 +147,31 @@ impl SilenceKeeper {
         }
     }
 
-    /// Brings the stored history up to date. If another steward was faster, the next interval does so.
+    /// Brings the stored texts up to date. If another steward was faster, the next call does so.
     async fn save(&self, recorder: &mut SilenceRecorder) -> anyhow::Result<()> {
         let (stored, version) = self.store.read().await?;
-        self.metric.set(&stored);
-        let history = recorder.merge(&stored, self.store.wall().ms);
-        if history == stored || self.store.write(&history, version).await? {
-            recorder.handle_saved();
-            self.metric.set(&history);
+        let (now_ms, mut changed) = (self.store.wall().ms, Texts::new());
+        // The watch reports a damaged text, and the next pause replaces it.
+        let old_pauses = Pauses::decode(&stored).unwrap_or_default();
+        let pauses = recorder.learn(&old_pauses, now_ms);
+        changed.extend((pauses != old_pauses).then(|| (move_after::KEY.to_owned(), pauses.encode())));
+        // A history that cannot be read is not replaced, because a newer steward may have written it.
+        let old = stored.get(KEY).map(|text| SilenceHistory::decode(text));
+        let history = old.unwrap_or_else(|| Ok(SilenceHistory::default())).map(|old| {
+            self.metric.set(&old);
+            Some(recorder.merge(&old, now_ms)).filter(|history| *history != old)
+        });
+        if let Ok(Some(history)) = &history {
+            changed.insert(KEY.to_owned(), history.encode()?);
         }
-        Ok(())
+        if changed.is_empty() || self.store.write(&changed, version).await? {
+            recorder.handle_saved();
+            history
+                .iter()
+                .flatten()
+                .for_each(|history| self.metric.set(history));
+        }
+        let history = history.map(drop).map_err(anyhow::Error::msg);
+        history.context("delete the stored history to start a new one")
     }
 }

@@ -1,9 +1,10 @@
-//! Logs whose lines were packed into one, as the commands of clouds print a serial console. This file does no IO.
+//! Logs whose lines were packed into one: the serial console of a cloud, or a batch of OpenTelemetry. This file does no IO.
 
 use std::sync::LazyLock;
 
 use regex::Regex;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::header::{self, Writer};
 use crate::host::log_rules::{Meaning, meaning};
@@ -34,6 +35,20 @@ pub(super) fn unpack(line: &[u8]) -> Option<String> {
     let log = log.replace('\0', "");
     let is_of_kernel = |line| header::split(plain(line).trim()).0 == Writer::Kernel;
     log.lines().any(is_of_kernel).then_some(log)
+}
+
+/// A line for each entry of the journal in a batch of OpenTelemetry, which can be too long to parse as a whole. None: it is
+/// any other line.
+pub(super) fn unpack_batch(line: &[u8]) -> Option<String> {
+    let line = str::from_utf8(line).ok()?.trim_end();
+    let line = line.strip_prefix(r#"{"resourceLogs""#)?.strip_suffix('}')?;
+    // Within a string, these quotation marks would be escaped. A damaged body stays, and counts as not understood.
+    let bodies = line.split(r#""body":"#).skip(1).map(|rest| {
+        let body = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_str(rest));
+        ["{\"body\":", body.map_or(rest, RawValue::get), "}\n"].concat()
+    });
+    line.contains(r#""body":{"kvlistValue""#)
+        .then(|| bodies.collect())
 }
 
 /// Whether a message has further ones inside, which no rule sees because rules trust only the start.

@@ -108,7 +108,7 @@ pub(super) fn read(
         }
         size += length as u64;
         check_size(size)?;
-        let console = console::unpack(&bytes);
+        let console = console::unpack_batch(&bytes).or_else(|| console::unpack(&bytes));
         counts.is_open = !has_end
             && console.is_none()
             && !matches!(bytes.trim_ascii_end().last(), None | Some(b'}' | b']'));
@@ -213,6 +213,14 @@ impl Assembly {
     /// Adds an entry, or all entries that the value contains, and returns whether it has one. The message of an outer entry may
     /// be an entry itself, as when Loki stores the JSON of Talos.
     fn add_json(&mut self, line: usize, json: &Value, is_outer: bool) -> bool {
+        // OpenTelemetry writes the fields of an entry as a list of pairs.
+        if let Some(Value::Array(pairs)) = json.pointer("/kvlistValue/values") {
+            let fields = pairs.iter().filter_map(|pair| {
+                let text = pair.pointer("/value/stringValue")?.as_str()?;
+                Some((pair.get("key")?.as_str()?, text))
+            });
+            return self.add_json(line, &fields.collect::<Value>(), is_outer);
+        }
         let Some(text) = message_of(json) else {
             let items = json.as_array().into_iter().flatten();
             let fields = json.as_object().into_iter().flat_map(Map::values);

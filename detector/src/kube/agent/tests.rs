@@ -79,7 +79,7 @@ async fn key_and_conditions_are_not_written_to_another_node_with_the_same_name()
     };
     let conditions = crate::host::problems::Problems::default().conditions();
     let refused = [
-        api.publish_key(OLD_UID, &key).await.unwrap_err(),
+        api.publish_key(OLD_UID, &key, |_| true).await.unwrap_err(),
         api.write_conditions(OLD_UID, &conditions, ConditionNames::Own, wall)
             .await
             .unwrap_err(),
@@ -93,7 +93,7 @@ async fn key_and_conditions_are_not_written_to_another_node_with_the_same_name()
         ["GET /api/v1/nodes/worker-1"; 2],
         "nothing was written"
     );
-    assert_eq!(api.publish_key(NEW_UID, &key).await, Ok(()));
+    assert_eq!(api.publish_key(NEW_UID, &key, |_| true).await, Ok(None));
 }
 
 #[tokio::test]

@@ -59,8 +59,8 @@ pub(super) async fn watch_pods<T: Send>(
             selector.key.replace('/', "%2F"),
             values.join("%2C")
         ),
-        known: None,
         list_lock,
+        ..WatchTarget::default()
     };
     let sender = &sender;
     follow(servers, target, |event: WatchEvent<PodView>| {

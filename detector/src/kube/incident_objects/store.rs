@@ -1,6 +1,8 @@
 //! IO: reads, writes and removes `NodeIncident` objects. Each write names the version that it is based on, so stewards
 //! cannot overwrite each other.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -14,6 +16,9 @@ use detector_k8s::view::Page;
 /// Maximum number of objects besides the short pauses. The oldest ones are removed.
 const MAX_OBJECTS: usize = 200;
 
+/// Maximum number of these for one node, so that a flapping node does not push out the deaths of the others.
+const MAX_OF_NODE: usize = 50;
+
 /// Maximum number of short pauses. They have their own limit, so that they push out no death.
 const MAX_PAUSES: usize = 50;
 
@@ -23,12 +28,27 @@ const UNDECIDED_MS: u64 = 90_000;
 /// Maximum number of rounds of reading and writing. Each conflict needs another one, and so does a new object.
 const MAX_ROUNDS: usize = 4;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
+/// One object after the other is decoded, because a whole list takes many times its size as plain JSON values.
+#[derive(Deserialize)]
+#[serde(from = "Value")]
 struct ListedObject {
     metadata: ListedMeta,
-    #[serde(flatten)]
-    content: Map<String, Value>,
+    /// None: a later version has written it.
+    report: Option<NodeIncident>,
+}
+
+impl From<Value> for ListedObject {
+    fn from(mut object: Value) -> Self {
+        let metadata = object
+            .as_object_mut()
+            .and_then(|fields| fields.remove("metadata"));
+        Self {
+            metadata: metadata
+                .and_then(|metadata| serde_json::from_value(metadata).ok())
+                .unwrap_or_default(),
+            report: serde_json::from_value(object).ok(),
+        }
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -84,12 +104,11 @@ pub(super) async fn write(
 }
 
 impl ListedObject {
-    /// None: a later version has written it.
     fn read(self) -> Option<StoredIncident> {
         Some(StoredIncident {
             name: self.metadata.name,
             version: self.metadata.resource_version,
-            report: serde_json::from_value(Value::Object(self.content)).ok()?,
+            report: self.report?,
         })
     }
 }
@@ -158,25 +177,24 @@ fn merge_patch(old: &Value, new: Value) -> Option<Value> {
 
 /// The names of the oldest objects, if there are too many.
 fn surplus(listed: &[ListedObject]) -> Vec<&str> {
-    let mut all: Vec<(&ListedMeta, NodeIncident)> = listed
-        .iter()
-        .map(|object| {
-            (
-                &object.metadata,
-                NodeIncident::deserialize(&object.content).unwrap_or_default(),
-            )
-        })
-        .collect();
+    let unknown = NodeIncident::default();
+    let objects = listed.iter();
+    let mut all =
+        Vec::from_iter(objects.map(|object| (&object.metadata, object.report.as_ref().unwrap_or(&unknown))));
     all.sort_unstable_by(|(a, _), (b, _)| b.creation_timestamp.cmp(&a.creation_timestamp));
     let newest_ms = all.first().map_or(0, |(_, report)| report.started_ms);
     all.retain(|(_, report)| {
         !report.may_become_short_pause() || report.started_ms.abs_diff(newest_ms) > UNDECIDED_MS
     });
     let (pauses, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, report)| report.is_short_pause());
-    let old = pauses
-        .into_iter()
-        .skip(MAX_PAUSES)
-        .chain(others.into_iter().skip(MAX_OBJECTS));
+    let mut counts = BTreeMap::new();
+    let (others, repeated): (Vec<_>, Vec<_>) = others.into_iter().partition(|(_, report)| {
+        let count = counts.entry(&report.node).or_insert(0);
+        *count += 1;
+        *count <= MAX_OF_NODE || report.node.is_empty()
+    });
+    let old = pauses.into_iter().skip(MAX_PAUSES).chain(repeated);
+    let old = old.chain(others.into_iter().skip(MAX_OBJECTS));
     old.map(|(meta, _)| meta.name.as_str()).collect()
 }
 
@@ -267,6 +285,20 @@ mod tests {
         assert_eq!(
             surplus(&Vec::from_iter((0..=last + 1).map(object))),
             ["n200", "n0"]
+        );
+    }
+
+    #[test]
+    fn flapping_node_pushes_out_only_its_own_incidents() {
+        let object = |number: usize| {
+            let object = json!({"metadata": {"name": format!("n{number}"), "creationTimestamp": format!("{number:04}")},
+                "node": if number == 0 { "calm" } else { "flapping" }, "verdict": "Dead", "startedMs": number * 100_000,
+                "heardAgainMs": 5_000});
+            serde_json::from_value(object).unwrap()
+        };
+        assert_eq!(
+            surplus(&Vec::from_iter((0..=MAX_OF_NODE + 2).map(object))),
+            ["n2", "n1"]
         );
     }
 

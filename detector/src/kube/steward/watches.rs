@@ -2,24 +2,26 @@
 #![expect(clippy::disallowed_methods, reason = "an IO file: watches are tasks")]
 
 use std::collections::BTreeSet;
+use std::mem::replace;
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::kube::client::Servers;
 use crate::kube::incident_objects::IncidentAnswer;
 use crate::kube::steward::progress::RosterPart;
-use crate::kube::watch::{WatchEvent, WatchTarget, follow_with};
+use crate::kube::watch::{WatchEvent, WatchTarget, follow_with, witness};
 use detector_controller::api::{ApiEvent, Watch};
 use detector_core::limit::Priority;
 use detector_core::names;
 use detector_k8s::objects::Routing;
+use detector_k8s::objects::lease::NODE_LEASES;
 use detector_k8s::objects::webhook::{Phase, ServiceName};
 use detector_k8s::view::{
     ConfigMapView, MANAGED_BY, NODE_POLICY, NamespaceView, NodeView, Object, PodView, PolicyView,
-    SLICE_CONTROLLER, ServiceView, SliceView, WebhooksView,
+    PriorityClassView, SLICE_CONTROLLER, ServiceView, SliceView, WebhooksView,
 };
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
@@ -31,6 +33,10 @@ pub(super) enum WatchUpdate {
     Synced,
     /// All changes of this part of the roster up to this version were shown.
     KnownAt(RosterPart, u64),
+    /// etcd was restored, and one more watch must list its objects again.
+    Restored,
+    /// One of these has done so.
+    Relisted,
     Api(ApiEvent),
     Map(&'static str, Option<ConfigMapView>),
     /// A write of this ConfigMap ended. The flag says whether it succeeded.
@@ -38,9 +44,6 @@ pub(super) enum WatchUpdate {
     /// A request about a `NodeIncident` ended.
     Incident(IncidentAnswer),
 }
-
-/// The API server was restored from a backup. Each watch notices it by itself.
-const RESTORED: WatchUpdate = WatchUpdate::Api(ApiEvent::Restored);
 
 const fn watching(watch: Watch, is_running: bool) -> WatchUpdate {
     WatchUpdate::Api(ApiEvent::Watching { watch, is_running })
@@ -71,108 +74,133 @@ trait Mirrored: Object + DeserializeOwned + Send + 'static {
     }
 }
 
-/// Starts the watch of a kind of object.
-fn mirror<T: Mirrored>(
-    kind: T::Kind,
-    (path, label): (&str, &str),
-    servers: &Arc<Servers>,
-    seen: &mpsc::Sender<WatchUpdate>,
-) -> JoinHandle<()> {
-    let target = WatchTarget {
-        path: path.to_owned(),
-        selectors: if label.is_empty() {
-            String::new()
-        } else {
-            format!("labelSelector={}", label.replace('/', "%2F").replace('=', "%3D"))
-        },
-        known: None,
-        list_lock: Arc::default(),
-    };
-    let (sender, mut known) = (seen.clone(), BTreeSet::new());
-    tokio::spawn(follow_with(
-        Priority::Urgent,
-        Arc::clone(servers),
-        target,
-        move |change| send_all(sender.clone(), updates::<T>(kind, change, &mut known)),
-    ))
+/// The running watches of a steward, and the channels that they share.
+struct Watches<'a> {
+    servers: &'a Arc<Servers>,
+    seen: &'a mpsc::Sender<WatchUpdate>,
+    restores: watch::Sender<()>,
+    tasks: Vec<JoinHandle<()>>,
 }
 
-/// Starts one task for each watch. They are urgent, because they show the pause switch and the hosts that say they live.
-pub(super) fn watch_all(
-    servers: &Arc<Servers>,
-    seen: &mpsc::Sender<WatchUpdate>,
-    redraws: bool,
-) -> Vec<JoinHandle<()>> {
-    let managed = format!("{MANAGED_BY}={SLICE_CONTROLLER}");
-    let mut tasks = vec![
-        mirror::<NodeView>((), ("/api/v1/nodes", ""), servers, seen),
-        mirror::<ServiceView>((), ("/api/v1/services", ""), servers, seen),
-        mirror::<SliceView>(
-            (),
-            ("/apis/discovery.k8s.io/v1/endpointslices", &managed),
-            servers,
-            seen,
-        ),
-        mirror::<PodView>((), ("/api/v1/pods", names::HANDED_OVER), servers, seen),
-    ];
-    tasks.extend(redraws.then(|| mirror::<NamespaceView>((), ("/api/v1/namespaces", ""), servers, seen)));
-    for phase in [Phase::Mutating, Phase::Validating] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
-        tasks.push(mirror::<WebhooksView>(phase, (&path, ""), servers, seen));
+impl Watches<'_> {
+    /// Starts a watch. It is urgent, because watches show the pause switch and the hosts that say they live.
+    fn start<T: Object + DeserializeOwned + Send + 'static>(
+        &mut self,
+        target: WatchTarget,
+        mut updates: impl FnMut(WatchEvent<T>) -> Vec<WatchUpdate> + Send + 'static,
+    ) {
+        let (sender, restores, mut is_sound) = (self.seen.clone(), self.restores.clone(), true);
+        let sink = move |change: WatchEvent<T>| {
+            let soundness = match change {
+                WatchEvent::Restored => replace(&mut is_sound, false).then_some(WatchUpdate::Restored),
+                WatchEvent::All(_) => (!replace(&mut is_sound, true)).then_some(WatchUpdate::Relisted),
+                _ => None,
+            };
+            let mut updates = updates(change);
+            updates.extend(soundness);
+            send_all(sender.clone(), updates)
+        };
+        let (servers, target) = (Arc::clone(self.servers), WatchTarget { restores, ..target });
+        self.tasks
+            .push(tokio::spawn(follow_with(Priority::Urgent, servers, target, sink)));
     }
-    // The roles that come with an old policy forbid this watch, so it then shows nothing.
-    let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
-    tasks.push(watch_one((policies, NODE_POLICY), node_policy, servers, seen));
-    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-    tasks.push(watch_one((slices, "kubernetes"), api_servers, servers, seen));
-    let maps = [names::LEDGER, names::SETTINGS, names::STEWARDS];
-    for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
-        let sender = seen.clone();
+
+    /// Starts the watch of a kind of object.
+    fn mirror<T: Mirrored>(&mut self, kind: T::Kind, path: &str, label: Option<&str>) {
+        let selector =
+            |label: &str| format!("labelSelector={}", label.replace('/', "%2F").replace('=', "%3D"));
+        let target = WatchTarget {
+            path: path.to_owned(),
+            selectors: label.map(selector).unwrap_or_default(),
+            ..WatchTarget::default()
+        };
+        let mut known = BTreeSet::new();
+        self.start(target, move |change| updates::<T>(kind, change, &mut known));
+    }
+
+    /// Starts the watch of one object, which `event` gets in each state. None: it does not exist.
+    fn one<T: Object + DeserializeOwned + Send + 'static>(
+        &mut self,
+        (path, name): (&str, &str),
+        event: fn(Option<T>) -> ApiEvent,
+    ) {
+        let updates = move |change| Vec::from_iter(state(change).map(event).map(WatchUpdate::Api));
+        self.start(WatchTarget::named(path.to_owned(), name), updates);
+    }
+
+    fn config_map(&mut self, name: &'static str) {
         let shard = names::ROSTER_SHARDS.iter().position(|shard| *shard == name);
         let part = shard
             .map(RosterPart::Shard)
             .or((name == names::STEWARDS).then_some(RosterPart::Stewards));
-        tasks.push(tokio::spawn(follow_with(
-            Priority::Urgent,
-            Arc::clone(servers),
-            WatchTarget::config_map(name),
-            move |change| {
-                let update = match change {
-                    WatchEvent::Restored => Some(RESTORED),
-                    WatchEvent::Complete(version) => part.map(|part| WatchUpdate::KnownAt(part, version)),
-                    WatchEvent::Running(is_running) if name == names::SETTINGS => {
-                        Some(watching(Watch::Settings, is_running))
-                    }
-                    WatchEvent::Running(_) => None,
-                    WatchEvent::All(maps) => Some(WatchUpdate::Map(name, maps.into_iter().next())),
-                    WatchEvent::Applied(map) => Some(WatchUpdate::Map(name, Some(map))),
-                    WatchEvent::Gone(_) => Some(WatchUpdate::Map(name, None)),
-                };
-                send_all(sender.clone(), update.into_iter().collect())
-            },
-        )));
+        self.start(WatchTarget::config_map(name), move |change| {
+            Vec::from_iter(match change {
+                WatchEvent::Complete(version) => part.map(|part| WatchUpdate::KnownAt(part, version)),
+                WatchEvent::Running(is_running) if name == names::SETTINGS => {
+                    Some(watching(Watch::Settings, is_running))
+                }
+                change => state(change).map(|map| WatchUpdate::Map(name, map)),
+            })
+        });
     }
-    tasks
 }
 
-/// Starts the watch of one object, which `event` gets in each state. None: it does not exist.
-fn watch_one<T: Object + DeserializeOwned + Send + 'static>(
-    (path, name): (&str, &str),
-    event: fn(Option<T>) -> ApiEvent,
+/// Starts one task for each watch.
+pub(super) fn watch_all(
     servers: &Arc<Servers>,
     seen: &mpsc::Sender<WatchUpdate>,
-) -> JoinHandle<()> {
-    let (target, sender) = (WatchTarget::named(path.to_owned(), name), seen.clone());
-    let sink = move |change: WatchEvent<T>| {
-        let event = match change {
-            WatchEvent::All(all) => Some(event(all.into_iter().next())),
-            WatchEvent::Applied(object) => Some(event(Some(object))),
-            WatchEvent::Gone(_) => Some(event(None)),
-            WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
-        };
-        send_all(sender.clone(), Vec::from_iter(event.map(WatchUpdate::Api)))
+    own_node: &str,
+    redraws: bool,
+) -> Vec<JoinHandle<()>> {
+    let mut watches = Watches {
+        servers,
+        seen,
+        restores: watch::Sender::default(),
+        tasks: Vec::new(),
     };
-    tokio::spawn(follow_with(Priority::Urgent, Arc::clone(servers), target, sink))
+    let managed = format!("{MANAGED_BY}={SLICE_CONTROLLER}");
+    watches.mirror::<NodeView>((), "/api/v1/nodes", None);
+    watches.mirror::<ServiceView>((), "/api/v1/services", None);
+    watches.mirror::<SliceView>((), "/apis/discovery.k8s.io/v1/endpointslices", Some(&managed));
+    watches.mirror::<PodView>((), "/api/v1/pods", Some(names::HANDED_OVER));
+    watches.mirror::<PriorityClassView>((), "/apis/scheduling.k8s.io/v1/priorityclasses", None);
+    if redraws {
+        watches.mirror::<NamespaceView>((), "/api/v1/namespaces", None);
+    }
+    for phase in [Phase::Mutating, Phase::Validating] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
+        watches.mirror::<WebhooksView>(phase, &path, None);
+    }
+    // The roles that come with an old policy forbid this watch, so it then shows nothing.
+    let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
+    watches.one((policies, NODE_POLICY), node_policy);
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    watches.one((slices, "kubernetes"), api_servers);
+    let maps = [names::LEDGER, names::SETTINGS, names::SILENCES, names::STEWARDS];
+    for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
+        watches.config_map(name);
+    }
+    let leases = format!("/apis/coordination.k8s.io/v1/namespaces/{NODE_LEASES}/leases");
+    for target in [
+        WatchTarget::named(leases, own_node),
+        WatchTarget::config_map(names::SETTINGS),
+    ] {
+        let restores = watches.restores.clone();
+        let witness = witness(Arc::clone(servers), WatchTarget { restores, ..target });
+        watches.tasks.push(tokio::spawn(witness));
+    }
+    watches.tasks
+}
+
+/// The new state of the only object of a watch, if this change has one.
+#[expect(clippy::option_option, reason = "the object may not exist")]
+fn state<T>(change: WatchEvent<T>) -> Option<Option<T>> {
+    match change {
+        WatchEvent::All(all) => Some(all.into_iter().next()),
+        WatchEvent::Applied(object) => Some(Some(object)),
+        WatchEvent::Gone(_) => Some(None),
+        WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
+    }
 }
 
 fn node_policy(policy: Option<PolicyView>) -> ApiEvent {
@@ -206,11 +234,11 @@ fn updates<T: Mirrored>(
     known: &mut BTreeSet<T::Key>,
 ) -> Vec<WatchUpdate> {
     match change {
-        WatchEvent::Restored => vec![RESTORED],
+        WatchEvent::Restored => Vec::new(),
         WatchEvent::Running(is_running) => Vec::from_iter(T::WATCH.map(|watch| watching(watch, is_running))),
         WatchEvent::Complete(version) => T::known_at(version).into_iter().collect(),
         WatchEvent::All(all) => {
-            let before = std::mem::replace(known, all.iter().map(T::key).collect());
+            let before = replace(known, all.iter().map(T::key).collect());
             let gone = before.difference(known).map(|key| T::gone(key.clone(), kind));
             let applied = all.into_iter().map(|object| object.applied(kind));
             gone.chain(applied).chain(T::listed()).collect()
@@ -335,6 +363,23 @@ impl Mirrored for PodView {
     }
 }
 
+impl Mirrored for PriorityClassView {
+    type Key = String;
+    type Kind = ();
+
+    fn key(&self) -> String {
+        self.metadata.name.clone()
+    }
+
+    fn applied(self, (): ()) -> WatchUpdate {
+        WatchUpdate::Api(ApiEvent::PriorityClass(self.metadata.name, Some(self.value)))
+    }
+
+    fn gone(name: String, (): ()) -> WatchUpdate {
+        WatchUpdate::Api(ApiEvent::PriorityClass(name, None))
+    }
+}
+
 impl Mirrored for WebhooksView {
     type Key = String;
     type Kind = Phase;
@@ -376,6 +421,7 @@ mod tests {
             WatchUpdate::NodeGone(uid) => format!("gone {uid}"),
             WatchUpdate::Namespace(namespace) => namespace.metadata.name,
             WatchUpdate::Synced => String::from("synced"),
+            WatchUpdate::Restored | WatchUpdate::Relisted => String::from("soundness"),
             WatchUpdate::KnownAt(part, version) => format!("{part:?} known at {version}"),
             WatchUpdate::Api(event) => format!("{event:?}"),
             WatchUpdate::Map(name, _) | WatchUpdate::Published(name, _) => name.to_owned(),

@@ -30,8 +30,7 @@ fn target() -> WatchTarget {
     WatchTarget {
         path: "/api/v1/configmaps".into(),
         selectors: "fieldSelector=x".into(),
-        known: None,
-        list_lock: Arc::default(),
+        ..WatchTarget::default()
     }
 }
 
@@ -163,6 +162,95 @@ async fn lower_version_of_a_list_shows_that_the_server_was_restored() {
     )
     .await;
     assert_eq!(words, ["all a", "restored", "all b", "all c"]);
+}
+
+/// Whether a witness of an object with version 5 in a list of version 10 reports a restore. Its watch ends once, and it then gets these answers.
+async fn finds_restore(answers: Vec<Scenario>) -> bool {
+    let mut scenarios = vec![
+        page("", &["a"]),
+        Scenario::Lines(Vec::new()),
+        Scenario::Lines(Vec::new()),
+    ];
+    let requests = scenarios.len() + answers.len() + 1;
+    scenarios.extend(answers.into_iter().chain([Scenario::Silence]));
+    let (double, target) = (FakeApiServer::start(scenarios).await, target());
+    let restores = target.restores.subscribe();
+    let task = tokio::spawn(witness(Arc::clone(&double.servers), target));
+    let next_request = async {
+        while double.requests().len() < requests {
+            tokio::time::sleep(PAUSE / 10).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), next_request)
+        .await
+        .unwrap();
+    let is_found = restores.has_changed().unwrap();
+    task.abort();
+    is_found
+}
+
+#[tokio::test]
+async fn witness_tells_a_restore_from_a_restart_and_from_a_server_that_lags() {
+    let with = |from: &str, to: &str| match page("", &["a"]) {
+        Scenario::Answer(code, list) => Scenario::Answer(code, list.replace(from, to)),
+        other => other,
+    };
+    let (same, later) = (page("", &["a"]), with("\"10\"", "\"900\""));
+    let status = |code| Scenario::Answer(code, String::new());
+    for (case, answers, is_restored) in [
+        ("restart", vec![later.clone(), same.clone()], false),
+        (
+            "lag",
+            vec![later.clone(), status(504), later.clone(), same],
+            false,
+        ),
+        ("lower versions", vec![with("\"10\"", "\"9\"")], true),
+        ("caught up", vec![later.clone(), with("\"5\"", "\"4\"")], true),
+        ("compacted", vec![later, status(410)], false),
+        ("bumped", vec![with("\"5\"", "\"4\""), status(410)], true),
+    ] {
+        assert_eq!(finds_restore(answers).await, is_restored, "{case}");
+    }
+}
+
+#[tokio::test]
+async fn running_watch_lists_again_when_another_has_found_a_restore() {
+    let held = Scenario::Held(vec![event("ADDED", "b", 11)]);
+    let double = FakeApiServer::start(vec![page("", &["a"]), held, page("", &["c"])]).await;
+    let (target, mut words) = (target(), Vec::new());
+    let restores = target.restores.clone();
+    let sink = |change: WatchEvent<ConfigMapView>| {
+        match change {
+            WatchEvent::Applied(_) => restores.send_replace(()),
+            WatchEvent::Restored => words.push("restored"),
+            WatchEvent::All(_) => words.push("all"),
+            WatchEvent::Running(_) | WatchEvent::Complete(_) | WatchEvent::Gone(_) => {}
+        }
+        std::future::ready(words.len() < 3)
+    };
+    let following = follow(Arc::clone(&double.servers), target, sink);
+    tokio::time::timeout(Duration::from_secs(20), following)
+        .await
+        .unwrap();
+    assert_eq!(words, ["all", "restored", "all"]);
+}
+
+#[tokio::test]
+async fn objects_are_doubted_only_while_no_steward_confirms_them() {
+    let (sender, newest) = watch::channel(30);
+    let spread = Duration::ZERO;
+    let mut doubted = pin!(KnownVersion { newest, spread }.doubted(PAUSE));
+    for version in [30, 40] {
+        // The doubt begins, and the next word ends it.
+        sender.send_replace(0);
+        assert!(futures::poll!(&mut doubted).is_pending());
+        sender.send_replace(version);
+        assert!(tokio::time::timeout(PAUSE * 2, &mut doubted).await.is_err());
+    }
+    sender.send_replace(0);
+    tokio::time::timeout(Duration::from_secs(20), doubted)
+        .await
+        .unwrap();
 }
 
 #[tokio::test]

@@ -63,6 +63,7 @@ fn verdict_step(verdict: Verdict, evidence: Evidence) -> Step {
         evidence,
         heard_by: None,
         reports: Vec::new(),
+        move_after: None,
     }
 }
 

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::api::resource::v1::ResourceClaim;
+use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use regex::Regex;
 use serde::de::DeserializeOwned;
@@ -38,6 +39,7 @@ fn decoders_read_only_fields_of_kubernetes() {
     check::<view::NodeView, Node>(&[]);
     check::<view::Page<view::NodeView>, List<Node>>(&[]);
     check::<view::PolicyView, ValidatingAdmissionPolicy>(&[]);
+    check::<view::PriorityClassView, PriorityClass>(&[]);
     check::<view::ResourceClaimView, ResourceClaim>(&[]);
     check::<view::ServiceView, Service>(&[]);
     check::<view::ShareView, PersistentVolume>(&[]);
@@ -45,8 +47,10 @@ fn decoders_read_only_fields_of_kubernetes() {
     check::<view::WebhooksView, MutatingWebhookConfiguration>(&[]);
     check::<view::WebhooksView, ValidatingWebhookConfiguration>(&[]);
 
-    // This field is for OpenShift's DeploymentConfig.
-    check::<view::DeploymentView, Deployment>(&["/spec/strategy/rollingParams"]);
+    // These fields are for OpenShift's DeploymentConfig and for an Argo Rollout, which is modelled on a Deployment.
+    let of_others = ["/spec/strategy/rollingParams", "/spec/strategy/canary"];
+    check::<view::DeploymentView, Deployment>(&of_others);
+    check::<view::RolloutView, Deployment>(&of_others);
     let of_deployments = ["/spec/paused", "/spec/strategy", "/status/updatedReplicas"];
     check::<view::ReplicaSetView, ReplicaSet>(&of_deployments);
     check::<view::ReplicaSetView, ReplicationController>(&of_deployments);

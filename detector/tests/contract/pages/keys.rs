@@ -27,8 +27,8 @@ pub(super) fn set_by_users() -> String {
         [
             names::MOVE_EARLY,
             "Annotation",
-            "Pod, Deployment",
-            "`\"true\"` lets a [delete](remediation.md#which-pods-move) wait only for the confirmation.",
+            "Pod, Deployment, Argo Rollout",
+            "`\"true\"` accepts a twin despite `Recreate`, `maxSurge: 0` or a long toleration, and lets a [delete](remediation.md#which-pods-move) wait only for the confirmation.",
         ],
         [
             names::MOVE_WITH_VOLUMES,
@@ -95,6 +95,12 @@ pub(super) fn written() -> String {
             "Annotation",
             "Node",
             "The key of its agent. Without it, the node is not observed.",
+        ],
+        [
+            names::MACHINE,
+            "Annotation",
+            "Node",
+            "`vmware`, `tun` or `hyper-v`, if the agent finds a kind of machine that [pauses](../concepts.md#pauses)",
         ],
         [
             names::ALIVE,

@@ -37,15 +37,14 @@ const HANGS: Row = ("client-go hangs for", Time("client_go/unblocked"));
 const CONNECTS: Row = ("Failed new connections", Failed("connect"));
 const LEASES: Row = ("Lost Leases", Failed("lease"));
 const LOOKUPS: Row = ("Lookups fail for", LastFailure("pod"));
-const FREED: Row = ("Free after", Time("plain_lock/freed"));
-const FREED_EARLY: Row = ("With the annotation at 1", Time("annotated_lock/freed"));
+const FREED_EARLY: Row = ("Free with the annotation at 1", Time("annotated_lock/freed"));
 
 #[rustfmt::skip]
 const FAULTS: [Fault<Figure, 2>; 6] = [
     ("Two of six pods die.", ["pools/ours", "pools/observe"], &[GRPC, FAILED_CALLS, WITH_RETRIES, GETS, NGINX, POSTS]),
     ("An API server dies with etcd's leader.", ["api_server/ours", "api_server/observe"], &[HANGS, CONNECTS, LEASES]),
     ("CoreDNS dies with a control-plane node.", ["control_plane_dns/ours", "control_plane_dns/observe"], &[LOOKUPS]),
-    ("A lock's holder dies.", ["locks/ours", "locks/observe"], &[FREED, FREED_EARLY]),
+    ("A lock's holder dies.", ["locks/ours", "locks/observe"], &[FREED_EARLY]),
     ("A node pauses for 0.8 s.", ["short_gap/ours", "short_gap/observe"], &[FAILED_CALLS, STREAMS, LOCKS]),
     ("A node pauses for 3 s.", ["long_gap/ours", "long_gap/observe"], &[FAILED_CALLS, WITH_RETRIES, POSTS, STREAMS, LOCKS]),
 ];

@@ -17,7 +17,6 @@ const FILE: &str = "pauses.json";
 const PAUSES: &[(&str, &str)] = &[
     ("0.2–0.8 s, no spare CPU", "packed_gaps/ours"),
     ("0.2–0.8 s, 30 Services", "full_gaps/ours"),
-    ("0.2–0.8 s, Cilium's double", "bypass_gaps/ours"),
     ("5 s in QEMU, `move-after: 8`", "paused_guest/ours"),
 ];
 const PODS: [Column; 2] = [
@@ -29,7 +28,6 @@ const DEATHS: &[(&str, &str)] = &[
     ("`move-after: 0`", "quiet/at_once"),
     ("`move-after: 40`", "late_move/ours"),
     ("`PreferClose`", "prefer_close/ours"),
-    ("Cilium's double", "bypass/ours"),
     ("Behind Traefik", "traefik/ours"),
 ];
 const TIMES: [Column; 2] = [("Endpoints gone", "endpoints", P50), ("All Ready", "ready", P50)];

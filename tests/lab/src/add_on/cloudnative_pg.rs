@@ -81,7 +81,7 @@ pub(crate) fn install(lab: &Lab) -> Result<()> {
     lab.import(&archive)?;
     let mut release = fs::read_to_string(go_program::find("cloudnative-pg-definitions/release.yaml")?)?;
     for (old, new) in [
-        ("ghcr.io/cloudnative-pg/cloudnative-pg:1.30.2", image().as_str()),
+        ("ghcr.io/cloudnative-pg/cloudnative-pg:1.31.0", image().as_str()),
         ("imagePullPolicy: Always", "imagePullPolicy: Never"),
         // Its Helm chart sets no such limit.
         ("limits:\n            cpu: 100m", "limits:"),

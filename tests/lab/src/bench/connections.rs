@@ -9,11 +9,13 @@ use anyhow::{Context, Result, ensure};
 use detector_bench::{NEVER, Report, Unit};
 use serde_json::json;
 use xtask_options::FailoverOptions;
-use xtask_options::scenes::{ConnectionScene, Fault, GAPS, GuestRole, SHORT_GAPS, Variant};
+use xtask_options::scenes::{ConnectionScene, Fault, GAPS, GuestRole, SHORT_GAPS, Variant, Workload};
 
 use super::failover::phase;
 use crate::detector::DEPLOY;
 use crate::failover::connections::{ManyGaps, Results, Scene, Turnover, options};
+use crate::failover::gap::Gap;
+use crate::failover::round::await_recovery;
 use crate::failover::round::{await_alive, renew_stewards};
 use crate::lab::{Lab, Launcher};
 use crate::options::{DetectorOptions, EnvVar};
@@ -92,6 +94,9 @@ impl Part {
             "enforce"
         };
         let mut detector = DetectorOptions::new(binary, &wanted.profile, mode);
+        if scene.has_paused.is_some() {
+            detector = detector.learning();
+        }
         let move_after = match variant {
             Variant::AtOnce => Some("0"),
             _ => scene.move_after,
@@ -104,7 +109,9 @@ impl Part {
         if scene.fault == Fault::CutAfterGaps {
             offer_metrics(&mut detector);
         }
-        let runs_once = scene.all_etcd_members || (!scene.real.is_empty() && variant == Variant::Observe);
+        let runs_once = scene.all_etcd_members
+            || scene.workload == Workload::Quota
+            || (scene.gaps.is_empty() && variant == Variant::Observe);
         Some(Self {
             scene,
             detector,
@@ -130,12 +137,18 @@ impl Part {
         match self.variant {
             Variant::Floor => scene.fault = Fault::ScaleUp,
             Variant::HighLimit => options.controller_flags = HIGH_LIMIT.map(str::to_owned).into(),
-            Variant::Ours | Variant::AtOnce | Variant::Previous | Variant::Observe => {}
+            Variant::Observe => scene.is_observed = true,
+            Variant::Ours | Variant::AtOnce | Variant::Previous => {}
         }
         let lab = Lab::up(&options, launcher, &mut Progress::terminal())?;
         if usize::from(self.scene.nodes) > STEWARDS {
             // Otherwise the first round could have its stewards on other nodes than the later ones.
             renew_stewards(&lab)?;
+        }
+        if let Some(node) = self.scene.has_paused {
+            await_alive(&lab, LIMIT)?;
+            Gap::lasting(&lab, node, Duration::from_secs(8))?;
+            await_recovery(&lab, node, LIMIT)?;
         }
         scene.deploy(&lab)?;
         self.play(scene, &lab, || await_alive(&lab, LIMIT), report)?;
@@ -216,7 +229,7 @@ impl Part {
             }
             for (step, time) in steps {
                 // With real clients, pods may stay. But an agent always learns of them, so its log must say so.
-                let may_stay = is_real && (step != "agent_knows" || self.variant == Variant::Observe);
+                let may_stay = scene.is_observed || (is_real && step != "agent_knows");
                 let is_optional = may_stay || matches!(fault, Fault::CutAfterGaps | Fault::Flapping);
                 ensure!(time.is_some() || is_optional, "the round lacks the step {step}");
                 report

@@ -163,7 +163,7 @@ impl Audit {
 }
 
 /// Runs statements as soon as the database answers, and returns their output.
-pub(crate) fn query(lab: &Lab, engine: Engine, statements: &str) -> Result<String> {
+pub fn query(lab: &Lab, engine: Engine, statements: &str) -> Result<String> {
     let network = lab.client()?;
     let mut answer = Ok(String::new());
     let waited = until("the database answers", LIMIT, || {

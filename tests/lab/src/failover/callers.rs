@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpSocket, TcpStream, UdpSocket};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
@@ -25,7 +25,6 @@ use crate::lab::Lab;
 use crate::machine::Power;
 use crate::moment::Moment;
 use crate::netns::Namespace;
-use crate::network::Network;
 use crate::processes::tree;
 use crate::wait::runtime;
 use crate::workload::NGINX_PORT;
@@ -170,7 +169,7 @@ impl Callers {
             for (client, &task) in on_host.zip(tasks) {
                 let address = client.addresses.first().context("a pod without an address")?;
                 let (pod, process) = namespace_of_pod(host.init, *address)?;
-                let group = (state.network == Network::Bypass)
+                let group = (state.network.translates_at_connect())
                     .then(|| cgroup::of_process(process))
                     .transpose()?;
                 let routes = [Some(service), third].into_iter().flatten();
@@ -302,11 +301,10 @@ fn call(
 /// kube-proxy that has just started does not answer yet.
 async fn connect(route: Route, servers: &[Server], group: Option<&Path>) -> Result<TcpStream> {
     let (Route::Pod(address) | Route::Service(address) | Route::NodePort(address)) = route;
+    let mut sockets = group.map(|group| cgroup::Sockets::new(group.to_owned()));
     for _ in 0..MAX_TRIES {
-        let socket = match (route, group) {
-            (Route::Service(_), Some(group)) => {
-                TcpSocket::from_std_stream(cgroup::tcp_socket_in(group)?.into())
-            }
+        let socket = match (route, &mut sockets) {
+            (Route::Service(_), Some(sockets)) => sockets.take()?,
             _ => socket_for(address)?,
         };
         let Ok(Ok(mut connection)) = timeout(NEW_LIMIT, socket.connect(address)).await else {

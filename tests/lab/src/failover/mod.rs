@@ -11,6 +11,7 @@ pub mod gate;
 pub mod group;
 pub mod networks;
 pub mod production;
+pub mod redis;
 pub mod round;
 pub mod sickness;
 pub mod standstill;

@@ -299,6 +299,7 @@ mod tests {
             },
             heard_by: None,
             reports: Vec::new(),
+            move_after: None,
         }
     }
 

@@ -153,6 +153,7 @@ mod tests {
                 evidence: Evidence::default(),
                 heard_by: None,
                 reports: Vec::new(),
+                move_after: None,
             },
         }
     }

@@ -30,6 +30,8 @@ use crate::topology::{Host, POD_SUBNET};
 const TUNNEL: &str = "bypass_vxlan";
 /// Interval at which the agent looks for new pods. A container needs longer to start.
 const POD_INTERVAL: Duration = Duration::from_millis(50);
+/// Cilium collects the changes of endpoints for up to this time.
+const CILIUM_BATCH: Duration = Duration::from_millis(500);
 
 /// What the agent of one node needs.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,17 +43,11 @@ pub(super) struct Spec {
     pub(super) host: u8,
     /// How many hosts the lab has.
     pub(super) hosts: u8,
-    pub(super) translation: Translation,
-}
-
-/// Where the address of a Service becomes that of a backend.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Translation {
-    /// In `connect`, as in Calico, for the processes in this cgroup of the host.
-    AtConnect { cgroup: String },
-    /// At the pod's veth, as in Cilium without its socket load balancer. Like Cilium, the double then also drops packets from the
-    /// tunnel that have no tunnel key.
-    PerPacket,
+    /// Whether it collects changes of endpoints as Cilium does, and drops packets from the tunnel that have no tunnel key.
+    pub(super) is_cilium: bool,
+    /// The cgroup in whose calls of `connect` the address of a Service becomes that of a backend. For all other sockets, that
+    /// happens at the pod's veth.
+    pub(super) cgroup: Option<String>,
 }
 
 /// Runs until the process is killed. Its programs are detached then.
@@ -59,7 +55,7 @@ pub(crate) fn run(spec: &Path) -> Result<()> {
     let spec: Spec = serde_json::from_slice(&fs::read(spec)?)?;
     let here = Namespace::of_process(std::process::id())?;
     create_tunnel(&here, Host(spec.host))?;
-    let needs_key = u8::from(spec.translation == Translation::PerPacket);
+    let needs_key = u8::from(spec.is_cilium);
     let mut ebpf = EbpfLoader::new()
         .btf(None)
         .override_global("TUNNEL", &index_of(TUNNEL)?, true)
@@ -69,7 +65,7 @@ pub(crate) fn run(spec: &Path) -> Result<()> {
         classifier(&mut ebpf, name)?.load().context(name)?;
     }
     let _links = attach(&mut ebpf, TUNNEL, ["from_tunnel", "to_tunnel"])?;
-    if let Translation::AtConnect { cgroup } = &spec.translation {
+    if let Some(cgroup) = &spec.cgroup {
         let path = cgroup::root_of_v2().join(cgroup);
         let group = File::open(&path).with_context(|| format!("cgroup {}", path.display()))?;
         let program: &mut CgroupSockAddr = ebpf
@@ -84,11 +80,11 @@ pub(crate) fn run(spec: &Path) -> Result<()> {
         hosts.insert(peer.pod_network().octets(), u32::from(peer.address()), 0)?;
         here.exec(&["ip", "route", "add", &peer.pods(), "dev", TUNNEL])?;
     }
-    let services = ServiceMaps::new(take_map(&mut ebpf, "SERVICES")?, take_map(&mut ebpf, "BACKENDS")?);
+    let services = ServiceMaps::new(&mut ebpf)?;
     let cluster = Cluster::new(&spec.kubeconfig)?;
     cluster.run_without_limit(async {
         tokio::select! {
-            ended = services.follow(cluster.client()) => ended,
+            ended = services.follow(cluster.client(), spec.is_cilium.then_some(CILIUM_BATCH)) => ended,
             ended = follow_pods(&mut ebpf) => ended,
         }
     })

@@ -29,7 +29,9 @@ pub fn program(network: Network) -> Result<Option<PathBuf>> {
     let name = match network {
         Network::Routes => return Ok(None),
         Network::Flannel => "flannel",
-        Network::Bypass | Network::BypassPerPacket => require_tcx().map(|()| "lab-bypass.o")?,
+        Network::Bypass | Network::BypassAtConnect | Network::BypassPerPacket => {
+            require_tcx().map(|()| "lab-bypass.o")?
+        }
     };
     go_program::find(name).map(Some).ok().with_context(|| {
         format!(
@@ -52,7 +54,9 @@ pub(crate) fn cni_plugin(network: Network, stack: Stack, host: Host) -> Value {
         Network::Routes => bridge(1_500),
         // flannel's own CNI plugin only passes such a configuration on.
         Network::Flannel => bridge(VXLAN_MTU),
-        Network::Bypass | Network::BypassPerPacket => json!({"type": "ptp", "mtu": VXLAN_MTU, "ipam": ipam}),
+        Network::Bypass | Network::BypassAtConnect | Network::BypassPerPacket => {
+            json!({"type": "ptp", "mtu": VXLAN_MTU, "ipam": ipam})
+        }
     }
 }
 
@@ -78,13 +82,10 @@ pub(crate) fn service(
             kubeconfig,
             host: host.0,
             hosts,
-            translation: if network == Network::Bypass {
-                bypass::Translation::AtConnect {
-                    cgroup: layout.cgroup(&host.name()),
-                }
-            } else {
-                bypass::Translation::PerPacket
-            },
+            is_cilium: network != Network::Bypass,
+            cgroup: network
+                .translates_at_connect()
+                .then(|| layout.cgroup(&host.name())),
         };
         let argv = [
             launcher.path().into(),

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::{self, Running};
 use crate::service::{Service, last_lines};
@@ -28,6 +29,16 @@ impl Component {
     /// Time since its start.
     pub(super) fn age(&self) -> Duration {
         self.since.elapsed()
+    }
+
+    pub(super) fn signal(&mut self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(self.running.child()), signal)?)
+    }
+
+    /// Ends the process, and waits for that.
+    pub(super) fn kill(&mut self) -> Result<()> {
+        self.running.child().kill()?;
+        Ok(self.running.child().wait().map(drop)?)
     }
 
     /// Fails if the process has ended. The error holds the last lines of its log.

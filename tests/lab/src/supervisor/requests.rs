@@ -1,6 +1,8 @@
 //! Answers requests to a running lab.
 
 use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -9,11 +11,15 @@ use serde_json::{Value, json};
 
 use super::component::Component;
 use super::{Supervisor, Wake, hub_delay};
+use crate::components::ETCD;
 use crate::control::{self, HostState, Request, State};
 use crate::machine::{Cut, Machine, Power};
 use crate::options::{DetectorOptions, Options};
 use crate::topology::Host;
-use crate::{detector, processes};
+use crate::{detector, process, processes};
+
+/// The copy of etcd's folder.
+const BACKUP: &str = "etcd-backup";
 
 impl Supervisor {
     /// Answers requests until the lab is told to end.
@@ -61,13 +67,20 @@ impl Supervisor {
                 self.machine(name, Power::On)?.reload()?;
                 Ok(Value::Null)
             }
-            Request::Revive => {
-                for component in &mut self.components {
-                    if component.check().is_err() {
-                        *component = Component::start(component.service.clone())?;
-                    }
-                }
-                Ok(Value::Null)
+            Request::Revive => self.revive(),
+            Request::BackUpEtcd => {
+                let mut all = self.components.iter_mut();
+                let etcd = all
+                    .find(|component| component.service.name == ETCD)
+                    .context("no etcd in the hub")?;
+                etcd.signal(Signal::STOP)?;
+                let copied = copy(self.layout.root(), ETCD, BACKUP);
+                etcd.signal(Signal::CONT).and(copied).map(|()| Value::Null)
+            }
+            Request::RestoreEtcd => {
+                self.components.iter_mut().try_for_each(Component::kill)?;
+                copy(self.layout.root(), BACKUP, ETCD)?;
+                self.revive()
             }
             Request::Detector(options) => self.reconfigure(options),
             Request::Proxy(options) => {
@@ -78,6 +91,15 @@ impl Supervisor {
             Request::ApiDelay(round_trip) => self.set_api_delay(*round_trip),
             Request::Down => Ok(Value::Null),
         }
+    }
+
+    fn revive(&mut self) -> Result<Value> {
+        for component in &mut self.components {
+            if component.check().is_err() {
+                *component = Component::start(component.service.clone())?;
+            }
+        }
+        Ok(Value::Null)
     }
 
     fn machine(&mut self, name: &str, power: Power) -> Result<&mut Machine> {
@@ -215,6 +237,19 @@ impl Supervisor {
             network: self.options().network,
         }
     }
+}
+
+/// Replaces one folder below `root` with a copy of another.
+fn copy(root: &Path, from: &str, to: &str) -> Result<()> {
+    let (from, to) = (root.join(from), root.join(to));
+    if to.exists() {
+        std::fs::remove_dir_all(&to)?;
+    }
+    process::output(
+        Command::new("cp").arg("-a").args([from, to]),
+        Duration::from_secs(30),
+    )
+    .map(drop)
 }
 
 /// Sends an answer. The client may have ended, so an error is only logged.

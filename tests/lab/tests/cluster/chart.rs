@@ -37,6 +37,9 @@ const FOREIGN_KINDS: [(&str, &str, &str, &str); 3] = [
     ),
 ];
 
+/// In a lab without nodes, the hook of an uninstall cannot start.
+const NO_NODE: &str = "--no-hooks";
+
 /// Runs a helm command with these values. Returns its output, or its error as text.
 fn run(mut command: Command, words: &[&str], values: &[&str]) -> Result<Result<String, String>> {
     command.args(words);
@@ -376,25 +379,48 @@ fn chart_accepts_the_values_of_the_examples() -> Result<()> {
 }
 
 #[test]
-fn values_of_the_platforms_reach_the_pods() -> Result<()> {
-    for (platforms, settings) in [
-        (&["k3s"][..], &["kube-system/kube-scheduler", "45"][..]),
-        (&["openshift"], &["9273", "9274"]),
-        (&["cloud", "cilium"], &["cloud", "own", "cilium-agent"]),
+#[ignore = "required: .ci/run"]
+fn openshift_is_found_and_only_a_first_install_gets_its_ports() -> Result<()> {
+    let lab = up(&Options::unique("openshift").with_nodes(0))?;
+    let helm = |words: &[&str], values: &[&str]| {
+        run(lab.helm_command()?, words, values)?.map_err(anyhow::Error::msg)
+    };
+    let state = || -> Result<_> {
+        let (agent, steward) = (
+            environment(&lab, "daemonset/agent")?,
+            environment(&lab, "deployment/steward")?,
+        );
+        let ports = [
+            agent.get("DETECTOR_PORT"),
+            steward.get("DETECTOR_PORT"),
+            steward.get("DETECTOR_STEWARD_PORT"),
+        ];
+        let has_rights = lab
+            .kubectl(&["get", "clusterroles", "-o=name"])?
+            .contains("steward-openshift");
+        Ok((
+            ports.map(|port| port.map_or("", String::as_str)).join(" "),
+            has_rights,
+        ))
+    };
+    lab.kubectl(&["create", "namespace", NAME])?;
+    helm(&["install", NAME, CHART], &[])?;
+    assert_eq!(state()?, ("  ".to_owned(), false));
+    lab.apply(&foreign_kinds())?;
+    lab.kubectl(&["wait", "--for=condition=Established", "crd", "--all"])?;
+    helm(&["upgrade", NAME, CHART], &[])?;
+    assert_eq!(state()?, ("  ".to_owned(), true));
+
+    helm(&["uninstall", NAME, NO_NODE], &[])?;
+    for (command, values, ports) in [
+        ("install", &[][..], "9273 9273 9274"),
+        ("upgrade", &["mode=enforce"], "9273 9273 9274"),
+        ("upgrade", &["options.port=9000"], "9000 9000 9274"),
     ] {
-        let mut command = helm::command()?;
-        for platform in platforms {
-            command.arg(format!("--values={CHART}/../examples/values-{platform}.yaml"));
-        }
-        let rendered = run(command, &["template", NAME, CHART], &[])?.map_err(anyhow::Error::msg)?;
-        for setting in settings {
-            let value = format!("value: \"{setting}\"");
-            assert!(rendered.contains(&value), "{platforms:?}: no {value}");
-        }
-        let waits_for_runtime = rendered.contains(r#"DETECTOR_RUNTIME_DOWN_AFTER, value: "45""#);
-        assert_eq!(waits_for_runtime, platforms == ["k3s"]);
+        helm(&[command, NAME, CHART], values)?;
+        assert_eq!(state()?, (ports.to_owned(), true), "{command} {values:?}");
     }
-    Ok(())
+    lab.down()
 }
 
 #[test]
@@ -640,7 +666,7 @@ fn api_server_accepts_the_chart() -> Result<()> {
     let phase = lab.kubectl(&["get", "namespace", NAME, "-o", "jsonpath={.status.phase}"])?;
     assert_eq!(phase, "Active");
 
-    helm(&["uninstall", NAME], &[])?;
+    helm(&["uninstall", NAME, NO_NODE], &[])?;
     let kinds = "crd,poddisruptionbudget,role,rolebinding,clusterrole,clusterrolebinding,flowschema,prioritylevelconfiguration,validatingadmissionpolicy,validatingadmissionpolicybinding";
     until("helm uninstall has left nothing", LIMIT, || {
         let left = lab.kubectl(&["get", kinds, "-A", "-o", "name"])?;
@@ -705,7 +731,7 @@ fn release_in_its_own_namespace_labels_it_and_keeps_the_incidents() -> Result<()
     lab.apply(
         r#"{apiVersion: node-failure-detector.io/v1, kind: NodeIncident, metadata: {name: kept}, node: a}"#,
     )?;
-    helm(&["uninstall", NAME], &[])?;
+    helm(&["uninstall", NAME, NO_NODE], &[])?;
     assert_eq!(get(&namespace)?["status"]["phase"], "Active");
     let resource = get("crd/nodeincidents.node-failure-detector.io")?;
     assert_eq!(resource["metadata"]["deletionTimestamp"], Value::Null);
@@ -760,7 +786,7 @@ fn chart_uses_an_existing_namespace_and_its_notes_keep_all_values() -> Result<()
     ] {
         assert_eq!(get(object, path)?, value, "{object}");
     }
-    helm(&["uninstall", "mine", "--namespace=kube-system"], &[])?;
+    helm(&["uninstall", "mine", "--namespace=kube-system", NO_NODE], &[])?;
     assert_eq!(get("namespace/node-failure-detector", ".status.phase")?, "Active");
     lab.down()
 }

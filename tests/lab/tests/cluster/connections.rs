@@ -81,6 +81,9 @@ fn end_in_mode(lab: &Lab, is_delayed: bool) -> Result<()> {
 /// A machine stands still for three seconds. New connections are refused after the first one, and open ones go on if their
 /// pods ask for that.
 pub(crate) fn survive_a_standstill(lab: &Lab) -> Result<()> {
+    // An earlier scenario has paused this node. To stewards that remember it, the node flaps, and its old pods must go.
+    lab.restart_stewards()?;
+    await_alive(lab, LIMIT)?;
     spread_nginx(lab, LIMIT)?;
     let victim = "node-3";
     annotate(lab, victim, "=10")?;

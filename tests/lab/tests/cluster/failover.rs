@@ -26,9 +26,11 @@ use detector_lab::netns::Namespace;
 use detector_lab::wait::until;
 use detector_lab::workload::{await_returned_pods, crowd_nginx, nginx_on, spread_nginx};
 use rustix::process::Signal;
+use serde_json::json;
 
 use crate::lab::Victim;
 use crate::plan::{audit_logs, check_plan, planned};
+use crate::specs::rollout;
 use crate::{LIMIT, eventually};
 
 /// Pods on the victim with volume claims. The stewards mark them, and leave them to Kubernetes. For the second one, they
@@ -346,6 +348,14 @@ pub(crate) fn enforce(lab: &Lab) -> Result<()> {
     spread_nginx(lab, LIMIT)?;
     lab.apply(CLAIMING)?;
     let victim = "node-1";
+    // For this pod, the stewards use their right to read a Rollout.
+    let set = rollout(lab, "canary", &json!({}), json!({"nodeName": victim}))?;
+    lab.apply(&set.to_string())?;
+    until("the pod of the Rollout exists", LIMIT, || {
+        Ok(!lab
+            .kubectl(&["get", "pods", "-l", "app=canary", "-o", "name"])?
+            .is_empty())
+    })?;
     let plan = planned(lab, victim)?;
     let logs = audit_logs(lab)?;
     // No write may fail below, so each must be sent and answered in time.

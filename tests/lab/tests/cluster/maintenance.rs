@@ -19,16 +19,8 @@ use crate::{LIMIT, detector, eventually, up};
 
 const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
-/// The policy of a descheduler, and a DaemonSet without tolerations.
+/// A DaemonSet without tolerations.
 const NEIGHBOURS: &str = "
-apiVersion: v1
-kind: ConfigMap
-metadata: {name: descheduler, namespace: kube-system}
-data:
-  policy.yaml: |
-    kind: DeschedulerPolicy
-    profiles: [{plugins: {deschedule: {enabled: [RemovePodsViolatingNodeTaints]}}}]
----
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: driver, namespace: default}
@@ -158,7 +150,6 @@ fn check_names_what_disturbs_maintenance() -> Result<()> {
             .detector_cluster(&["check"])
             .unwrap_or_else(|error| format!("{error:#}"));
         for part in [
-            "excludedTaints:",
             "default/driver",
             "AKS",
             "3 of 3 agents have no real-time",

@@ -1,6 +1,6 @@
 //! Other pod networks than the lab's plain routes: real flannel, and a double of the plugins that use eBPF.
 
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -24,6 +24,7 @@ use detector_lab::skip::skipped;
 use detector_lab::topology::Host;
 use detector_lab::wait::until;
 use detector_lab::workload::{NGINX_PODS, crowd_nginx, deploy_nginx, spread_nginx};
+use serde_json::json;
 
 use crate::evacuation::await_elsewhere;
 use crate::{LIMIT, agents_and_stewards, detector, up};
@@ -102,7 +103,7 @@ fn connections_end(network: Network) -> Result<()> {
             );
             if let Route::Service(service) = route {
                 let is_translated = calls.peer != Some(service);
-                ensure!(is_translated == (network == Network::Bypass), "{calls:?}");
+                ensure!(is_translated == network.translates_at_connect(), "{calls:?}");
             }
             if matches!((task, route), (Task::Connect, Route::Pod(_))) && rejected.is_none() {
                 faults.push(format!("{route:?}: no new connection was rejected"));
@@ -136,8 +137,68 @@ fn connections_end_under_bypass() -> Result<()> {
 
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
+fn connections_end_under_translation_at_connect_with_tunnel_keys() -> Result<()> {
+    connections_end(Network::BypassAtConnect)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
 fn connections_end_under_translation_of_each_packet() -> Result<()> {
     connections_end(Network::BypassPerPacket)
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn double_of_cilium_keeps_a_udp_flow_until_its_backend_is_gone() -> Result<()> {
+    in_lab(&options(Network::BypassPerPacket, &detector(), "lan"), |lab| {
+        let (clients, _) = network_of_nginx_on(lab, "node-1")?;
+        let backend = |node| {
+            let (network, address) = network_of_nginx_on(lab, node)?;
+            let socket = udp_socket(&network, "0.0.0.0:9")?;
+            socket.set_read_timeout(Some(Duration::from_millis(100)))?;
+            anyhow::Ok((socket, address))
+        };
+        let ((old, old_address), (new, new_address)) = (backend("node-2")?, backend("node-3")?);
+        let ports = json!([{"port": 9, "protocol": "UDP"}]);
+        let list = |backends: &[(IpAddr, bool)]| {
+            let endpoints = backends
+                .iter()
+                .map(|(address, ready)| json!({"addresses": [address], "conditions": {"ready": ready}}));
+            let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+                "metadata": {"name": "udp", "labels": {"kubernetes.io/service-name": "udp"}},
+                "ports": ports, "endpoints": Vec::from_iter(endpoints)});
+            lab.apply(&slice.to_string())
+        };
+        lab.apply(&json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "udp"}, "spec": {"ports": ports}}).to_string())?;
+        let service = lab.kubectl(&["get", "service", "udp", "-o=jsonpath={.spec.clusterIP}:9"])?;
+        // The double keeps the source address. kube-proxy, which gets what the double does not know, would replace it.
+        let reaches = |client: &UdpSocket, server: &UdpSocket| {
+            client.send_to(b"?", &service)?;
+            let own = network_of_nginx_on(lab, "node-1")?.1;
+            let sender = SocketAddr::from((own, client.local_addr()?.port()));
+            anyhow::Ok(
+                std::iter::from_fn(|| server.recv_from(&mut [0]).ok())
+                    .filter(|(_, from)| *from == sender)
+                    .count()
+                    > 0,
+            )
+        };
+        let flow = udp_socket(&clients, "0.0.0.0:0")?;
+        list(&[(old_address, true)])?;
+        until("the flow has a backend", LIMIT, || reaches(&flow, &old))?;
+
+        list(&[(old_address, false), (new_address, true)])?;
+        until("new flows get the ready backend", LIMIT, || {
+            reaches(&udp_socket(&clients, "0.0.0.0:0")?, &new)
+        })?;
+        ensure!(
+            reaches(&flow, &old)?,
+            "the flow has left a backend that is only unready"
+        );
+
+        list(&[(new_address, true)])?;
+        until("the flow has moved", LIMIT, || reaches(&flow, &new))
+    })
 }
 
 #[test]

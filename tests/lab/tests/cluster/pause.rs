@@ -59,8 +59,8 @@ pub(crate) fn moves_no_pod(lab: &Lab) -> Result<()> {
     set_move_after(lab, None)
 }
 
-/// Waits until all stewards have this value. None: the default.
-fn set_move_after(lab: &Lab, seconds: Option<&str>) -> Result<()> {
+/// Waits until all stewards have this value. None: that of all labs.
+pub(crate) fn set_move_after(lab: &Lab, seconds: Option<&str>) -> Result<()> {
     let mut options = agents_and_stewards("enforce");
     options
         .steward_env

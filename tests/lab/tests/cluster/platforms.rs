@@ -1,4 +1,4 @@
-//! Clusters that need other values than the defaults: global IPv6 addresses of pods, and the ports of OpenShift.
+//! Clusters that differ from the usual one: global IPv6 addresses of pods, and the ports of OpenShift.
 
 use std::time::Duration;
 
@@ -20,6 +20,9 @@ use crate::evacuation::await_elsewhere;
 use crate::{LIMIT, detector, up};
 
 const VICTIM: &str = "node-2";
+
+/// An agent looks for its pods every ten seconds, and its pings follow a second later.
+const LEARNING: Duration = Duration::from_secs(12);
 
 /// A lab with nginx, and with the chart in mode `enforce`.
 fn start(stack: Stack, values: &[&str]) -> Result<Lab> {
@@ -86,8 +89,12 @@ fn cut(lab: &Lab) -> Result<Vec<bool>> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn connections_end_with_only_ipv6() -> Result<()> {
-    let lab = start(Stack::V6, &[&format!("options.pod-ranges={{{POD_SUBNET_V6}}}")])?;
-    assert_eq!(pod_addresses(&lab, "found")?, "global, and inside pod-ranges");
+    let lab = start(Stack::V6, &[])?;
+    assert_eq!(
+        pod_addresses(&lab, "found")?,
+        "global; agents and stewards learn their ranges"
+    );
+    std::thread::sleep(LEARNING);
     assert_eq!(cut(&lab)?, [true]);
     lab.down()
 }
@@ -106,7 +113,10 @@ fn connections_end_in_both_families_of_a_dual_stack() -> Result<()> {
 fn check_prints_the_range_that_agents_need_too() -> Result<()> {
     let lab = start(
         Stack::V6,
-        &[&format!("steward.options.pod-ranges={POD_SUBNET_V6}")],
+        &[
+            &format!("steward.options.pod-ranges={POD_SUBNET_V6}"),
+            "agent.options.pod-ranges=192.0.2.0/24",
+        ],
     )?;
     let fix = pod_addresses(&lab, "cure")?;
     ensure!(
@@ -128,8 +138,8 @@ fn check_prints_the_range_that_agents_need_too() -> Result<()> {
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn node_that_forwards_no_ipv6_loses_its_pods() -> Result<()> {
-    let ranges = format!("options.pod-ranges={POD_SUBNET_V6}");
-    let lab = start(Stack::V6, &[&ranges, "options.evacuate=pods"])?;
+    let lab = start(Stack::V6, &["options.evacuate=pods"])?;
+    std::thread::sleep(LEARNING);
     Sickness::Pods.settle();
     let began = Moment::now();
     Namespace::of_process(host(&lab, VICTIM)?.init)?.sysctl("net.ipv6.conf.all.forwarding", "0")?;
@@ -140,12 +150,9 @@ fn node_that_forwards_no_ipv6_loses_its_pods() -> Result<()> {
     lab.down()
 }
 
-/// The rest of `values-openshift.yaml` needs OpenShift's own resources.
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn death_is_found_on_the_ports_for_openshift() -> Result<()> {
-    let file = include_str!("../../../../deploy/examples/values-openshift.yaml");
-    ensure!(file.contains(" port: 9273\n") && file.contains(" steward-port: 9274\n"));
     let lab = start(
         Stack::V4,
         &["options.port=9273", "steward.options.steward-port=9274"],

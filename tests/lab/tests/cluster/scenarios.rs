@@ -5,7 +5,7 @@ use anyhow::Result;
 
 use crate::shared::State::{Damaged, Enforcing, New, Observing};
 use crate::shared::{self, run};
-use crate::{connections, failover, gaps, kubeconfigs, lab, no_api_server, pause};
+use crate::{connections, failover, gaps, kubeconfigs, lab, no_api_server, pause, taints};
 
 #[test]
 #[ignore = "required: .ci/run"]
@@ -110,6 +110,12 @@ fn s14_host_without_api_server_is_reported_and_gets_the_roster() -> Result<()> {
         Enforcing,
         no_api_server::host_is_reported_and_gets_the_roster,
     )
+}
+
+#[test]
+#[ignore = "required: .ci/run"]
+fn s15_gap_gets_a_hard_taint_only_while_pods_move() -> Result<()> {
+    run(Enforcing, Enforcing, taints::are_hard_only_while_pods_move)
 }
 
 #[test]

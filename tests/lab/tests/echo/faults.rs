@@ -278,7 +278,7 @@ fn host_without_memory_is_reported() -> Result<()> {
         ended(victim)?;
         ensure!(reported.problem == Problem::OutOfMemory, "{reported:?}");
 
-        // A pod that exceeds its own limit is no problem of the host.
+        // A pod that exceeds its own limit has a reason of its own.
         log.is_quiet()?;
         let group = Path::new("/sys/fs/cgroup/hog");
         fs::write("/sys/fs/cgroup/cgroup.subtree_control", "+memory")?;
@@ -290,7 +290,8 @@ fn host_without_memory_is_reported() -> Result<()> {
         ensure!(hog.is_err(), "a group that exceeded its limit was not killed");
         let events = fs::read_to_string(group.join("memory.events"))?;
         ensure!(!events.contains("oom_kill 0"), "{events}");
-        ensure!(log.is_quiet()?, "a group without memory was reported");
+        let reported = log.next()?;
+        ensure!(reported.problem == Problem::GroupOutOfMemory, "{reported:?}");
         fs::remove_dir(group)?;
         Ok(())
     })

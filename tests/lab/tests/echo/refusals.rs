@@ -181,6 +181,8 @@ fn dead_addresses_are_refused_until_they_are_heard_again() -> Result<()> {
             exchange(&mut connection)? == Some(ErrorKind::WouldBlock),
             "the connection must stay"
         );
+        let error = connection.take_error()?;
+        ensure!(error.is_none(), "an ICMP error undoes TCP's back-off: {error:?}");
         // The kernel's own refusals come from this address, and do not count.
         ensure!(table.remaining([address])? == Some([address].into()));
 
@@ -279,7 +281,7 @@ fn packet_in_an_nfqueue_survives_takeover_and_changes() -> Result<()> {
             "node-failure-detector",
             "output",
         ])?;
-        ensure!(listed.matches("reject").count() == 10, "{listed}");
+        ensure!(listed.matches("reject").count() == 8, "{listed}");
         Ok(listed)
     };
     table.replace(&[(dead, RefusalScope::New)].into())?;
@@ -368,7 +370,7 @@ fn connections_are_refused_partly_beside_plugins_that_bypass_nftables() -> Resul
     Ok(())
 }
 
-/// These clients send nothing. So do those that retransmit, for seconds, when the kernel limits its ICMP errors.
+/// These clients send nothing. So do those that retransmit, for seconds.
 #[test]
 fn silent_clients_behind_the_host_are_reset() -> Result<()> {
     const PORT_RANGE: &str = "net.ipv4.ip_local_port_range";

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use detector::datapath::{EchoMode, cleanup};
+use detector::kube::machine;
+use detector_core::move_after::Floor;
 use detector_lab::echo::{EchoHost, PORT};
 use detector_lab::mounts::BPFFS;
 use detector_lab::netns::{Namespace, add_address};
@@ -225,6 +227,20 @@ fn kernel_answers_on_a_tun_device() -> Result<()> {
 #[test]
 fn kernel_answers_on_a_tun_device_without_a_route() -> Result<()> {
     with_tun(check_redirected)
+}
+
+#[test]
+fn node_whose_address_is_on_a_tun_device_has_a_floor() -> Result<()> {
+    with_tun(|net| {
+        let floor = |address: IpAddr| net.subject.enter(|| machine::floor(&[address]));
+        // The machine that runs this test may have one of its own.
+        let own = machine::floor(&[]);
+        for address in inside(2) {
+            assert_eq!(floor(address)?, own.max(Some(Floor::Tun)));
+        }
+        assert_eq!(floor([10, 77, 0, 2].into())?, own);
+        Ok(())
+    })
 }
 
 #[test]

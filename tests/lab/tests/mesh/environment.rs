@@ -113,12 +113,14 @@ fn agent(change: impl FnOnce(&Path) -> Result<()> + Send, limits: &[&str]) -> Re
 }
 
 #[test]
-fn agent_refuses_a_broken_or_exposed_key_file() -> Result<()> {
+fn agent_replaces_a_damaged_key_file_and_refuses_an_exposed_one() -> Result<()> {
     let key = |state: &Path| state.join("key");
     agent(|_| Ok(()), &[])?.runs(&[]).context("nothing is wrong")?;
-    agent(|state| Ok(fs::write(key(state), "{\"version\":1")?), &[])?
-        .refuses(&["/state/key", "not a key file", "restore it"])
-        .context("half a key")?;
+    for damage in [&b""[..], b"{\"version\":1", &[0xff; 10], &[0xff; 5_000]] {
+        agent(|state| Ok(fs::write(key(state), damage)?), &[])?
+            .runs(&["key file is damaged", "created a key"])
+            .with_context(|| format!("{} bytes", damage.len()))?;
+    }
     agent(
         |state| Ok(fs::set_permissions(key(state), Permissions::from_mode(0o644))?),
         &[],
@@ -128,9 +130,10 @@ fn agent_refuses_a_broken_or_exposed_key_file() -> Result<()> {
     agent(|state| Ok(chown(key(state), Some(1), None)?), &[])?
         .refuses(&["/state/key", "user 1", "chown"])
         .context("another user's")?;
-    agent(|state| Ok(fs::write(key(state), [0xff; 5_000])?), &[])?
-        .refuses(&["/state/key"])
-        .context("garbage, too long")
+    let later = r#"{"version":2,"node_uid":"n","secret":""}"#;
+    agent(|state| Ok(fs::write(key(state), later)?), &[])?
+        .refuses(&["/state/key", "version 2", "restore it"])
+        .context("the key of a later release")
 }
 
 #[test]

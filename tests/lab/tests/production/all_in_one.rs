@@ -1,6 +1,6 @@
 //! Three all-in-one machines, with MetalLB in front or CloudNativePG behind. `bench failover --all-in-one` measures the times.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use detector_core::names::WITHDRAWN;
 use detector_lab::failover::all_in_one::Machines;
 use detector_lab::failover::all_in_one::database::{self, Database, Settings};
@@ -112,8 +112,23 @@ fn label_ends_despite_the_pause_switch_and_with_an_uninstall() -> Result<()> {
 fn recipe_fails_over_from_a_primary_that_is_cut_off_and_loses_no_commit() -> Result<()> {
     let lab = up()?;
     database::deploy(&lab)?;
-    let cut = Database::create(&lab, Settings::Recipe)?.play(database::Fault::Cut(15))?;
+    // The cut outlasts the primary's Lease of 15 s.
+    let cut = Database::create(&lab, Settings::Recipe)?.play(database::Fault::Cut(22))?;
+    eprintln!("{cut:?}");
     assert_eq!((cut.has_failed_over, cut.lost), (true, 0));
+    lab.down()
+}
+
+/// A primary stops if its Lease is overdue while a replica does not answer.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn recipe_keeps_the_primary_when_a_replica_dies_with_the_leader_of_etcd() -> Result<()> {
+    let lab = up()?;
+    database::deploy(&lab)?;
+    let database = Database::create(&lab, Settings::Recipe)?;
+    if let Some(log) = database.lose_replica_with_etcd_leader()? {
+        bail!("the primary has stopped:\n{log}");
+    }
     lab.down()
 }
 

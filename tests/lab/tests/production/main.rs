@@ -8,6 +8,9 @@ mod databases;
 mod detaches;
 mod gate;
 mod leaders;
+mod locks;
+mod preemption;
+mod redis;
 mod reports;
 mod webhooks;
 
@@ -35,6 +38,12 @@ fn up(scenario: Scenario) -> Result<Lab> {
         detector: &detector(),
     };
     production::up(scenario.control_plane, &programs, "lan")
+}
+
+/// Whether Kubernetes has lost this node.
+fn is_lost(lab: &Lab, node: &str) -> Result<bool> {
+    let ready = r#"jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
+    Ok(lab.kubectl(&["get", "node", node, "-o", ready])?.trim() == "Unknown")
 }
 
 /// Starts a lab, cuts the victim's power, and checks that its pods of nginx get Ready replacements.

@@ -12,16 +12,37 @@ use detector_lab::failover::production::{
     VICTIM, VICTIM_PODS,
 };
 use detector_lab::failover::round::await_recovery;
+use detector_lab::lab::Lab;
 use detector_lab::pods::agent_status;
-use detector_lab::webhook::{FailurePolicy, MUTATED, PROBE, Rule, TIMEOUT, Webhook};
-use detector_lab::workload::await_returned_pods;
+use detector_lab::webhook::{FailurePolicy, MUTATED, NAME, PROBE, Rule, TIMEOUT, Webhook};
+use detector_lab::workload::{await_returned_pods, while_cordoned};
 use rustix::process::Signal;
 
-use crate::{LIMIT, recover, up};
+use crate::{LIMIT, recover, recover_in, up};
 
 const NEAR: Scenario = Scenario::new(ControlPlane::Near);
 /// For webhooks that die. Only on a node can an agent close the API server's connections to a dead pod.
 const STACKED: Scenario = Scenario::new(ControlPlane::Stacked);
+
+/// An injector that fails open, and loses its only pod.
+const INJECTOR: Webhook = Webhook {
+    rule: Rule::MutatePods,
+    failure_policy: FailurePolicy::Ignore,
+    ..SINGLE_WEBHOOK
+};
+
+/// No test creates an Ingress, so nginx is never called.
+const INGRESS_WEBHOOK: &str = r"
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: ingresses}
+webhooks:
+- name: ingresses.lab.local
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  clientConfig: {service: {namespace: default, name: nginx, port: 80}}
+  rules: [{apiGroups: [networking.k8s.io], apiVersions: [v1], resources: [ingresses], operations: [CREATE]}]
+";
 
 /// The webhook also delays the writes that give the pods back.
 #[test]
@@ -121,16 +142,63 @@ fn pods_are_replaced_when_the_only_pod_of_a_webhook_is_back() -> Result<()> {
     lab.down()
 }
 
-/// With `Ignore`, a replacement that is created too early would run without its sidecar.
+/// With `Ignore`, a replacement that is created too early would run without its sidecar. The injector needs longer than stewards
+/// wait for a webhook that fails closed.
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
 fn replacements_get_the_mutation_of_a_webhook_that_died() -> Result<()> {
     let (lab, _) = recover(STACKED.with(Webhook {
-        rule: Rule::MutatePods,
-        failure_policy: FailurePolicy::Ignore,
-        cold_start: Duration::from_secs(2),
-        ..SINGLE_WEBHOOK
+        cold_start: Duration::from_secs(40),
+        ..INJECTOR
     }))?;
+    check_mutated(&lab)?;
+    lab.down()
+}
+
+/// The pods of nginx also serve a webhook for Ingresses, as those of an ingress controller do.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn backend_of_another_webhook_gets_the_mutation_too() -> Result<()> {
+    let scenario = STACKED.with(INJECTOR);
+    let lab = up(scenario)?;
+    lab.apply(INGRESS_WEBHOOK)?;
+    recover_in(&lab, scenario)?;
+    check_mutated(&lab)?;
+    lab.down()
+}
+
+/// The API server has no agent. All its idle connections lead to the pod that dies, because the second pod starts later.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn replacements_get_the_mutation_despite_dead_connections_of_the_api_server() -> Result<()> {
+    let scenario = NEAR.with(Webhook {
+        cold_start: Duration::ZERO,
+        ..INJECTOR
+    });
+    let lab = up(scenario)?;
+    let trial = Trial::prepare(&lab, scenario)?;
+    while_cordoned(&lab, &[VICTIM], || {
+        lab.kubectl(&["-n", NAME, "scale", "deployment", NAME, "--replicas=2"])?;
+        lab.kubectl(&[
+            "-n",
+            NAME,
+            "rollout",
+            "status",
+            "deployment",
+            NAME,
+            "--timeout=60s",
+        ])
+    })?;
+    let timeline = trial.cut(2 * LIMIT)?.timeline;
+    eprintln!("{timeline:?}");
+    ensure!(timeline.ready.is_some(), "no Ready replacements");
+    check_mutated(&lab)?;
+    drop(trial);
+    lab.down()
+}
+
+/// Checks that all replacements of nginx have passed the injector.
+fn check_mutated(lab: &Lab) -> Result<()> {
     // The other pods are older than the webhook.
     let selector = format!("app=nginx,{MUTATED}");
     let nodes = lab.kubectl(&[
@@ -149,7 +217,7 @@ fn replacements_get_the_mutation_of_a_webhook_that_died() -> Result<()> {
         mutated == VICTIM_PODS,
         "{mutated} of {VICTIM_PODS} replacements have the mutation"
     );
-    lab.down()
+    Ok(())
 }
 
 /// Checks that a step has waited for the slow webhook, but not for luck: on a busy machine, one of many tries with a

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use detector_k8s::objects::{PodRef, Taint};
+use detector_core::names::PREFER_NO_SCHEDULE;
+use detector_k8s::objects::ledger::{Ledger, Progress};
+use detector_k8s::objects::{Node, Pod, PodRef, Taint};
 
 use super::{Api, MS, timestamp};
 
@@ -47,6 +49,10 @@ pub(super) enum Work {
     StatusRound(String),
     /// This kubelet reaches the API server again.
     KubeletReturn(String),
+}
+
+fn takes_pods(node: &Node) -> bool {
+    node.taints.iter().all(|taint| taint.effect == PREFER_NO_SCHEDULE)
 }
 
 impl Api {
@@ -109,20 +115,22 @@ impl Api {
         }
     }
 
-    /// Binds a pod to the Node with the fewest pods, among those with room and without a taint.
+    /// Binds a pod to the Node with the fewest pods, among those with room and without a hard taint. One with a soft taint
+    /// comes last.
     fn bind_pod(&mut self, uid: &str, now: u64) {
+        self.check_replacement(uid, now);
         let mut load: BTreeMap<&str, usize> = BTreeMap::new();
         for pod in self.pods().filter(|pod| !pod.terminating) {
             *load.entry(&pod.node).or_default() += 1;
         }
         let node = self
             .nodes()
-            .filter(|node| node.taints.is_empty())
+            .filter(|node| takes_pods(node))
             .filter(|node| {
                 self.capacity
                     .is_none_or(|most| load.get(node.name.as_str()) < Some(&most))
             })
-            .min_by_key(|node| load.get(node.name.as_str()))
+            .min_by_key(|node| (node.taints.len(), load.get(node.name.as_str())))
             .map(|node| node.name.clone());
         let (work, time) = match node {
             Some(_) => (Work::Started(uid.to_owned()), self.start_time.unwrap_or(START)),
@@ -133,6 +141,36 @@ impl Api {
         });
         if bound.is_some() {
             self.work.push(now + time, work);
+        }
+    }
+
+    /// Checks that no replacement can be scheduled to a node that is being remediated. The real scheduler weighs a soft taint
+    /// against other scores, so it is not enough that this one would avoid the node.
+    fn check_replacement(&self, uid: &str, now: u64) {
+        let Some(pod) = self.server.pods.get(uid) else {
+            return;
+        };
+        let is_moved = |old: &Pod| {
+            old.own_controller() == pod.own_controller()
+                && old.marked
+                && (old.handover.is_some() || old.terminating)
+        };
+        let ledger = Ledger::parse(self.ledger().text.as_deref()).unwrap_or_default();
+        let open = ledger
+            .entries
+            .iter()
+            .filter(|entry| entry.progress != Progress::Revoked);
+        for node in open.filter_map(|entry| self.node(&entry.node)) {
+            assert!(
+                !(node.is_tainted()
+                    && takes_pods(node)
+                    && !self.is_alive(&node.name)
+                    && self.pods().any(is_moved)),
+                "at {} ms, the replacement {} could be scheduled to the dead {}",
+                now / MS,
+                pod.id,
+                node.name
+            );
         }
     }
 

@@ -31,7 +31,10 @@ impl Cluster {
         let steward_host = self.stewards[steward].host;
         let host = self.world.host(subject);
         let able = |observer: u32, time: Range<u64>| {
-            self.world.was_undisturbed(observer, time) && self.world.network.is_open(observer, steward_host)
+            // The reports from before a cut still count, as do those from before a pause.
+            let has_reported = self.world.network.is_open(observer, steward_host)
+                || self.world.host(observer).cut_at > time.end;
+            has_reported && self.world.was_undisturbed(observer, time)
         };
         // Hosts that Kubernetes does not hear either are no observers any more.
         let is_lost = |host: &u32| {

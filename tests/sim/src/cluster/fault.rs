@@ -178,7 +178,7 @@ impl Cluster {
             Fault::PodReach(host, reach) => _ = self.pod_reach.insert(host, reach),
             Fault::Bursts(host, bursts) => self.world.network.set_bursts(host, bursts, now),
             Fault::CutUplink(host, is_cut) => {
-                self.world.network.set_uplink_cut(host, is_cut);
+                self.world.set_uplink_cut(host, is_cut);
                 self.update_kubelets();
             }
             Fault::MeshClosed(host, closed) => self.world.network.set_mesh_closed(host, closed),

@@ -75,7 +75,7 @@ impl Cluster {
             settings: Settings {
                 mode: Mode::Enforce,
                 end_connections_after: Some(Duration::from_secs(10)),
-                move_after: self.setup.move_after,
+                move_after: Some(self.setup.move_after),
                 redraws: true,
                 holds_storms: self.setup.holds_storms,
                 evacuate: Sickness::BUILT_IN

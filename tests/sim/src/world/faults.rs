@@ -95,6 +95,14 @@ impl<P: Process> World<P> {
         self.note_disturbance(host);
     }
 
+    /// Cuts the uplink of this host, or repairs it.
+    pub fn set_uplink_cut(&mut self, host: u32, is_cut: bool) {
+        self.network.set_uplink_cut(host, is_cut);
+        if is_cut {
+            self.hosts[host as usize].cut_at = self.now();
+        }
+    }
+
     /// Whether the agent of this host could see and report everything that happened to it in this time.
     #[must_use]
     pub fn was_undisturbed(&self, host: u32, time: Range<u64>) -> bool {

@@ -11,7 +11,7 @@ use detector_core::message::refusal_list::RefusalScope;
 use detector_core::profile::Profile;
 use detector_core::time::nanos;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::{Pod, PodRef, Tie};
+use detector_k8s::objects::{OwnTaint, Pod, PodRef, TaintEffect, Tie};
 use detector_sim::api::{Controller, Workload};
 use detector_sim::cluster::{Cluster, Fault, MS, SECOND, Setup, StewardFault};
 use detector_sim::members::name;
@@ -410,6 +410,68 @@ fn shorter_silence_moves_no_pod() {
         cluster.run_checked(died + move_after - 10 * MS, check);
         cluster.run(died + move_after + 400 * MS);
         assert!(handovers(&cluster) > 0, "no handover");
+    });
+}
+
+/// The descheduler would evict on a hard taint.
+#[test]
+fn clearly_shorter_silence_gets_no_hard_taint() {
+    seeds::each(16, |seed| {
+        let mut rng = Rng::new(seed, 0x736f);
+        let move_after = *rng.pick(&[SECOND, SECOND, 3 * SECOND, 16 * SECOND]);
+        let mut cluster = cluster_with(seed, move_after, &[]);
+        let was_soft = Cell::new(false);
+        let check = |cluster: &Cluster| {
+            for node in cluster.api().nodes() {
+                let effect = OwnTaint::Dead.effect_in(&node.taints);
+                assert_ne!(effect, Some(TaintEffect::Hard), "{}", node.name);
+                was_soft.set(was_soft.get() || effect.is_some());
+            }
+        };
+        for _ in 0..2 {
+            let (at, longest) = (cluster.world().now() + 200 * MS, move_after - 350 * MS);
+            for victim in VICTIMS.into_iter().take(*rng.pick(&[1, 1, 2, 4])) {
+                let length = longest - rng.below(longest / 3) * rng.below(2);
+                schedule(&mut cluster, gap(victim, at, length, rng.chance(0.4)));
+            }
+            if rng.chance(0.3) {
+                cluster.at(at + rng.below(longest), Fault::KillSteward(0));
+            }
+            cluster.run_checked(at + move_after + move_after.max(3 * SECOND) + SECOND, check);
+            let limit = cluster.world().now() + 20 * SECOND;
+            run_until_undone(&mut cluster, limit, check);
+        }
+        assert!(was_soft.get(), "no taint");
+    });
+}
+
+/// The scheduler of the simulation checks that for each replacement. Here hosts die shortly after one another, and one of them may
+/// be in the recovery from a pause.
+#[test]
+fn no_replacement_can_reach_a_dead_node() {
+    seeds::each(32, |seed| {
+        let mut rng = Rng::new(seed, 0x6872);
+        let move_after = *rng.pick(&[SECOND, SECOND, 3 * SECOND]);
+        let mut cluster = cluster_with(seed, move_after, &[]);
+        let length = 300 * MS + rng.below(2 * move_after);
+        schedule(&mut cluster, gap(B, SETTLED, length, false));
+        let died = SETTLED + length + rng.below(4 * SECOND);
+        for victim in [A, B, C] {
+            schedule(
+                &mut cluster,
+                vec![(died + rng.below(2 * move_after), Fault::Crash(victim))],
+            );
+        }
+        if rng.chance(0.3) {
+            cluster.at(died + rng.below(2 * move_after), Fault::KillSteward(0));
+        }
+        cluster.run(died + 3 * move_after + 10 * SECOND);
+        for victim in [A, B, C] {
+            assert!(
+                cluster.api().node_writes(&name(victim)).handed_over > 0,
+                "n{victim}"
+            );
+        }
     });
 }
 

@@ -65,11 +65,7 @@ fn only_pods_that_may_move_are_replaced() {
 /// A delete cannot be undone, so it waits as long as the controller's kind asks for.
 #[test]
 fn pods_that_cannot_be_handed_over_wait_for_their_delete() {
-    for (controller, seconds) in [
-        (Controller::MovedEarly, 1..2),
-        (Controller::ReplicaSet, 10..11),
-        (Controller::Recreate, 40..47),
-    ] {
+    for (controller, seconds) in [(Controller::MovedEarly, 1..2), (Controller::ReplicaSet, 10..11)] {
         let setup = Setup {
             replicas: Some(REPLICAS),
             controller,
@@ -90,6 +86,21 @@ fn pods_that_cannot_be_handed_over_wait_for_their_delete() {
         );
         assert_eq!(cluster.api().serving("web"), REPLICAS, "{controller:?}");
     }
+}
+
+/// Kubernetes alone starts no second pod in the first five minutes either.
+#[test]
+fn pod_of_a_deployment_with_recreate_gets_no_twin() {
+    let setup = Setup {
+        replicas: Some(REPLICAS),
+        controller: Controller::Recreate,
+        ..Setup::with_separate_stewards(1, 5)
+    };
+    let mut cluster = settled(setup, 0.0);
+    cluster.at(SETTLED, Fault::Crash(VICTIM));
+    cluster.run(SETTLED + 90 * SECOND);
+    assert_eq!(cluster.api().deletions().len(), 0);
+    assert_eq!(cluster.api().serving("web"), REPLICAS - 1);
 }
 
 /// The reads that decide about a pod are slow or fail, while a steward fails and the host dies or only pauses.

@@ -39,6 +39,13 @@ fn assert_refused(cluster: &Cluster, expected: &BTreeSet<IpAddr>, scope: Refusal
     }
 }
 
+/// Checks that they reset only the connections to single ports, which leaves those that the pods have opened.
+#[track_caller]
+fn assert_ports_end(cluster: &Cluster, pods: &BTreeSet<IpAddr>) {
+    assert_refused(cluster, pods, RefusalScope::New);
+    assert!((0..NODES).all(|host| host == VICTIM || cluster.ends_connections(host)));
+}
+
 #[test]
 fn dead_pods_are_refused_at_once_and_their_connections_end_later() {
     seeds::each(2, |seed| {
@@ -51,9 +58,9 @@ fn dead_pods_are_refused_at_once_and_their_connections_end_later() {
         cluster.run(SETTLED + 9 * SECOND);
         assert_refused(&cluster, &pods, RefusalScope::New);
         cluster.run(SETTLED + 11 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_ports_end(&cluster, &pods);
         cluster.run(SETTLED + 60 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::BothWays);
+        assert_ports_end(&cluster, &pods);
         cluster.at(SETTLED + 60 * SECOND, Fault::Boot(VICTIM));
         cluster.run(SETTLED + 65 * SECOND);
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);
@@ -101,9 +108,9 @@ fn refusals_need_no_takeover_when_a_steward_dies() {
         cluster.at(SETTLED, Fault::Crash(VICTIM));
         cluster.at(SETTLED + 8 * SECOND, Fault::KillSteward(0));
         cluster.run(SETTLED + 11 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_ports_end(&cluster, &pods);
         cluster.run(SETTLED + 50 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::BothWays);
+        assert_ports_end(&cluster, &pods);
         cluster.at(SETTLED + 50 * SECOND, Fault::Boot(VICTIM));
         cluster.run(SETTLED + 55 * SECOND);
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);
@@ -126,7 +133,7 @@ fn refusals_survive_faults_and_end_with_the_return() {
         cluster.at(restart, Fault::KillAgent(3));
         cluster.at(restart + 500 * MS, Fault::StartAgent(3));
         cluster.run(SETTLED + 25 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_ports_end(&cluster, &pods);
         cluster.at(SETTLED + 25 * SECOND, Fault::Boot(VICTIM));
         cluster.run(SETTLED + 30 * SECOND);
         assert_refused(&cluster, &BTreeSet::new(), RefusalScope::New);
@@ -146,7 +153,7 @@ fn agents_only_redraw_while_the_api_server_is_down() {
         }
         cluster.at(SETTLED + 8 * SECOND, Fault::Api(true));
         cluster.run(SETTLED + 20 * SECOND);
-        assert_refused(&cluster, &pods, RefusalScope::All);
+        assert_ports_end(&cluster, &pods);
     });
 }
 

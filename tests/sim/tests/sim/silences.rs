@@ -1,9 +1,10 @@
-//! Gaps of known length, and the advice on the window that follows from them.
+//! Gaps of known length, and what follows from them: the advice on the window, and the `move-after` of each node.
 
 use std::time::Duration;
 
 use detector_core::judge::JudgeRequest;
 use detector_core::message::{Drill, GoodbyeReason};
+use detector_core::move_after::Pauses;
 use detector_core::profile::Profile;
 use detector_core::steward::silences::{
     SeenSilences, SilenceHistory, SilenceRecorder, WindowAdvice, resolution,
@@ -176,6 +177,78 @@ fn silence_is_measured_while_the_observers_rest() {
         let lengths = lengths(&mut cluster);
         let is_whole = |ms: &u64| (7_900..8_200).contains(ms);
         assert!(lengths.len() == 3 && lengths.iter().all(is_whole), "{lengths:?}");
+    });
+}
+
+/// The longest pause of each host in whole seconds, after all stewards have added what they have seen.
+fn learned(cluster: &mut Cluster) -> Vec<(u32, u64)> {
+    let mut pauses = Pauses::default();
+    for steward in 0..3 {
+        let (seen, now) = take_silences(cluster, steward).expect("the steward runs");
+        let mut recorder = SilenceRecorder::new(Profile::LAN);
+        recorder.handle_seen(&seen, |id| cluster.host_of(id).map(members::name), now);
+        pauses = recorder.learn(&pauses, now.ms);
+    }
+    let seconds = |host| (nanos(pauses.longest(&members::name(host))) + SECOND / 2) / SECOND;
+    let all = (0..9).map(|host| (host, seconds(host)));
+    all.filter(|(_, seconds)| *seconds > 0).collect()
+}
+
+#[test]
+fn node_learns_only_from_its_own_pauses() {
+    type Cause = fn(&mut Cluster);
+    type Learned = &'static [(u32, u64)];
+    let causes: [(&str, Cause, Learned); 8] = [
+        ("gap", |cluster| cut(cluster, 5, SETTLED, 3 * SECOND), &[(5, 3)]),
+        (
+            "long gap",
+            |cluster| cut(cluster, 5, SETTLED, 44 * SECOND),
+            &[(5, 44)],
+        ),
+        (
+            "pause of a steward's host",
+            |cluster| cluster.at(SETTLED, Fault::Pause(0, 8 * SECOND)),
+            &[(0, 8)],
+        ),
+        (
+            "freeze of a hypervisor",
+            |cluster| (5..7).for_each(|host| cluster.at(SETTLED, Fault::Pause(host, 19 * SECOND))),
+            &[(5, 19), (6, 19)],
+        ),
+        (
+            "crash",
+            |cluster| {
+                cluster.at(SETTLED, Fault::Crash(5));
+                cluster.at(SETTLED + 10 * SECOND, Fault::Boot(5));
+            },
+            &[],
+        ),
+        (
+            "reboot of the only switch, whose ports return one by one",
+            |cluster| (0..9).for_each(|host| cut(cluster, host, SETTLED, u64::from(10 + host) * SECOND)),
+            &[],
+        ),
+        (
+            "reboot of a rack's switch",
+            |cluster| (5..8).for_each(|host| cut(cluster, host, SETTLED, 44 * SECOND)),
+            &[],
+        ),
+        (
+            "gap that grows into an outage",
+            |cluster| {
+                cut(cluster, 8, SETTLED, 12 * SECOND);
+                (0..8).for_each(|host| cut(cluster, host, SETTLED + 2 * SECOND, 6 * SECOND));
+            },
+            &[],
+        ),
+    ];
+    seeds::each(1, |seed| {
+        for (name, cause, expected) in causes {
+            let mut cluster = settled(Setup::new(seed, 9), 0.0);
+            cause(&mut cluster);
+            cluster.run(SETTLED + 47 * SECOND);
+            assert_eq!(learned(&mut cluster), expected, "{name}");
+        }
     });
 }
 

@@ -110,6 +110,7 @@ mod tests {
                 evidence: Evidence::default(),
                 heard_by: None,
                 reports: Vec::new(),
+                move_after: None,
             },
         }
     }
@@ -142,6 +143,7 @@ mod tests {
                 },
                 heard_by: None,
                 reports: Vec::new(),
+                move_after: None,
             },
             ..record("a", Verdict::Dead, "x")
         };

@@ -44,7 +44,7 @@ pub struct PausesOptions {
     /// Number of gaps in each mode
     #[arg(long, default_value_t = 50, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..=1_000), requires = "pauses")]
     pub gaps: u16,
-    /// Leaves out the neighbours that need MetalLB, CoreDNS or Traefik; --long has none of them
+    /// Leaves out the neighbours that need MetalLB, CoreDNS, Traefik or the descheduler; --long has none of them
     #[arg(long, requires = "pauses", default_value_if("long", "true", "true"))]
     pub skip_add_ons: bool,
     /// Cuts the power of a node in the end, and measures when each client has another pod

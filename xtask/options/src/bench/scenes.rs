@@ -30,8 +30,10 @@ pub struct ConnectionScene {
     pub all_etcd_members: bool,
     /// The role of the node that is a QEMU guest, if there is one.
     pub guest: Option<GuestRole>,
-    /// The option `move-after`, if it is not left at its default.
+    /// The option `move-after`, if it is not 1.
     pub move_after: Option<&'static str>,
+    /// A node that has survived a gap of 8 s before the first round. The option `move-after` is then left out.
+    pub has_paused: Option<&'static str>,
     /// What the clients call.
     pub workload: Workload,
     /// Whether another Service changes all the time.
@@ -61,6 +63,7 @@ const QUIET: ConnectionScene = ConnectionScene {
     all_etcd_members: false,
     guest: None,
     move_after: None,
+    has_paused: None,
     workload: Workload::SixPods,
     is_busy: false,
     is_cordoned: false,
@@ -80,7 +83,7 @@ const FULL: ConnectionScene = ConnectionScene {
     workload: Workload::FullNode,
     ..QUIET
 };
-const REAL: ConnectionScene = ConnectionScene {
+const COMPARED: ConnectionScene = ConnectionScene {
     variants: &[Observe],
     ..QUIET
 };
@@ -120,7 +123,7 @@ const SCENES: &[ConnectionScene] = {
         Scene { name: "crowded", help: "The same with 110 Services",
             workload: Workload::CrowdedNode, is_cordoned: true, variants: &[Floor, HighLimit], ..QUIET },
         Scene { name: "bypass_gaps", help: "Gaps of 0.2 to 0.8 s under the double of Cilium",
-            network: Network::BypassPerPacket, ..PAUSES },
+            network: Network::BypassAtConnect, ..PAUSES },
         Scene { name: "many_gaps", help: "Twenty gaps of 0.3 s in five minutes, with the alerts in a Prometheus, and then a death",
             fault: Fault::CutAfterGaps, ..QUIET },
         Scene { name: "paused_guest", help: "QEMU pauses an emulated node for 5 s, with move-after 8. Use it with --profile cloud",
@@ -129,21 +132,26 @@ const SCENES: &[ConnectionScene] = {
         Scene { name: "prefer_close", help: "The only pod in the clients' zone dies, behind a Service with PreferClose",
             nodes: 4, workload: Workload::PreferClose, victims: &[4], ..QUIET },
         Scene { name: "late_move", help: "As quiet, with move-after 40", move_after: Some("40"), ..QUIET },
-        Scene { name: "bypass", help: "As quiet, under the double of Cilium", network: Network::BypassPerPacket, ..QUIET },
+        Scene { name: "learned", help: "As quiet, after the node has survived a gap of 8 s", has_paused: Some("node-2"), ..QUIET },
+        Scene { name: "beside_learned", help: "As quiet, after another node has survived such a gap", has_paused: Some("node-3"), ..QUIET },
+        Scene { name: "bypass", help: "As quiet, under the double of Cilium", network: Network::BypassAtConnect, ..COMPARED },
+        Scene { name: "bypass_per_packet", help: "The same if it translates each packet", network: Network::BypassPerPacket, ..COMPARED },
+        Scene { name: "quota", help: "As quiet, without clients, while a ResourceQuota allows seven pods; it runs only once",
+            workload: Workload::Quota, ..COMPARED },
         Scene { name: "traefik", help: "As quiet, behind Traefik", workload: Workload::Traefik, ..QUIET },
-        Scene { name: "pools", help: "As quiet, with the open connections of grpc-go, net/http and nginx", real: &[Pools], ..REAL },
-        Scene { name: "full_pools", help: "As full, with those clients", workload: Workload::FullNode, real: &[Pools], ..REAL },
+        Scene { name: "pools", help: "As quiet, with the open connections of grpc-go, net/http and nginx", real: &[Pools], ..COMPARED },
+        Scene { name: "full_pools", help: "As full, with those clients", workload: Workload::FullNode, real: &[Pools], ..COMPARED },
         Scene { name: "locks", help: "Two workers die that hold row locks in PostgreSQL; one has end-connections-after 1",
-            real: &[Locks], ..REAL },
+            real: &[Locks], ..COMPARED },
         Scene { name: "short_gap", help: "A gap of 0.8 s, with the clients of pools and locks",
-            real: &[Pools, Locks], fault: gap(800), ..REAL },
-        Scene { name: "long_gap", help: "The same for 3 s", real: &[Pools, Locks], fault: gap(3_000), ..REAL },
+            real: &[Pools, Locks], fault: gap(800), ..COMPARED },
+        Scene { name: "long_gap", help: "The same for 3 s", real: &[Pools, Locks], fault: gap(3_000), ..COMPARED },
         Scene { name: "api_server", help: "A node dies with one of three API servers and etcd's leader, while client-go calls them",
-            real: &[Api], fault: Fault::CutEtcdLeader, ..REAL },
+            real: &[Api], fault: Fault::CutEtcdLeader, ..COMPARED },
         Scene { name: "all_etcd_members", help: "The same if each API server lists all members of etcd; it runs only once",
-            all_etcd_members: true, real: &[Api], fault: Fault::CutEtcdLeader, ..REAL },
+            all_etcd_members: true, real: &[Api], fault: Fault::CutEtcdLeader, ..COMPARED },
         Scene { name: "control_plane_dns", help: "A tainted control-plane node that leads nothing dies with both pods of CoreDNS",
-            nodes: 4, workload: Workload::ControlPlaneDns, entry: 4, real: &[Api], ..REAL },
+            nodes: 4, workload: Workload::ControlPlaneDns, entry: 4, real: &[Api], ..COMPARED },
     ]
 };
 
@@ -202,6 +210,8 @@ pub enum Workload {
     ControlPlaneDns,
     /// The six pods, while batch pods of lower priority request all spare CPU.
     Packed,
+    /// The six pods, with a ResourceQuota for seven. No client calls them.
+    Quota,
     /// The six pods behind Traefik, which runs on the clients' node.
     Traefik,
     /// Three pods behind a Service with `PreferClose`. The victim has the only one in the clients' zone.
@@ -238,7 +248,7 @@ impl Workload {
     #[must_use]
     pub const fn replicas(self) -> usize {
         match self {
-            Self::SixPods | Self::Packed | Self::Traefik => 6,
+            Self::SixPods | Self::Packed | Self::Quota | Self::Traefik => 6,
             Self::FullNode | Self::PreferClose => 3,
             Self::Dns | Self::ControlPlaneDns | Self::CrowdedNode => 2,
         }

@@ -2,9 +2,6 @@
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::score::move_after;
-use crate::cluster::score::windows::{WEEK_MS, option_value};
-use crate::cluster::story::duration;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_support::diagnosis::Level;
@@ -44,46 +41,11 @@ pub(super) fn finding(facts: &Facts, others: &[Finding]) -> Option<Finding> {
     if !unwell.is_empty() {
         missing.push(format!("not Alive: {}", list(&unwell)));
     }
-    missing.extend(against_history(facts, mesh.move_after_ms));
     Some(if missing.is_empty() {
-        let found = "all checks pass, and no pause came close to moving pods for a week";
+        let found = "all checks pass";
         let advice = "only you can judge the rest: `kubectl detector plan --all-nodes`, a drill, spare capacity and alerts";
         Finding::new(CHECK, Level::Fine, found, advice, DOCS)
     } else {
         Finding::pending(CHECK, missing.join("; "), DOCS)
-    })
-}
-
-/// Why the silences so far do not show that the longer of `move-after` and the window is safe.
-fn against_history(facts: &Facts, move_after_ms: Option<u64>) -> Option<String> {
-    let Some(advice) = &facts.window_advice else {
-        return Some("there is no history of silences".to_owned());
-    };
-    let problem = match (move_after_ms, advice.safe_window_ms) {
-        (Some(ms), _) => (!move_after::covers(advice, facts.longest_outage_ms, ms)).then(|| {
-            format!(
-                "move-after must be {}",
-                move_after::safe_seconds(advice, facts.longest_outage_ms)
-            )
-        }),
-        (None, Some(ms)) => {
-            (ms > advice.window_ms).then(|| format!("the window must be {}", option_value(ms)))
-        }
-        (None, None) => Some("no window is safe".to_owned()),
-    };
-    if let Some(problem) = problem {
-        return Some(format!("{problem}, see `kubectl detector score`"));
-    }
-    // Under an earlier, slower profile, the stewards could not see silences as short as the present window.
-    let usable = advice
-        .windows
-        .iter()
-        .filter(|row| row.window_ms <= advice.window_ms.max(move_after_ms.unwrap_or_default()));
-    let watched_ms = usable.map(|row| row.watched_ms).max().unwrap_or_default();
-    (watched_ms < WEEK_MS).then(|| {
-        format!(
-            "silences were watched for {}, and not for a week",
-            duration(watched_ms)
-        )
     })
 }

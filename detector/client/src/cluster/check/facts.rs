@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::force::ForceFacts;
-use super::metallb::Advertisement;
+use super::metallb::{Advertisement, Pool};
 use super::rehearsal::Rehearsal;
 use super::webhooks::ConfiguredWebhook;
 use crate::cluster::impact::Impact;
 use crate::cluster::installation::{Installation, Workload};
 use detector_core::mesh_status::MeshStatus;
-use detector_core::steward::silences::WindowAdvice;
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::view::{ConfigMapView, NodeView};
+use detector_k8s::view::NodeView;
 
 /// All that the rules need.
 #[derive(Debug, Default)]
@@ -42,24 +41,18 @@ pub(super) struct Facts {
     pub(super) leases: Vec<(Lease, u64)>,
     /// Empty without MetalLB, or if they cannot be read.
     pub(super) advertisements: Vec<Advertisement>,
+    /// The same.
+    pub(super) pools: Vec<Pool>,
     /// The Leases in the stewards' option `release-leases`.
     pub(super) released_leases: Vec<String>,
     /// Whether the stewards have the option `rebalance` or `evacuate`, but may not evict pods.
     pub(super) lacks_evictions: bool,
     /// All DaemonSets, if the stewards have the option `evacuate` and the user may read them.
     pub(super) daemon_sets: Vec<Workload>,
-    /// The ConfigMaps of each namespace that seems to have a descheduler.
-    pub(super) descheduler_maps: Vec<ConfigMapView>,
-    /// Whether the user may not look for them.
-    pub(super) may_hide_descheduler: bool,
     /// What matters with the option `force`.
     pub(super) force: ForceFacts,
     /// All webhooks, if a Node has opted in to the gate and the user may read them.
     pub(super) gate_webhooks: Vec<ConfiguredWebhook>,
-    /// The advice on the window, from the history of silences. None: there is no history that can be read.
-    pub(super) window_advice: Option<WindowAdvice>,
-    /// The longest of its outages that `move-after` can cover. 0: there is none, or the user may not list incidents.
-    pub(super) longest_outage_ms: u64,
     /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
     pub(super) rehearsal: Option<Result<Rehearsal, String>>,
 }

@@ -7,7 +7,7 @@ use super::finding::Finding;
 use super::nodes::platform_without_agent;
 use crate::cluster::impact::GIVE_BACK;
 use crate::cluster::installation::{Workload, option_text, option_value};
-use crate::cluster::status::{age, is_stale, partial_refusals};
+use crate::cluster::status::{age, create_switch, is_stale, partial_refusals};
 use detector_core::agent::alive::Blocked;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::names;
@@ -60,6 +60,10 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             .map(|policies| check_policies(facts, policies)),
     );
     findings.extend(facts.lacks_evictions.then(no_evictions));
+    findings.extend(facts.installation.lacks_switch.then(|| {
+        let (found, docs) = ("its ConfigMap is missing", "deploy/operate.md#the-pause-switch");
+        Finding::new("pause switch", Level::Degraded, found, create_switch(), docs)
+    }));
     findings.push(keys(facts));
     match &facts.mesh {
         Some(mesh) if is_stale(mesh, facts.now_ms) => findings.push(Finding::new(
@@ -324,10 +328,14 @@ fn realtime(facts: &Facts, mesh: &MeshStatus) -> Option<Finding> {
 
 fn check_clocks(facts: &Facts, clocks: &BTreeMap<String, i64>) -> Finding {
     const DOCS: &str = "deploy/cluster.md#clocks";
-    // A kubelet that is down renews no Lease.
+    // A kubelet that is down renews no Lease, and its Node stays Ready for 45 s.
+    let is_silent = |name: &str| {
+        let node = facts.mesh.as_ref().and_then(|mesh| mesh.nodes.get(name));
+        node.is_some_and(|node| node.silent || matches!(node.verdict, Verdict::Dead | Verdict::Leaving))
+    };
     let is_ready = |name: &str| {
         let mut nodes = facts.nodes.iter();
-        nodes.any(|node| node.metadata.name == name && node.is_ready())
+        !is_silent(name) && nodes.any(|node| node.metadata.name == name && node.is_ready())
     };
     let wrong: Vec<String> = clocks
         .iter()

@@ -7,7 +7,7 @@ use super::facts::Facts;
 use super::finding::Finding;
 use detector_core::names::WITHDRAWN;
 use detector_k8s::objects::selector::Selector;
-use detector_k8s::view::{Meta, NodeView};
+use detector_k8s::view::Meta;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
@@ -15,6 +15,7 @@ const CHECK: &str = "outside addresses";
 const DOCS: &str = "deploy/all-in-one.md#outside-clients";
 
 pub(super) const PATH: &str = "/apis/metallb.io/v1beta1/l2advertisements";
+pub(super) const POOLS: &str = "/apis/metallb.io/v1beta1/ipaddresspools";
 
 /// MetalLB announces nothing from a Node with this label, unless it is told to ignore it.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -32,6 +33,15 @@ pub(super) struct Advertisement {
 struct Spec {
     /// A Node must match one of them, if there are any.
     node_selectors: Vec<Selector>,
+    /// With neither names nor selectors, it is for all pools.
+    ip_address_pools: Vec<String>,
+    ip_address_pool_selectors: Vec<Selector>,
+}
+
+/// An `IPAddressPool`.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Pool {
+    metadata: Meta,
 }
 
 impl Advertisement {
@@ -40,15 +50,13 @@ impl Advertisement {
         !selectors.is_empty() && selectors.iter().all(|selector| selector.excludes(WITHDRAWN))
     }
 
-    /// Whether its addresses have a second node to move to.
-    fn has_successor(&self, nodes: &[NodeView]) -> bool {
-        let selectors = &self.spec.node_selectors;
-        let labels = nodes.iter().map(|node| &node.metadata.labels);
-        let (excluded, others): (Vec<_>, Vec<_>) = labels
-            .filter(|labels| selectors.is_empty() || selectors.iter().any(|one| one.selects(labels)))
-            .partition(|labels| labels.contains_key(EXCLUDED));
-        // If all have the label, MetalLB must be ignoring it.
-        others.len() > 1 || (others.is_empty() && excluded.len() > 1)
+    /// A pool without a name stands for those that cannot be read.
+    fn covers(&self, Pool { metadata }: &Pool) -> bool {
+        let (names, selectors) = (&self.spec.ip_address_pools, &self.spec.ip_address_pool_selectors);
+        metadata.name.is_empty()
+            || (names.is_empty() && selectors.is_empty())
+            || names.contains(&metadata.name)
+            || selectors.iter().any(|one| one.selects(&metadata.labels))
     }
 
     /// The command that adds our label to each of its selectors.
@@ -77,11 +85,26 @@ impl Advertisement {
     }
 }
 
+/// Whether the addresses of a pool have a second node to move to. MetalLB unites the nodes of all its advertisements.
+fn has_successor(pool: &Pool, facts: &Facts) -> bool {
+    let of_pool = facts.advertisements.iter().filter(|one| one.covers(pool));
+    let is_for_all = of_pool.clone().any(|one| one.spec.node_selectors.is_empty());
+    let selectors = of_pool.flat_map(|one| &one.spec.node_selectors);
+    let labels = facts.nodes.iter().map(|node| &node.metadata.labels);
+    let (excluded, others): (Vec<_>, Vec<_>) = labels
+        .filter(|labels| is_for_all || selectors.clone().any(|one| one.selects(labels)))
+        .partition(|labels| labels.contains_key(EXCLUDED));
+    // If all have the label, MetalLB must be ignoring it.
+    others.len() > 1 || (others.is_empty() && excluded.len() > 1)
+}
+
 /// None: no address of MetalLB could move, or the user may not see that.
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {
-    let advertisements = facts.advertisements.iter();
-    let (ready, lacking): (Vec<_>, Vec<_>) = advertisements
-        .filter(|one| one.has_selector() || one.has_successor(&facts.nodes))
+    let unknown = facts.pools.is_empty().then(Pool::default);
+    let pools = facts.pools.iter().chain(&unknown);
+    let (movable, fixed): (Vec<_>, Vec<_>) = pools.partition(|pool| has_successor(pool, facts));
+    let (ready, lacking): (Vec<_>, Vec<_>) = (facts.advertisements.iter())
+        .filter(|one| movable.iter().any(|pool| one.covers(pool)))
         .partition(|one| one.has_selector());
     if lacking.is_empty() {
         let found = "in mode enforce, MetalLB moves the addresses of a lost node after move-after";
@@ -92,8 +115,13 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let found = format!("MetalLB needs 5 to 9 s to move an address away from a dead node, with {names}");
     let advice =
         "let it follow our label. A pause longer than move-after then ends the connections to that address";
+    // Our label would take the only node from the other pool of such an advertisement.
+    let fix = |one: &&Advertisement| match fixed.iter().find(|pool| one.covers(pool)) {
+        Some(pool) => name(one) + &format!(": first give the pool {} a second node", pool.metadata.name),
+        None => one.command(),
+    };
     Some(Finding {
-        lines: lacking.iter().map(|one| one.command()).collect(),
+        lines: lacking.iter().map(fix).collect(),
         ..Finding::new(CHECK, Level::Fine, found, advice, DOCS)
     })
 }

@@ -4,7 +4,6 @@
 //!  API server ─▶ read (IO) ─▶ Facts ─▶ rules (the other files) ─▶ Findings ─▶ text, JSON, exit code
 //! ```
 
-mod descheduler;
 mod enforce;
 mod evacuation;
 mod facts;
@@ -56,7 +55,6 @@ fn diagnose(facts: &Facts) -> Vec<Finding> {
     findings.extend(zones::finding(facts));
     findings.extend(leaders::finding(facts));
     findings.extend(metallb::finding(facts));
-    findings.extend(descheduler::findings(facts));
     findings.extend(installed::findings(facts));
     findings.extend(evacuation::findings(facts));
     findings.extend(force::findings(facts));

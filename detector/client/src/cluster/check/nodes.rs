@@ -53,7 +53,6 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         addresses(&usable),
     ];
     findings.extend(windows(facts, &usable));
-    findings.extend(pauses(facts, &usable));
     findings
 }
 
@@ -221,22 +220,6 @@ fn windows(facts: &Facts, nodes: &[&NodeView]) -> Vec<Finding> {
         "agents then give ksoftirqd real-time priority. `softirq: leave` forbids it, but makes the window at least 3 s",
         STALLS,
     )]
-}
-
-/// The fix slows each failover, and an operator may decide against it. The finding therefore does not change the exit code.
-fn pauses(facts: &Facts, nodes: &[&NodeView]) -> Option<Finding> {
-    let is_covered = facts.mesh.as_ref().and_then(|mesh| mesh.move_after_ms) > Some(30_000);
-    let on_azure = names_of(nodes.iter().filter(|node| {
-        node.spec.provider_id.starts_with("azure://")
-            || node.metadata.labels.contains_key("kubernetes.azure.com/cluster")
-    }));
-    (!on_azure.is_empty() && !is_covered).then(|| Finding::new(
-        "pauses",
-        Level::Fine,
-        format!("warning: the maintenance of Azure and AKS pauses a VM for up to 30 s, which outlasts move-after: {}", list(&on_azure)),
-        "set steward.options.move-after=40, so that pods wait as long, also after a real death. Or opt out the pods that must never run twice, and set force-after above 30",
-        "deploy/platforms.md#pauses-on-azure",
-    ))
 }
 
 fn members(nodes: &[&NodeView]) -> Finding {

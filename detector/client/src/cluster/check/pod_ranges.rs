@@ -1,4 +1,4 @@
-//! The rule about pods with global addresses, which agents and stewards ignore outside the option `pod-ranges`.
+//! The rule about pods with global addresses, which agents and stewards ignore outside the option `pod-ranges` if that is set.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -26,7 +26,15 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     // With an invalid value, the pods do not start, which another rule reports.
     let [agents, stewards] = [&installation.agents, &installation.stewards]
         .map(|role| option_value(role.as_ref(), table::POD_RANGES).unwrap_or_default());
-    let is_missed = |address: &&IpAddr| !agents.covers(**address) || !stewards.covers(**address);
+    if agents.learns() && stewards.learns() {
+        return Some(Finding::fine(
+            CHECK,
+            "global; agents and stewards learn their ranges",
+            DOCS,
+        ));
+    }
+    let misses = |ranges: &PodRanges, address: &IpAddr| !ranges.learns() && !ranges.covers(*address);
+    let is_missed = |address: &&IpAddr| misses(&agents, address) || misses(&stewards, address);
     let Some(missed) = global.iter().find(is_missed) else {
         return Some(Finding::fine(CHECK, "global, and inside pod-ranges", DOCS));
     };
@@ -40,7 +48,8 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     let found = format!(
         "{missed} is outside the pod-ranges of agents or stewards, so connections to such a pod are not rejected when its node dies"
     );
-    let cure = match stewards.extended(&global) {
+    let set = if stewards.learns() { agents } else { stewards };
+    let cure = match set.extended(&global) {
         Some(ranges) => format!(
             "--set 'options.pod-ranges={{{ranges}}}', if that matches the pod range of your cluster. Otherwise set that range"
         ),

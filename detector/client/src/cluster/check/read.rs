@@ -7,7 +7,6 @@ use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::descheduler;
 use super::facts::Facts;
 use super::force::{self, ForceFacts};
 use super::gate;
@@ -16,14 +15,11 @@ use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
 use crate::cluster::impact;
-use crate::cluster::incident_list::IncidentList;
 use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
-use crate::cluster::score::move_after;
 use crate::cluster::taints::Situation;
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
-use detector_core::steward::silences::{self, SilenceHistory, WindowAdvice};
 use detector_k8s::http::{config_map, with_body};
 use detector_k8s::objects::lease::{LIST_PATH, NODE_LEASES};
 use detector_k8s::objects::webhook::{Admission, Phase};
@@ -130,17 +126,15 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
         async { if_allowed(api.list::<LeaseView>(ELECTIONS).await) },
         rehearsal(api),
     )?;
-    let (now_ms, lacks_evictions, force, gate_webhooks, daemon_sets, descheduler_maps, pod_addresses) = tokio::try_join!(
+    let (now_ms, lacks_evictions, force, gate_webhooks, daemon_sets, pod_addresses) = tokio::try_join!(
         api.time_ms(),
         lacks_evictions(api, &installation),
         force_facts(api, &installation),
         gate_webhooks(api, &nodes),
         daemon_sets(api, &installation),
-        async { if_allowed(descheduler_maps(api).await) },
         pod_addresses(api),
     )?;
     let released = installation.option(table::RELEASE_LEASES).unwrap_or_default();
-    let window_advice = window_advice(api).await?;
     let situation = Situation {
         installation: &installation,
         mesh: mesh.as_ref(),
@@ -163,14 +157,11 @@ pub(super) async fn read(api: &ClusterApi) -> anyhow::Result<Facts> {
             .collect(),
         // This is only advice about another program, so no error counts.
         advertisements: api.list(metallb::PATH).await.unwrap_or_default(),
+        pools: api.list(metallb::POOLS).await.unwrap_or_default(),
         lacks_evictions,
         daemon_sets,
-        may_hide_descheduler: descheduler_maps.is_none(),
-        descheduler_maps: descheduler_maps.unwrap_or_default(),
         force,
         gate_webhooks,
-        longest_outage_ms: longest_outage_ms(api, window_advice.as_ref()).await?,
-        window_advice,
         rehearsal,
     })
 }
@@ -188,47 +179,6 @@ async fn daemon_sets(api: &ClusterApi, installation: &Installation) -> anyhow::R
         return Ok(Vec::new());
     }
     Ok(if_allowed(api.list("/apis/apps/v1/daemonsets").await)?.unwrap_or_default())
-}
-
-/// All ConfigMaps of a cluster can have gigabytes, so names and labels choose the namespaces first.
-async fn descheduler_maps(api: &ClusterApi) -> anyhow::Result<Vec<ConfigMapView>> {
-    let (maps, deployments, cron_jobs) = tokio::try_join!(
-        api.list_metadata::<Named>("/api/v1/configmaps"),
-        async { if_allowed(api.list_metadata("/apis/apps/v1/deployments").await) },
-        async { if_allowed(api.list_metadata("/apis/batch/v1/cronjobs").await) },
-    )?;
-    let objects = [Some(maps), deployments, cron_jobs]
-        .into_iter()
-        .flatten()
-        .flatten();
-    let named = objects
-        .map(|object| object.metadata)
-        .filter(descheduler::is_named);
-    let mut found = Vec::new();
-    for namespace in BTreeSet::from_iter(named.map(|object| object.namespace)) {
-        found.append(
-            &mut api
-                .list(&format!("/api/v1/namespaces/{namespace}/configmaps"))
-                .await?,
-        );
-    }
-    Ok(found)
-}
-
-/// `score` says why a history cannot be decoded.
-async fn window_advice(api: &ClusterApi) -> anyhow::Result<Option<WindowAdvice>> {
-    let map: Option<ConfigMapView> = if_allowed(api.get(&config_map(names::SILENCES)).await)?.flatten();
-    let text = map.as_ref().and_then(|map| map.data.get(silences::KEY));
-    Ok(text.and_then(|text| WindowAdvice::new(&SilenceHistory::decode(text).ok()?)))
-}
-
-/// Reads nothing unless the history has an outage.
-async fn longest_outage_ms(api: &ClusterApi, advice: Option<&WindowAdvice>) -> anyhow::Result<u64> {
-    let Some(advice) = advice.filter(|advice| advice.outages > 0) else {
-        return Ok(0);
-    };
-    let list = if_allowed(IncidentList::from_cluster(api).await)?.unwrap_or_default();
-    Ok(move_after::longest_outage_ms(advice, &list.incidents))
 }
 
 /// None: the user may not read this. The other checks go on.

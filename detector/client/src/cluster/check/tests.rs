@@ -54,6 +54,7 @@ fn healthy() -> Facts {
             agents: Some(workload.clone()),
             stewards: Some(workload),
             paused: None,
+            lacks_switch: false,
             has_incidents: true,
         },
         policies: Some(installed::POLICIES.map(str::to_owned).into()),
@@ -261,6 +262,7 @@ fn lost_paths_are_closed_ports_unless_the_host_is_dead() {
     // The death is the only problem.
     assert_problem("installation", Level::Degraded, "dead nodes: n1", |facts| {
         close(facts, Verdict::Dead);
+        facts.clocks.as_mut().unwrap().insert("n1".to_owned(), -33_000);
     });
 }
 
@@ -316,7 +318,6 @@ fn each_finding_names_a_heading_that_exists() {
     add_node(&mut bad, "/metadata", json!({"name": "fargate-1"}));
     (bad.mesh, bad.lacks_evictions) = (None, true);
     force::add_fenced_node(&mut bad, "first");
-    bad.may_hide_descheduler = true;
     bad.daemon_sets.extend(bad.installation.agents.clone());
     bad.nodes.first_mut().unwrap().spec.provider_id = "azure://".to_owned();
     let mut forcing = healthy();

@@ -70,9 +70,11 @@ async fn look(api: &ClusterApi, situation: &Situation<'_>) -> Impact {
     (seen.handed_over).retain(|pod| pod.handover.is_some() && !pod.terminating && !pod.finished);
     seen.others
         .extend(seen.handed_over.iter().map(|pod| pod.node.clone()));
+    let mut unread = None;
     if !seen.others.is_empty() || !nodes::failed(&seen, situation).is_empty() {
         // Without incidents, only times and the reasons of pods that stay are missing.
         let list = IncidentList::from_cluster(api).await.unwrap_or_default();
+        unread = list.remark(&list.incidents).lines().last().map(str::to_owned);
         let reports = list.incidents.into_iter().map(|incident| incident.report);
         seen.incidents = reports.map(|one| (one.node.clone(), one)).collect();
     }
@@ -99,6 +101,7 @@ async fn look(api: &ClusterApi, situation: &Situation<'_>) -> Impact {
     let count = impact.affected_nodes.len();
     let note = format!("the pods of only {MAX_NODES} of these {count} nodes are counted");
     impact.unchecked.extend((count > MAX_NODES).then_some(note));
+    impact.unchecked.extend(unread);
     impact
 }
 

@@ -1,13 +1,14 @@
-//! One incident in the page: a drawing with the times of stewards and Kubernetes, and the same text as `explain`.
+//! One incident in the page: a drawing with the times of stewards and Kubernetes, and the same text as `explain --all`.
 
 use detector_controller::node_incident::NodeIncident;
+use detector_core::mesh_status::MeshStatus;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 
 use super::html::Html;
 use crate::cluster::api::NamedIncident;
 use crate::cluster::score::{Comparison, Death, PodState};
-use crate::cluster::story::{Advice, Story, aligned, count, date, duration};
+use crate::cluster::story::{Advice, Story, aligned, count, date, duration, is_back};
 
 /// Left and right edge of the drawing, as powers of ten in ms: 10 ms and 1,000 s.
 const EDGES: (f64, f64) = (1.0, 6.0);
@@ -26,10 +27,10 @@ const MARKS: [(u64, &str); 6] = [
 const MAX_PODS: usize = 12;
 
 /// Writes an incident. Only its first line is visible until a reader opens it.
-pub(super) fn write(incident: &NamedIncident, is_open: bool) -> Html {
+pub(super) fn write(incident: &NamedIncident, mesh: Option<&MeshStatus>, is_open: bool) -> Html {
     let incident = &aligned(incident);
     let report = &incident.report;
-    let story = Story::new(report);
+    let story = Story::new(report, is_back(report, mesh, None), true);
     let (class, word) = label(report);
     let mut html = Html::default();
     html.add(if is_open { "<details open>" } else { "<details>" }, &[]);
@@ -51,10 +52,10 @@ pub(super) fn write(incident: &NamedIncident, is_open: bool) -> Html {
     draw_times(&mut html, &Death::new(incident), report);
     if !story.observers.is_empty() {
         html.add("<h4>What the other hosts reported before the verdict</h4>\n<div class=\"scroll\"><table><tr><th>Host<th class=\"n\">Lost probes<th>Last heard it<th>This report</tr>\n", &[]);
-        for line in &story.observers {
+        for [name, losses, heard, silence] in &story.observers {
             html.add(
                 "<tr><td>{}<td class=\"n\">{}<td>{}<td>{}</tr>\n",
-                &[&line.observer, &line.losses, &line.heard, &line.silence],
+                &[name, losses, heard, silence],
             );
         }
         html.add("</table></div>\n", &[]);

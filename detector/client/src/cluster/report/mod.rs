@@ -169,7 +169,7 @@ fn add_incidents(html: &mut Html, list: &IncidentList) {
         html.add("<p>There is none: no host was silent.</p>\n", &[]);
     }
     for (index, incident) in list.incidents.iter().rev().enumerate() {
-        html.append(&incident::write(incident, index == 0));
+        html.append(&incident::write(incident, list.mesh.as_ref(), index == 0));
         if let Some(remark) = incident_parts::remark(incident) {
             html.add("<p class=\"dim\">{}</p>\n", &[&remark.trim_end()]);
         }

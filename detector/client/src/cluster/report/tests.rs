@@ -48,6 +48,7 @@ fn mesh(names: &[String]) -> MeshStatus {
         mode: Mode::Observe,
         paused: false,
         move_after_ms: None,
+        learns_pauses: false,
         hold: None,
         lost_zones: Vec::new(),
         stewards: Vec::new(),

@@ -15,7 +15,7 @@ const LIMIT_MS: u64 = MAX_MOVE_AFTER.as_secs() * 1_000;
 ///
 /// The history only counts its outages, but each has caused an incident. Those from before the history are left out, so that
 /// its reset forgets them too.
-pub(in crate::cluster) fn longest_outage_ms(advice: &WindowAdvice, incidents: &[NamedIncident]) -> u64 {
+pub(super) fn longest_outage_ms(advice: &WindowAdvice, incidents: &[NamedIncident]) -> u64 {
     let reports = incidents.iter().map(|incident| &incident.report);
     let pauses = reports.filter(|report| {
         (report.mistaken || report.is_short_pause()) && !report.drill && report.started_ms >= advice.since_ms
@@ -37,18 +37,21 @@ fn needed_ms(advice: &WindowAdvice, outage_ms: u64) -> u64 {
 }
 
 /// The shortest value in whole seconds that covers each silence.
-pub(in crate::cluster) fn safe_seconds(advice: &WindowAdvice, outage_ms: u64) -> u64 {
+pub(super) fn safe_seconds(advice: &WindowAdvice, outage_ms: u64) -> u64 {
     needed_ms(advice, outage_ms).div_ceil(1_000).max(1)
 }
 
 /// Whether the longer of this `move-after` and the window covers each silence.
-pub(in crate::cluster) fn covers(advice: &WindowAdvice, outage_ms: u64, move_after_ms: u64) -> bool {
+fn covers(advice: &WindowAdvice, outage_ms: u64, move_after_ms: u64) -> bool {
     needed_ms(advice, outage_ms) <= move_after_ms.max(advice.window_ms)
 }
 
-/// A sentence, and the command if the option should change. None: there is no history.
+/// A sentence, and the command if the option should change. None: there is no history, or each node learns its own time.
 pub(in crate::cluster) fn advice(score: &Score) -> Option<(String, Option<String>)> {
-    let (advice, outage_ms) = (score.advice.as_ref()?, score.longest_outage_ms);
+    let (advice, outage_ms) = (
+        score.advice.as_ref().filter(|_| !score.learns_pauses)?,
+        score.longest_outage_ms,
+    );
     let present = score.move_after_ms.map_or_else(
         || "Stewards have the option move-after since 0.4.0.".to_owned(),
         |ms| format!("The option move-after is {} now.", duration(ms)),

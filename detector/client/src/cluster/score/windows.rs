@@ -18,7 +18,7 @@ use detector_support::text::printable;
 const NAMED_NODES: usize = 3;
 
 /// Advice from a shorter time is provisional, because backups and maintenance often run once a week.
-pub(in crate::cluster) const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Reads the history from the cluster, or without one from the saved list. None: there is none. The error is the name of
 /// its ConfigMap, and why it cannot be read.
@@ -89,7 +89,8 @@ pub(in crate::cluster) fn sentences(advice: Option<&WindowAdvice>) -> Vec<String
         || "They saw no silence from which a node came back.".to_owned(),
         |longest| {
             format!(
-                "The longest silence from which a node came back lasted {}: {}, on {}.",
+                "The longest silence below {} from which a node came back lasted {}: {}, on {}.",
+                duration(OUTAGE_MS),
                 duration(longest.length_ms),
                 longest
                     .node
@@ -189,6 +190,7 @@ pub(in crate::cluster) mod tests {
     pub(in crate::cluster) fn history(silences: &[(&str, u64)]) -> SilenceHistory {
         let name = |id: MemberId| Some(silences.get(usize::try_from(id.0).ok()?)?.0.to_owned());
         let silence = |(id, (_, length_ms)): (u64, &(&str, u64))| Silence {
+            is_own: true,
             length: Duration::from_millis(*length_ms),
             began_at: Instant(0),
             subject: MemberId(id),

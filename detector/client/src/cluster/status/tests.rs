@@ -18,6 +18,7 @@ fn report(mesh: MeshStatus) -> StatusReport {
         taints: Vec::new(),
         impact: Impact::default(),
         now_ms: WRITTEN_MS,
+        is_switch_on: false,
         age_s: Some(4),
         mesh: Some(mesh),
     }
@@ -145,15 +146,28 @@ fn pause_and_missing_resource_are_problems() {
         has_incidents: true,
         ..Installation::default()
     };
-    assert_eq!(installation_problems(&installation), [""; 0]);
+    assert_eq!(installation_problems(&installation, None), [""; 0]);
     installation.paused = Some("upgrade".to_owned());
     installation.has_incidents = false;
-    let problems = installation_problems(&installation);
+    let problems = installation_problems(&installation, None);
     assert!(
         matches!(&problems[..], [paused, missing]
         if paused.contains("\"upgrade\"") && missing.contains("NodeIncident is missing")),
         "{problems:#?}"
     );
+}
+
+#[test]
+fn pause_counts_only_when_the_stewards_have_confirmed_it() {
+    let installation = Installation {
+        paused: Some("upgrade".to_owned()),
+        ..Installation::default()
+    };
+    for (paused, words) in [(false, "pods may still move"), (true, "no pod is moved")] {
+        let mesh = MeshStatus { paused, ..mesh(3) };
+        let problems = installation_problems(&installation, Some(&mesh)).concat();
+        assert!(problems.contains(words), "{problems}");
+    }
 }
 
 #[test]

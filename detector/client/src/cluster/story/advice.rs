@@ -79,6 +79,9 @@ pub fn explain_hold(hold: Hold) -> Advice {
     Advice::new(why, cure)
 }
 
+/// The cure for a pod that nobody misses.
+pub(super) const NOTHING: &str = "Nothing to do.";
+
 /// The cure for a pod that can be in use by a host which nobody hears.
 const POWER_OFF: &str = "Make sure that the machine is off. Then delete its Node, or set the taint \
     node.kubernetes.io/out-of-service=nodeshutdown:NoExecute on it. With the option force, run `kubectl detector fence` \
@@ -90,6 +93,16 @@ pub(super) fn explain_sick_stay(text: &str) -> Advice {
         format!("The steward's reason: {text}."),
         "If such a pod suffers, delete it yourself.",
     )
+}
+
+/// Explains why a pod stayed on a dead node. Nobody must switch off or delete a node that is back.
+pub(super) fn explain_stay(text: &str, is_back: bool) -> Advice {
+    let mut advice = explain_spared(text);
+    // The kernel logs that tell about a suspect workload can be read only after the return.
+    if is_back && advice.cure != NOTHING && !text.starts_with(StayReason::Suspect.text()) {
+        "The node has come back, so there is nothing to do.".clone_into(&mut advice.cure);
+    }
+    advice
 }
 
 /// Explains why a pod stayed. `text` is the reason in the incident.
@@ -147,12 +160,12 @@ pub fn explain_spared(text: &str) -> Advice {
         ),
         StayReason::DaemonSet => (
             "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",
-            "Nothing to do.",
+            NOTHING,
         ),
-        StayReason::ControlPlane => ("The static pod belongs to the control plane.", "Nothing to do."),
+        StayReason::ControlPlane => ("The static pod belongs to the control plane.", NOTHING),
         StayReason::Mirror | StayReason::OwnedByNode => (
             "The kubelet of this host starts the pod from a file. It has no use elsewhere.",
-            "Nothing to do.",
+            NOTHING,
         ),
         StayReason::OtherController => (
             "The pod belongs to a controller of an unknown kind. Perhaps two of its pods must not run at once.",
@@ -171,7 +184,7 @@ pub fn explain_spared(text: &str) -> Advice {
             "The steward could not read the namespace of the pod, so perhaps it has opted out.",
             "Compare the ClusterRole of the stewards with deploy/base/rbac.yaml.",
         ),
-        StayReason::Finished => ("The pod had finished its work.", "Nothing to do."),
+        StayReason::Finished => ("The pod had finished its work.", NOTHING),
         StayReason::Terminating => (
             "The pod was being deleted already. Only its own kubelet can confirm the end.",
             "Nothing to do for a Deployment, as its new pod does not wait for this.",
@@ -209,6 +222,18 @@ pub fn explain_spared(text: &str) -> Advice {
             "The pod tolerates node.kubernetes.io/unreachable without a time limit, so Kubernetes would never evict it either.",
             "If you want it to be moved, give this toleration tolerationSeconds.",
         ),
+        StayReason::ToleratesLong => (
+            "The pod tolerates node.kubernetes.io/unreachable for more than Kubernetes' 300 s, so its owner wants it to outlast a long outage.",
+            "If it should move within seconds, set the annotation node-failure-detector.io/move-early to true.",
+        ),
+        StayReason::NoSurge => (
+            "The owner of the pod has the strategy Recreate or maxSurge: 0, and the old pod may still run.",
+            "If two of them at once do no harm, set the annotation node-failure-detector.io/move-early to true.",
+        ),
+        StayReason::OwnerUnreadable => (
+            "The stewards could not read the ReplicaSet of the pod, or its Deployment or Rollout, which may allow no second pod.",
+            "Run `kubectl detector check`, which names the rights that the stewards lack.",
+        ),
         StayReason::BoundToHost => (
             "The pod names this host in nodeName, a node selector or a required affinity, so it can run nowhere else.",
             "If it can use other hosts, select them by a label that they share.",
@@ -224,7 +249,7 @@ pub fn explain_spared(text: &str) -> Advice {
         ),
         StayReason::ReadyAgain => (
             "The kubelet of the host reported the pod as ready again, so the host lives.",
-            "Nothing to do.",
+            NOTHING,
         ),
     };
     Advice::new(why, cure)

@@ -6,7 +6,7 @@ use detector_core::mode::Mode;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::fence::Proof;
 
-use super::{Advice, Moment, duration};
+use super::{Advice, duration};
 use detector_support::text::list;
 
 /// The fix for a write that the API server has not accepted.
@@ -41,11 +41,11 @@ fn waiting<'a>(report: &NodeIncident, force: &'a ForceReport) -> Vec<&'a String>
 }
 
 /// Says whether the node is fenced. None: there is nothing to say.
-pub(super) fn summary(report: &NodeIncident) -> Option<String> {
+pub(super) fn summary(report: &NodeIncident, is_back: bool) -> Option<String> {
     let (node, force) = (&report.node, report.force.as_ref()?);
     let proof = force.proof.map_or("a proof", describe);
     let has_returned = report.timeline.iter().any(|step| step.step == Step::Returned);
-    let has_rebooted = has_returned || (report.heard_again_ms.is_some() && !report.mistaken);
+    let has_rebooted = has_returned || (is_back && !report.mistaken);
     match (force.fenced_ms().map(duration), &force.fence) {
         (Some(after), _) if has_rebooted => Some(format!("{node} was fenced after {after}, on {proof}.")),
         (Some(after), _) => Some(format!(
@@ -63,7 +63,7 @@ pub(super) fn summary(report: &NodeIncident) -> Option<String> {
 }
 
 /// The lines of the timeline, but for those about single pods.
-pub(super) fn moments(report: &NodeIncident) -> Vec<Moment> {
+pub(super) fn moments(report: &NodeIncident) -> Vec<(u64, String)> {
     let Some(force) = &report.force else {
         return Vec::new();
     };
@@ -81,16 +81,11 @@ pub(super) fn moments(report: &NodeIncident) -> Vec<Moment> {
         };
         (write.decided_ms, text)
     });
-    let moments = proof.into_iter().chain(writes).map(|(at_ms, text)| Moment {
-        at_ms,
-        text,
-        is_kubernetes: false,
-    });
-    moments.collect()
+    proof.into_iter().chain(writes).collect()
 }
 
 /// Why pods were not forced.
-pub(super) fn limits(report: &NodeIncident) -> Vec<Advice> {
+pub(super) fn limits(report: &NodeIncident, is_back: bool) -> Vec<Advice> {
     let Some(force) = &report.force else {
         return Vec::new();
     };
@@ -104,8 +99,7 @@ pub(super) fn limits(report: &NodeIncident) -> Vec<Advice> {
     });
     let missing = (!force.missing.is_empty()).then(|| {
         let plan = format!("`kubectl detector plan {node}` says which proof would move each pod.");
-        let may_fence =
-            force.proof.is_none() && report.heard_again_ms.is_none() && report.mode == Some(Mode::Enforce);
+        let may_fence = force.proof.is_none() && !is_back && report.mode == Some(Mode::Enforce);
         Advice::new(
             format!("Not all pods could be forced: {}.", force.missing.join("; ")),
             if may_fence {
@@ -124,7 +118,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use crate::cluster::incident_list::tests::incident;
-    use crate::cluster::story::Story;
+    use crate::cluster::story::{Story, is_back};
 
     /// A death in which `db-0` was forced, and `web` after its handover.
     fn fenced() -> Value {
@@ -141,7 +135,8 @@ mod tests {
     }
 
     fn story(report: Value) -> Story {
-        Story::new(&incident(report).report)
+        let report = incident(report).report;
+        Story::new(&report, is_back(&report, None, None), true)
     }
 
     #[test]

@@ -11,13 +11,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use detector_controller::decide::action::StayReason;
 use detector_controller::incident::{ObserverVote, Step};
 use detector_controller::node_incident::{NodeIncident, PodOutcome, PodReport, SickReport};
+use detector_core::mesh_status::MeshStatus;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
+use detector_k8s::view::NodeView;
 use jiff::Timestamp;
 
 use super::api::NamedIncident;
 pub(super) use advice::Advice;
-use advice::{explain_hold, explain_sick_stay, explain_spared, explain_vote};
+use advice::{NOTHING, explain_hold, explain_sick_stay, explain_stay, explain_vote};
 pub(super) use results::name_obstacle_of;
 pub(super) use steps::Moment;
 
@@ -32,27 +34,14 @@ pub(super) struct Story {
     pub(super) leases: Vec<String>,
     /// The moment from which all times count.
     pub(super) start: &'static str,
-    /// What each observer said before the verdict.
-    pub(super) observers: Vec<ObserverLine>,
+    /// What each observer said before the verdict: its name, its lost probes, when it last heard the node, and whether that counts.
+    pub(super) observers: Vec<[String; 4]>,
     /// What the stewards and Kubernetes did, the earliest first.
     pub(super) timeline: Vec<Moment>,
     /// What happened to the pods. Pods with the same fate are together.
     pub(super) pods: Vec<PodGroup>,
     /// Why the stewards did not do more.
     pub(super) limits: Vec<Advice>,
-}
-
-/// What an observer said.
-#[derive(Clone, Debug)]
-pub(super) struct ObserverLine {
-    /// Name of its Node.
-    pub(super) observer: String,
-    /// Number of probes without an answer.
-    pub(super) losses: usize,
-    /// How long before the verdict it heard the host.
-    pub(super) heard: String,
-    /// Whether its silence counts.
-    pub(super) silence: &'static str,
 }
 
 /// Pods with the same fate.
@@ -67,8 +56,8 @@ pub(super) struct PodGroup {
 }
 
 impl Story {
-    /// Tells this incident.
-    pub(super) fn new(report: &NodeIncident) -> Self {
+    /// Tells this incident, as a whole or for one screen. The advice depends on whether its node [`is_back`].
+    pub(super) fn new(report: &NodeIncident, is_back: bool, is_whole: bool) -> Self {
         // After a pause, no pod was left behind, and no Lease lacks its holder.
         let mut report = report.clone();
         if report.is_short_pause() {
@@ -77,17 +66,50 @@ impl Story {
             report.force = None;
         }
         let report = &report;
-        Self {
-            summary: summary(report),
+        let story = Self {
+            summary: summary(report, is_back),
             workloads: results::workloads(report),
             leases: results::leases(report),
             start: start(report),
             observers: votes(report).iter().map(observer).collect(),
-            timeline: steps::timeline(report),
-            pods: pod_groups(report),
-            limits: limits(report),
-        }
+            timeline: steps::timeline(report, is_whole),
+            pods: pod_groups(report, is_back),
+            limits: limits(report, is_back),
+        };
+        if is_whole { story } else { story.shortened() }
     }
+
+    /// Keeps the start of each list, and all advice that asks for something.
+    fn shortened(mut self) -> Self {
+        self.observers.clear();
+        self.timeline.truncate(10);
+        keep_first(&mut self.workloads, 4, |rest| rest);
+        keep_first(&mut self.leases, 4, |rest| rest);
+        self.pods.retain_mut(|group| {
+            keep_first(&mut group.pods, 2, |rest| (rest, String::new()));
+            group.advice.as_ref().is_none_or(|advice| advice.cure != NOTHING)
+        });
+        self
+    }
+}
+
+/// Replaces the end of a list by its count, if that saves a line.
+fn keep_first<T>(items: &mut Vec<T>, first: usize, item: fn(String) -> T) {
+    if let rest @ 2.. = items.len().saturating_sub(first) {
+        items.splice(first.., [item(format!("and {rest} more"))]);
+    }
+}
+
+/// Whether the node has lived since the incident. The incident misses the return of a Node that was created anew, so the
+/// state of the mesh counts too, or the Node if the mesh does not list it.
+pub(super) fn is_back(report: &NodeIncident, mesh: Option<&MeshStatus>, node: Option<&NodeView>) -> bool {
+    let alive_ms = match mesh.and_then(|mesh| Some((mesh.nodes.get(&report.node)?.verdict, mesh))) {
+        Some((Verdict::Alive | Verdict::Degraded, mesh)) => Some(mesh.written_ms),
+        Some(_) => None,
+        None => node.and_then(|node| node.condition("Ready").filter(|_| node.is_ready())?.since_ms()),
+    };
+    let last_ms = report.timeline.last().map_or(0, |step| step.at_ms);
+    report.heard_again_ms.is_some() || alive_ms > Some(report.started_ms.saturating_add(last_ms))
 }
 
 fn start(report: &NodeIncident) -> &'static str {
@@ -147,7 +169,7 @@ fn summary_of_sickness(report: &NodeIncident, sick: &SickReport) -> Vec<String> 
     summary
 }
 
-fn summary(report: &NodeIncident) -> Vec<String> {
+fn summary(report: &NodeIncident, is_back: bool) -> Vec<String> {
     if let Some(sick) = &report.sick {
         return summary_of_sickness(report, sick);
     }
@@ -166,6 +188,7 @@ fn summary(report: &NodeIncident) -> Vec<String> {
              only paused or cut off, and the verdict was mistaken."
         ),
         (Some(Verdict::Dead), Some(after)) => format!("{node} died. It was back after {after}."),
+        (Some(Verdict::Dead), None) if is_back => format!("{node} was declared dead, but has come back."),
         (Some(Verdict::Dead), None) => format!("{node} died, and no other host has heard it since."),
         (Some(Verdict::Leaving), _) => format!("{node} announced a shutdown or a reboot."),
         (Some(Verdict::Deaf), _) => {
@@ -179,10 +202,17 @@ fn summary(report: &NodeIncident) -> Vec<String> {
             duration(dead.at_ms),
             start(report)
         ));
+        if let Step::Verdict {
+            move_after: Some(time),
+            ..
+        } = &dead.step
+        {
+            summary.push(format!("Its move-after was {time}."));
+        }
     }
     summary.extend((!report.is_short_pause()).then(|| results::summary(report)));
     summary.extend(left_behind(report));
-    summary.extend(force::summary(report));
+    summary.extend(force::summary(report, is_back));
     summary
 }
 
@@ -220,22 +250,18 @@ fn votes(report: &NodeIncident) -> &[ObserverVote] {
     votes.map(|(_, votes)| votes.as_slice()).unwrap_or_default()
 }
 
-fn observer(vote: &ObserverVote) -> ObserverLine {
-    ObserverLine {
-        observer: vote.observer.clone(),
-        losses: vote.losses,
-        heard: vote
-            .heard_ms
-            .map_or_else(|| "never".to_owned(), |ms| format!("{} before", duration(ms))),
-        silence: explain_vote(vote),
-    }
+fn observer(vote: &ObserverVote) -> [String; 4] {
+    let before = |ms| format!("{} before", duration(ms));
+    let heard = vote.heard_ms.map_or_else(|| "never".to_owned(), before);
+    let (name, losses) = (vote.observer.clone(), vote.losses.to_string());
+    [name, losses, heard, explain_vote(vote).to_owned()]
 }
 
 /// What happened to a pod, whether it was forced, whether the write has failed, and why.
 type PodFate<'a> = (PodOutcome, bool, bool, Option<&'a str>);
 
 /// Groups the pods by what happened to them, and why.
-fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
+fn pod_groups(report: &NodeIncident, is_back: bool) -> Vec<PodGroup> {
     let is_dry_run = report.mode != Some(Mode::Enforce);
     let is_sick = report.sick.is_some();
     let mut groups: BTreeMap<PodFate<'_>, Vec<(String, String)>> = BTreeMap::new();
@@ -249,7 +275,7 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
         let group = groups
             .entry((outcome, pod.force.is_some(), !is_done, why))
             .or_default();
-        group.push((name.clone(), pod_times(pod)));
+        group.push((name.clone(), pod_times(report, pod)));
     }
     let groups = groups
         .into_iter()
@@ -260,7 +286,7 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
                 (PodOutcome::Deleted, false) if is_sick => {
                     ("Evicted, so that their owner creates successors", None)
                 }
-                (PodOutcome::Stayed, _) => ("Left to Kubernetes", why.map(explain_spared)),
+                (PodOutcome::Stayed, _) => ("Left to Kubernetes", why.map(|why| explain_stay(why, is_back))),
                 (_, true) if is_forced => (
                     "The API server has not confirmed their forced delete",
                     why.map(|why| Advice::new(format!("Its answer: {why}."), force::REFUSED)),
@@ -301,21 +327,21 @@ fn pod_groups(report: &NodeIncident) -> Vec<PodGroup> {
 }
 
 /// When the stewards acted on a pod, and when Kubernetes did.
-fn pod_times(pod: &PodReport) -> String {
+fn pod_times(report: &NodeIncident, pod: &PodReport) -> String {
     let at_ms = match &pod.force {
         Some(force) => force.written_ms.unwrap_or(force.decided_ms),
         None => pod.written_ms.unwrap_or(pod.decided_ms),
     };
     let ours = (pod.outcome != PodOutcome::Stayed).then(|| format!("after {}", duration(at_ms)));
     let tries = (pod.repeats > 0).then(|| count(pod.repeats.saturating_add(1), "request"));
-    let kubernetes = pod
-        .kubernetes_ms
+    let kubernetes = report
+        .evicted_ms(pod)
         .map(|ms| format!("Kubernetes itself evicted it after {}", duration(ms)));
     let times: Vec<String> = ours.into_iter().chain(tries).chain(kubernetes).collect();
     times.join("; ")
 }
 
-fn limits(report: &NodeIncident) -> Vec<Advice> {
+fn limits(report: &NodeIncident, is_back: bool) -> Vec<Advice> {
     let mut limits = Vec::new();
     if report.mode == Some(Mode::Observe) {
         limits.push(Advice::new(
@@ -350,7 +376,7 @@ fn limits(report: &NodeIncident) -> Vec<Advice> {
             "If it refused the change, compare the installed roles and admission policies with deploy/base.",
         )
     }));
-    limits.extend(force::limits(report));
+    limits.extend(force::limits(report, is_back));
     if report.omitted_pods > 0 {
         limits.push(Advice::new(
             format!(

@@ -5,7 +5,7 @@ use detector_controller::node_incident::{
 };
 use detector_core::mode::Mode;
 
-use super::{Advice, Moment, count, duration};
+use super::{Advice, count, duration};
 
 /// Says in one sentence whether the workloads have recovered. A write that was accepted is no result.
 pub(in crate::cluster) fn summary(report: &NodeIncident) -> String {
@@ -201,7 +201,7 @@ pub(super) fn leases(report: &NodeIncident) -> Vec<String> {
 }
 
 /// The lines of the timeline for the recovery, for released Leases and for stalls.
-pub(super) fn moments(report: &NodeIncident) -> Vec<Moment> {
+pub(super) fn moments(report: &NodeIncident) -> Vec<(u64, String)> {
     let mut lines = Vec::new();
     for (name, lease) in &report.leases {
         lines.extend(
@@ -223,10 +223,5 @@ pub(super) fn moments(report: &NodeIncident) -> Vec<Moment> {
     }
     let recovered = report.recovered_ms;
     lines.extend(recovered.map(|ms| (ms, "The last replacement became Ready.".to_owned())));
-    let moment = |(at_ms, text)| Moment {
-        at_ms,
-        text,
-        is_kubernetes: false,
-    };
-    lines.into_iter().map(moment).collect()
+    lines
 }

@@ -22,46 +22,45 @@ pub(in crate::cluster) struct Moment {
     pub(in crate::cluster) is_kubernetes: bool,
 }
 
-/// Returns the steps of the stewards, and what Kubernetes did by itself.
-pub(super) fn timeline(report: &NodeIncident) -> Vec<Moment> {
-    let mut moments = own_steps(report);
-    moments.extend(force::moments(report));
-    moments.extend(moved_pods(report));
-    moments.extend(results::moments(report));
-    moments.extend(kubernetes(report));
+/// The first step of each of these sorts is a main one.
+const MAIN_STEPS: [fn(&Step) -> bool; 4] = [
+    |step| matches!(step, Step::Verdict { verdict, .. } if verdict.needs_remediation()),
+    |step| matches!(step, Step::Decided { write, .. } if *write == WriteKind::Taint),
+    |step| matches!(step, Step::Decided { write, .. } if *write == WriteKind::Slice),
+    |step| *step == Step::Returned,
+];
+
+/// Returns all steps of the stewards or only the main ones, and what Kubernetes did by itself.
+pub(super) fn timeline(report: &NodeIncident, is_whole: bool) -> Vec<Moment> {
+    let mut ours = own_steps(report, is_whole);
+    ours.extend(force::moments(report));
+    ours.extend(moved_pods(report));
+    ours.extend(results::moments(report));
+    let mut moments = Vec::new();
+    for (is_kubernetes, lines) in [(false, ours), (true, kubernetes(report))] {
+        moments.extend(lines.into_iter().map(|(at_ms, text)| Moment {
+            at_ms,
+            text,
+            is_kubernetes,
+        }));
+    }
     moments.sort_by_key(|moment| moment.at_ms);
     moments
 }
 
-fn own_steps(report: &NodeIncident) -> Vec<Moment> {
+fn own_steps(report: &NodeIncident, is_whole: bool) -> Vec<(u64, String)> {
     let writes = writes(report);
-    let mut moments: Vec<Moment> = Vec::new();
-    let mut has_ledger_line = false;
-    for (index, step) in report.timeline.iter().take(MAX_STEPS).enumerate() {
-        // The ledger changes with most steps. Only its first entry is worth a line.
-        let is_ledger = matches!(
-            step.step,
-            Step::Decided {
-                write: WriteKind::Ledger,
-                enforced: false,
-                ..
-            }
-        );
-        if is_ledger && std::mem::replace(&mut has_ledger_line, true) {
-            continue;
-        }
+    let main = MAIN_STEPS.map(|is_main| report.timeline.iter().position(|step| is_main(&step.step)));
+    let mut lines: Vec<(u64, String)> = Vec::new();
+    let steps = report.timeline.iter().take(MAX_STEPS).enumerate();
+    for (index, step) in steps.filter(|(index, _)| is_whole || main.contains(&Some(*index))) {
         let write = writes.iter().find(|write| write.index == index);
         let text = write.map(write_sentence).or_else(|| sentence(&step.step, report));
         // A steward repeats some records while it waits.
-        if let Some(text) = text.filter(|text| moments.last().is_none_or(|last| last.text != *text)) {
-            moments.push(Moment {
-                at_ms: step.at_ms,
-                text,
-                is_kubernetes: false,
-            });
-        }
+        let text = text.filter(|text| lines.last().is_none_or(|(_, last)| last != text));
+        lines.extend(text.map(|text| (step.at_ms, text)));
     }
-    moments
+    lines
 }
 
 fn write_sentence(write: &Write<'_>) -> String {
@@ -201,7 +200,7 @@ fn verdict_sentence(verdict: Verdict, causes: Causes, evidence: &Evidence, heard
 }
 
 /// The writes about pods, together. The steward has one list of pods, so their steps are not in the timeline.
-fn moved_pods(report: &NodeIncident) -> Vec<Moment> {
+fn moved_pods(report: &NodeIncident) -> Vec<(u64, String)> {
     let is_dry_run = report.mode != Some(Mode::Enforce);
     let mut times: BTreeMap<(PodOutcome, bool), Vec<u64>> = BTreeMap::new();
     let done = |decided_ms: u64, written_ms: Option<u64>| written_ms.or(is_dry_run.then_some(decided_ms));
@@ -237,35 +236,24 @@ fn moved_pods(report: &NodeIncident) -> Vec<Moment> {
                 duration(last)
             )
         };
-        Some(Moment {
-            at_ms: first,
-            text,
-            is_kubernetes: false,
-        })
+        Some((first, text))
     });
     moments.collect()
 }
 
 /// What Kubernetes did by itself. Pods that it evicted at the same time are one line.
-fn kubernetes(report: &NodeIncident) -> Vec<Moment> {
+fn kubernetes(report: &NodeIncident) -> Vec<(u64, String)> {
     let not_ready = report.kubernetes.as_ref().and_then(|seen| seen.not_ready_ms);
     let mut evicted: BTreeMap<u64, usize> = BTreeMap::new();
-    for at_ms in report.pods.values().filter_map(|pod| pod.kubernetes_ms) {
+    for at_ms in report.pods.values().filter_map(|pod| report.evicted_ms(pod)) {
         *evicted.entry(at_ms).or_default() += 1;
     }
-    let line = |at_ms, text: String| Moment {
-        at_ms,
-        text,
-        is_kubernetes: true,
-    };
-    let not_ready = not_ready.map(|at_ms| {
-        line(at_ms, "Kubernetes itself noticed it: the Node is not ready. Only now do clients stay away from its pods.".to_owned())
-    });
-    let evicted = evicted.into_iter().map(|(at_ms, pods)| {
-        line(
-            at_ms,
-            format!("Kubernetes itself evicted {}.", count(pods, "pod")),
-        )
-    });
-    not_ready.into_iter().chain(evicted).collect()
+    let noticed =
+        "Kubernetes itself noticed it: the Node is not ready. Only now do clients stay away from its pods.";
+    let mut lines = Vec::from_iter(not_ready.map(|at_ms| (at_ms, noticed.to_owned())));
+    for (at_ms, pods) in evicted {
+        let pods = count(pods, "pod");
+        lines.push((at_ms, format!("Kubernetes itself evicted {pods}.")));
+    }
+    lines
 }

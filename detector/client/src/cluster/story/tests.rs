@@ -6,7 +6,8 @@ use super::*;
 use crate::cluster::incident_list::tests::{incident, observed};
 
 fn story(report: Value) -> Story {
-    Story::new(&incident(report).report)
+    let report = incident(report).report;
+    Story::new(&report, is_back(&report, None, None), true)
 }
 
 fn verdict(at_ms: u64, verdict: &str, reports: &Value) -> Value {
@@ -76,14 +77,11 @@ fn votes_are_those_of_the_worst_verdict() {
         verdict(3, "Partial", &vote("c", "able")),
     ]);
     let story = story(json!({"verdict": "Dead", "timeline": timeline}));
-    let [line] = story.observers.as_slice() else {
+    let [[observer, _, heard, silence]] = story.observers.as_slice() else {
         panic!("{:?}", story.observers);
     };
-    assert_eq!(
-        (line.observer.as_str(), line.heard.as_str()),
-        ("b", "140 ms before")
-    );
-    assert_eq!(line.silence, "does not count: its own network link was down");
+    assert_eq!((observer.as_str(), heard.as_str()), ("b", "140 ms before"));
+    assert_eq!(silence, "does not count: its own network link was down");
 }
 
 #[test]
@@ -271,7 +269,10 @@ fn each_hold_is_one_reason_with_a_cure() {
 #[test]
 fn kubernetes_own_steps_are_in_the_timeline_of_a_real_death() {
     let list = observed();
-    let death = list.incidents.last().map(|incident| Story::new(&incident.report));
+    let death = list
+        .incidents
+        .last()
+        .map(|incident| Story::new(&incident.report, false, true));
     let lines = death.map(|story| story.timeline).unwrap_or_default();
     let first = lines.iter().position(|line| line.is_kubernetes);
     let verdict = lines

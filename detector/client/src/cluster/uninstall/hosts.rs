@@ -30,7 +30,7 @@ const RUN: &str = "/run/node-failure-detector";
 
 /// Removes the agents, and then their programs and files. `lost` are the Nodes without a kubelet. Returns a text about the
 /// hosts that are not clean, or an empty one. The temporary DaemonSet stays.
-pub(super) async fn clean(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result<String> {
+pub(super) async fn clean(api: &ClusterApi, lost: &mut BTreeSet<String>) -> anyhow::Result<String> {
     let earlier: Vec<Value> = api.list(&Component::Cleanup.workloads_path()).await?;
     let cleanup = if let Some(earlier) = earlier.into_iter().next() {
         earlier
@@ -55,7 +55,33 @@ pub(super) async fn clean(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::
     if remove_workloads(api, Component::Agent, lost).await? {
         print("stopped the agents\n")?;
     }
-    let pods = await_pods(api, lost).await?;
+    survey(api, &await_pods(api, lost).await?, lost, &cleanup).await
+}
+
+/// A text about the hosts that are not clean yet. It is empty if the cleaning has not begun, or is over.
+pub(super) async fn unfinished(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::Result<String> {
+    let workloads: Vec<Value> = api.list(&Component::Cleanup.workloads_path()).await?;
+    match workloads.first() {
+        Some(cleanup) => {
+            survey(
+                api,
+                &api.list(&Component::Cleanup.pods_path()).await?,
+                lost,
+                cleanup,
+            )
+            .await
+        }
+        None => Ok(String::new()),
+    }
+}
+
+/// Prints how many hosts these pods of the temporary DaemonSet have cleaned, and returns a text about the others.
+async fn survey(
+    api: &ClusterApi,
+    pods: &[PodView],
+    lost: &BTreeSet<String>,
+    cleanup: &Value,
+) -> anyhow::Result<String> {
     let dirty = pods.iter().filter(|pod| !pod.is_ready());
     let mut dirty: Vec<_> = dirty.map(|pod| explain_dirty_host(pod, lost)).collect();
     print(&format!(
@@ -64,8 +90,8 @@ pub(super) async fn clean(api: &ClusterApi, lost: &BTreeSet<String>) -> anyhow::
     ))?;
     let reason = "Kubernetes created no pod there; a policy or the node affinity of the agents may forbid it";
     let nodes: Vec<NodeView> = api.list(PATH).await?;
-    dirty.extend(hosts_without_pod(&nodes, &pods, reason));
-    Ok(describe_dirty_hosts(&dirty, &cleanup))
+    dirty.extend(hosts_without_pod(&nodes, pods, reason));
+    Ok(describe_dirty_hosts(&dirty, cleanup))
 }
 
 /// Waits until all hosts are clean that can be reached. Returns their pods.

@@ -1,5 +1,7 @@
 //! Removes our taints, label, annotations and conditions from Nodes.
 
+use std::collections::BTreeSet;
+
 use anyhow::bail;
 use futures::future::try_join_all;
 use serde_json::{Map, Value, json};
@@ -25,6 +27,12 @@ const TRIES: usize = 10;
 
 pub(super) fn name(node: &NodeView) -> &str {
     &node.metadata.name
+}
+
+/// Names of the Nodes whose kubelet Kubernetes has lost.
+pub(super) fn lost(nodes: &[NodeView]) -> BTreeSet<String> {
+    let lost = nodes.iter().filter(|node| !node.is_ready());
+    lost.map(|node| name(node).to_owned()).collect()
 }
 
 /// Whether an operator has set our annotation for the remediation.

@@ -11,7 +11,7 @@ use crate::cluster::api::ClusterApi;
 use crate::cluster::installation::{Component, Named};
 use crate::cluster::{pause, print};
 use detector_core::names;
-use detector_k8s::http::{Http, with_body};
+use detector_k8s::http::{Http, config_map, with_body};
 use detector_k8s::view::{Meta, PodView};
 use detector_support::text::list;
 
@@ -20,6 +20,10 @@ const POLL: Duration = Duration::from_secs(1);
 
 /// Number of requests without progress until a wait fails. A namespace needs a few seconds.
 const POLLS: usize = 120;
+
+/// Number of requests without progress until the kubelets of the remaining pods count as lost. Our pods have 5 s to end, but
+/// Kubernetes needs 45 s to notice a death.
+const SILENT_POLLS: usize = 15;
 
 const CLUSTER_ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
 
@@ -40,7 +44,7 @@ const RESOURCES: [&str; 10] = [
 
 /// Our objects outside our namespace, also those of earlier versions. Others may have similar names, such as a
 /// ClusterRole `node-failure-detector-viewer`.
-const OBJECTS: [&str; 15] = [
+const OBJECTS: [&str; 16] = [
     "node-failure-detector-agent",
     "node-failure-detector-node-status",
     "node-failure-detector-steward",
@@ -55,6 +59,7 @@ const OBJECTS: [&str; 15] = [
     "node-failure-detector-steward-pods",
     "node-failure-detector-steward-rebalance",
     "node-failure-detector-steward-slices",
+    "node-failure-detector-uninstall",
     "nodeincidents.node-failure-detector.io",
 ];
 
@@ -72,12 +77,12 @@ fn is_ours(name: &str) -> bool {
     OBJECTS.contains(&name)
 }
 
-/// Deletes the workloads of a component, and waits until their pods are gone. `lost` are the Nodes without a kubelet.
-/// Returns false if there were none.
+/// Deletes the workloads of a component, and waits until their pods are gone. `lost` are the Nodes without a kubelet, and
+/// gets those that are found meanwhile. Returns false if there were none.
 pub(super) async fn remove_workloads(
     api: &ClusterApi,
     component: Component,
-    lost: &BTreeSet<String>,
+    lost: &mut BTreeSet<String>,
 ) -> anyhow::Result<bool> {
     let list_path = component.workloads_path();
     let workloads: Vec<Named> = api.list(&list_path).await?;
@@ -93,6 +98,12 @@ pub(super) async fn remove_workloads(
         let pods: Vec<PodView> = api.list(&component.pods_path()).await?;
         if pods.is_empty() {
             return Ok(!workloads.is_empty());
+        }
+        if idle >= SILENT_POLLS {
+            let overdue = pods
+                .iter()
+                .filter(|pod| pod.metadata.deletion_timestamp.is_some());
+            lost.extend(overdue.filter_map(PodView::node).map(str::to_owned));
         }
         // Nobody else would confirm the end of these pods. If their host returns, its kubelet ends them.
         for pod in pods
@@ -148,6 +159,21 @@ async fn remove_releases(api: &ClusterApi) -> anyhow::Result<()> {
         if !records.is_empty() {
             print(&format!("removed the release {release} of helm\n"))?;
         }
+    }
+    Ok(())
+}
+
+/// Removes the ConfigMaps that stewards may have created.
+pub(super) async fn remove_config_maps(api: &ClusterApi) -> anyhow::Result<()> {
+    let maps = [
+        names::LEDGER,
+        names::SETTINGS,
+        names::SILENCES,
+        names::STATUS,
+        names::STEWARDS,
+    ];
+    for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
+        api.send::<Value>(&delete(config_map(name), None)).await?;
     }
     Ok(())
 }

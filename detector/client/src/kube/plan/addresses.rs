@@ -32,6 +32,21 @@ struct Status {
     service_name: String,
 }
 
+impl Announcement {
+    pub(super) fn node(&self) -> &str {
+        &self.status.node
+    }
+}
+
+/// The nodes from which PureLB announces a Service.
+pub(super) fn announcers(service: &Service) -> impl Iterator<Item = &str> {
+    let annotations = service.view.iter().flat_map(|view| &view.metadata.annotations);
+    let own = annotations.filter(|(key, _)| key.starts_with("purelb.io/announcing-"));
+    // Each word is NODE,INTERFACE.
+    let words = own.flat_map(|(_, value)| value.split(' '));
+    words.filter_map(|word| Some(word.split_once(',')?.0))
+}
+
 /// A Service with its outside addresses, as a part of a sentence.
 fn describe(name: &str, services: &Services) -> String {
     let addresses = services
@@ -71,16 +86,14 @@ pub(super) fn without_lease(inventory: &Inventory, lost: &BTreeSet<String>) -> V
         let text = format!("Outside clients cannot reach {what} {outage}, {end}.");
         losses.push(Loss::new(Kind::Address, name, outage, text));
     };
-    for Announcement { status } in &inventory.announcements {
-        if lost.contains(&status.node) {
-            let name = format!("{}/{}", status.service_namespace, status.service_name);
-            add(
-                &name,
-                describe(&name, services),
-                METALLB,
-                "until MetalLB moves it. With the selector that `check` advises, it moves after move-after",
-            );
-        }
+    for Announcement { status } in inventory.announcements_on(lost) {
+        let name = format!("{}/{}", status.service_namespace, status.service_name);
+        add(
+            &name,
+            describe(&name, services),
+            METALLB,
+            "until MetalLB moves it. With the selector that `check` advises, it moves after move-after",
+        );
     }
     let is_of_lost = |address: &IpAddr| {
         inventory
@@ -88,12 +101,8 @@ pub(super) fn without_lease(inventory: &Inventory, lost: &BTreeSet<String>) -> V
             .get(address)
             .is_some_and(|node| lost.contains(node))
     };
-    for (name, service) in services {
-        let annotations = service.view.iter().flat_map(|view| &view.metadata.annotations);
-        let announcers = annotations.filter(|(key, _)| key.starts_with("purelb.io/announcing-"));
-        // Each word is NODE,INTERFACE.
-        let mut words = announcers.flat_map(|(_, value)| value.split(' '));
-        if words.any(|word| word.split_once(',').is_some_and(|(node, _)| lost.contains(node))) {
+    for (name, service) in inventory.services_on(lost) {
+        if announcers(service).any(|node| lost.contains(node)) {
             add(name, describe(name, services), PURELB, "until PureLB moves it");
         }
         // The ServiceLB of k3s lists the addresses of nodes.

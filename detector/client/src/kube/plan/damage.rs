@@ -24,6 +24,9 @@ const LEADERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 const RELEASE_SECONDS: u64 = 3;
 const POLL_SECONDS: u64 = 5;
 
+const NEVER_CHECKED: &str = "addresses that keepalived, Talos or BGP announce; quotas for only some pods; \
+    locks in ConfigMaps, which keep a replacement idle if the old pod owns them (\"leader for life\")";
+
 /// What is lost. Users read these words in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -33,6 +36,7 @@ pub(super) enum Kind {
     FileServer,
     Address,
     Service,
+    DeadEndpoint,
     /// A Lease that replacements wait for.
     Leader,
     /// Any other. Only the work of its holder waits.
@@ -102,17 +106,19 @@ impl Loss {
     }
 }
 
-/// All that a plan says about the cluster around the lost nodes.
-#[derive(Clone, Debug, Default)]
+/// All that a plan says about the cluster around the lost nodes. The JSON for several nodes has these fields.
+#[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Damage {
     /// The worst first.
     pub(super) losses: Vec<Loss>,
     /// The Services that lose all their endpoints. None: the EndpointSlices could not be read.
-    pub(super) emptied_services: Option<Vec<String>>,
+    services_without_endpoints: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) waiting_services: Vec<WaitingService>,
     /// The Leases whose leaders die. None: the Leases could not be read.
     pub(super) leases: Option<Vec<String>>,
     /// The resources that could not be read.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) unchecked: Vec<&'static str>,
 }
 
@@ -120,6 +126,8 @@ pub(super) struct Damage {
 pub(super) struct Scene<'a> {
     pub(super) inventory: &'a Inventory,
     pub(super) config: &'a PlanConfig,
+    /// The silence after which the pods of the lost nodes are given up.
+    pub(super) move_after: Duration,
     pub(super) survivors: &'a Survivors,
     pub(super) lost: &'a BTreeSet<String>,
     /// Those of them about which the stewards can act.
@@ -131,10 +139,7 @@ impl Scene<'_> {
     /// Also adds what each replacement waits for to the prospects.
     pub(super) fn damage(&self, prospects: &mut Prospects) -> Damage {
         let Self { inventory, lost, .. } = *self;
-        let held = inventory
-            .leases
-            .iter()
-            .filter(|held| held.nodes.iter().any(|node| lost.contains(node)));
+        let held = inventory.leases_on(lost).into_iter();
         let mut losses = Vec::from_iter(held.map(|held| self.loss_of_lease(held)));
         let leases = losses.iter().map(|loss| loss.object.clone()).collect();
         let leaders = losses.iter().filter(|loss| loss.kind == Kind::Leader);
@@ -146,11 +151,9 @@ impl Scene<'_> {
             });
         let recovery = Recovery::new(inventory, lost, &self.moving, leader);
         recovery.add_to(prospects);
-        losses.extend(
-            recovery
-                .losses(prospects.backlog)
-                .chain(addresses::without_lease(inventory, lost)),
-        );
+        losses.extend(recovery.losses(prospects.backlog));
+        losses.extend(addresses::without_lease(inventory, lost));
+        losses.extend(services::keeping(inventory, lost));
         losses.extend(self.survivors.control_plane_failure().map(|failure| {
             let text = format!(
                 "The control plane is down until a lost node returns, because {}.",
@@ -160,13 +163,13 @@ impl Scene<'_> {
         }));
         losses.sort_by_key(|loss| (loss.kind == Kind::Lease, Reverse(loss.time), loss.kind));
         let is_read = |listed| !inventory.unread.contains(&listed);
-        let waits = !self.config.move_after.is_zero();
+        let waits = !self.move_after.is_zero();
         Damage {
             losses,
-            emptied_services: is_read(Listed::SLICES)
+            services_without_endpoints: is_read(Listed::SLICES)
                 .then(|| recovery.emptied.keys().map(|name| (*name).to_owned()).collect()),
             waiting_services: if waits {
-                services::waiting(&inventory.services, &self.remediated)
+                services::waiting(inventory, &self.remediated)
             } else {
                 Vec::new()
             },
@@ -199,8 +202,8 @@ impl Scene<'_> {
         let mut hosts = hosts.filter_map(|node| self.inventory.nodes.get(node));
         let is_released = self.config.release_leases.contains(&lease.id)
             && !lease.is_coordinated
-            && hosts.any(|(node, _)| !node.is_reserved() && lease.is_held_by(node.host_names()));
-        let released = self.config.move_after.as_secs().max(RELEASE_SECONDS);
+            && hosts.any(|node| !node.is_reserved() && lease.is_held_by(node.host_names()));
+        let released = self.move_after.as_secs().max(RELEASE_SECONDS);
         if self.survivors.control_plane_failure().is_some() {
             Outage::Open
         } else if is_released && released < seconds {
@@ -224,7 +227,7 @@ impl Damage {
 
     /// The last line of a plan. `is_of_cluster`: the objects are not from files.
     pub(super) fn limits(&self, is_of_cluster: bool) -> String {
-        let mut line = String::from("\nNot checked: addresses that keepalived, Talos or BGP announce");
+        let mut line = format!("\nNot checked: {NEVER_CHECKED}");
         if !self.unchecked.is_empty() {
             let why = if is_of_cluster {
                 "which could not be listed"

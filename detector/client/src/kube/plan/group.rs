@@ -1,16 +1,15 @@
 //! What the loss of several nodes at once would do. This file does no IO.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use anyhow::{bail, ensure};
 use serde::Serialize;
 
 use super::Forecast;
-use super::damage::{Damage, Loss};
+use super::damage::Damage;
 use super::inventory::{Instances, Inventory, Standstill, describe};
 use super::report::section;
-use super::services::{self, WaitingService};
+use super::services;
 use crate::kube::listed::Listed;
 use crate::kube::platform;
 use detector_controller::plan::{PlannedAction, Restraint};
@@ -47,13 +46,8 @@ pub(super) struct GroupPlan {
     stewards: Option<Instances>,
     api_servers: Option<Instances>,
     etcd: Option<Instances>,
-    losses: Vec<Loss>,
-    /// None: the Leases could not be read.
-    leases: Option<Vec<String>>,
-    /// None: the EndpointSlices could not be read.
-    services_without_endpoints: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    waiting_services: Vec<WaitingService>,
+    #[serde(flatten)]
+    damage: Damage,
     /// Moved pods for which no other node has room. None: the pods could not be read.
     pods_without_room: Option<Vec<String>>,
     /// The reason for each of them, and for each other replacement that cannot start.
@@ -68,12 +62,8 @@ pub(super) struct GroupPlan {
     unsupported_nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     restraint: Option<Restraint>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    unchecked: Vec<&'static str>,
     #[serde(skip)]
     earlier_losses: Option<String>,
-    #[serde(skip)]
-    damage: Arc<Damage>,
 }
 
 /// The names of the nodes that the user means.
@@ -110,10 +100,9 @@ pub(super) fn select(nodes: &[Node], subject: &Subject) -> anyhow::Result<BTreeS
 }
 
 impl GroupPlan {
-    pub(super) fn new(forecast: &Forecast) -> Self {
+    pub(super) fn new(forecast: &Forecast, inventory: &Inventory) -> Self {
         let Forecast {
             plans,
-            inventory,
             damage,
             without_room,
         } = forecast;
@@ -124,7 +113,7 @@ impl GroupPlan {
             inventory
                 .nodes
                 .get(*name)
-                .is_some_and(|(node, _)| platform::unsupported(node).is_some())
+                .is_some_and(|node| platform::unsupported(node).is_some())
         };
         let unsupported_nodes: Vec<String> = lost.iter().filter(is_unsupported).cloned().collect();
         let reaction = match survivors.standstill() {
@@ -153,8 +142,8 @@ impl GroupPlan {
             .iter()
             .filter_map(|row| Some((row.pod.clone(), row.cannot_start.clone()?)));
         let pinned = (inventory.tenants_of(&lost).into_values())
-            .filter(|tenant| is_pinned(&tenant.pod, inventory, is_left))
-            .map(|tenant| tenant.pod.id.to_string());
+            .filter(|tenant| is_pinned(tenant, inventory, is_left))
+            .map(|tenant| tenant.id.to_string());
         Self {
             nodes: plans.iter().map(|(node, _)| node.clone()).collect(),
             members: survivors.members.map_or(0, |members| members.all),
@@ -165,10 +154,7 @@ impl GroupPlan {
             stewards: survivors.stewards,
             api_servers: survivors.api_servers,
             etcd: survivors.etcd,
-            losses: damage.losses.clone(),
-            leases: damage.leases.clone(),
-            services_without_endpoints: damage.emptied_services.clone(),
-            waiting_services: damage.waiting_services.clone(),
+            damage: Damage::clone(damage),
             pods_without_room: has_pods.then(|| without_room.cloned().collect()),
             cannot_start: cannot_start.collect(),
             pinned_pods: pinned.filter(|name| names.contains(name.as_str())).collect(),
@@ -180,8 +166,6 @@ impl GroupPlan {
             unsupported_nodes,
             restraint: survivors.restraint(),
             earlier_losses: survivors.earlier_losses(),
-            unchecked: damage.unchecked.clone(),
-            damage: Arc::clone(damage),
         }
     }
 
@@ -274,7 +258,7 @@ impl GroupPlan {
             .map(|(why, pods)| format!("{}: {why}", list(pods)));
         let reasons = section("\nReplacements that cannot start:", reasons);
         let (losses, limits) = (self.damage.opening(), self.damage.limits(is_certain));
-        let waiting = services::describe(&self.waiting_services);
+        let waiting = services::describe(&self.damage.waiting_services);
         format!(
             "If {loss}: {}\n{reaction}\n\n{losses}{rows}{reasons}{waiting}{limits}",
             list(&self.nodes)
@@ -286,8 +270,8 @@ impl GroupPlan {
 fn is_pinned(pod: &Pod, inventory: &Inventory, is_left: impl Fn(&str) -> bool) -> bool {
     let host = inventory.nodes.get(&pod.node);
     domain_keys(pod).any(|key| {
-        let domain = host.and_then(|(host, _)| host.labels.get(key));
+        let domain = host.and_then(|host| host.labels.get(key));
         let mut nodes = inventory.nodes.values();
-        !nodes.any(|(node, _)| node.labels.get(key) == domain && is_left(&node.name))
+        !nodes.any(|node| node.labels.get(key) == domain && is_left(&node.name))
     })
 }

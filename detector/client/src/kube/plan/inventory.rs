@@ -5,10 +5,11 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
-use super::addresses::Announcement;
+use super::addresses::{self, Announcement};
 use super::control_plane::{self, Hosts};
 use super::leases::{self, HeldLease};
-use super::services::{self, Services};
+use super::quota::Quota;
+use super::services::{self, Service, Services};
 use crate::kube::listed::Listed;
 use crate::kube::platform;
 use detector_controller::decide::policy;
@@ -17,25 +18,13 @@ use detector_core::judge::Extent;
 use detector_core::names;
 use detector_core::verdict::Verdict;
 use detector_k8s::change::reachable_condition;
-use detector_k8s::objects::demands::Demands;
 use detector_k8s::objects::{Labels, Node, Pod, PodRef};
 use detector_k8s::scope::is_tainted_for_removal;
-use detector_k8s::view::{
-    Amounts, LeaseView, NodeView, PodView, ServiceView, ShareView, SliceView, WebhooksView,
-};
+use detector_k8s::view::{LeaseView, NodeView, PodView, ServiceView, ShareView, SliceView, WebhooksView};
 use detector_support::text::list;
 
 /// One observer alone gives no verdict.
 const MIN_OBSERVERS: usize = 2;
-
-/// A Node, and what it offers to pods. A saved one may not say that.
-pub(super) type Offer = (Node, Amounts);
-
-/// A pod that has a node, and has not ended.
-pub(super) struct Tenant {
-    pub(super) pod: Pod,
-    pub(super) demands: Demands,
-}
 
 /// All objects of the kinds that a plan lists, apart from the Nodes.
 pub(super) struct Lists {
@@ -46,6 +35,7 @@ pub(super) struct Lists {
     pub(super) volumes: Vec<ShareView>,
     pub(super) webhooks: [Vec<WebhooksView>; 2],
     pub(super) announcements: Vec<Announcement>,
+    pub(super) quotas: Vec<Quota>,
     /// The kinds that could not be read.
     pub(super) unread: BTreeSet<Listed>,
 }
@@ -53,18 +43,28 @@ pub(super) struct Lists {
 /// The cluster before the loss.
 #[derive(Default)]
 pub(super) struct Inventory {
-    pub(super) nodes: BTreeMap<String, Offer>,
-    /// The pods by the name of their node, whose Node may be missing.
-    pub(super) tenants: BTreeMap<String, Vec<Tenant>>,
+    pub(super) nodes: BTreeMap<String, Node>,
+    /// The pods that have not ended, by the name of their node, whose Node may be missing.
+    pub(super) tenants: BTreeMap<String, Vec<Pod>>,
     /// The labels of the namespaces, if a term selects by them.
     pub(super) namespaces: BTreeMap<String, Labels>,
     /// The node that has each address.
     pub(super) addresses: BTreeMap<IpAddr, String>,
     pub(super) services: Services,
-    pub(super) leases: Vec<HeldLease>,
-    pub(super) announcements: Vec<Announcement>,
+    leases: Vec<HeldLease>,
+    announcements: Vec<Announcement>,
+    /// What depends on each node.
+    dependents: BTreeMap<String, Dependents>,
+    /// The Nodes with an agent, or all that can have one if none has.
+    members: BTreeSet<String>,
+    /// Those of them that are silent already.
+    silent: BTreeSet<String>,
+    /// The ResourceQuotas of each namespace.
+    pub(super) quotas: BTreeMap<String, Vec<Quota>>,
     /// The kinds that could not be read, and may matter.
     pub(super) unread: BTreeSet<Listed>,
+    /// Whether an agent of Cilium runs.
+    pub(super) has_cilium: bool,
     /// The nodes that only saved pods name.
     unsaved: BTreeSet<String>,
     /// Whether a user may have saved the pods of one node only.
@@ -72,6 +72,14 @@ pub(super) struct Inventory {
     stewards: Hosts,
     api_servers: Hosts,
     etcd: Hosts,
+}
+
+/// The keys of the objects that the loss of a node may concern. With them, the plan for a node needs no pass over the cluster.
+#[derive(Default)]
+struct Dependents {
+    services: BTreeSet<String>,
+    leases: BTreeSet<usize>,
+    announcements: BTreeSet<usize>,
 }
 
 /// Why stewards would move nothing. Users read these words in JSON.
@@ -113,7 +121,7 @@ impl Inventory {
         let mut all = Self {
             nodes: nodes
                 .iter()
-                .map(|(view, node)| (node.name.clone(), (node.clone(), view.allocatable())))
+                .map(|(_, node)| (node.name.clone(), node.clone()))
                 .collect(),
             addresses: addresses.collect(),
             services: services::join(lists.services, &lists.slices),
@@ -122,13 +130,14 @@ impl Inventory {
             ..Self::default()
         };
         for view in lists.pods {
-            let (pod, demands) = (view.pod(), view.demands());
+            let pod = view.pod();
             if !pod.finished && !pod.node.is_empty() {
-                all.tenants
-                    .entry(pod.node.clone())
-                    .or_default()
-                    .push(Tenant { pod, demands });
+                all.tenants.entry(pod.node.clone()).or_default().push(pod);
             }
+        }
+        for quota in lists.quotas {
+            let namespace = quota.metadata.namespace.clone();
+            all.quotas.entry(namespace).or_default().push(quota);
         }
         if !is_whole {
             let unsaved = all.tenants.keys().filter(|name| !all.nodes.contains_key(*name));
@@ -143,7 +152,7 @@ impl Inventory {
             .flatten()
             .flat_map(|view| view.webhooks);
         services::add_users(&mut all.services, webhooks, &lists.volumes);
-        if all.all_tenants().all(|tenant| tenant.pod.claims.is_empty()) {
+        if all.all_tenants().all(|tenant| tenant.claims.is_empty()) {
             all.unread.remove(&Listed::VOLUMES);
         }
         let views = all.services.values().filter_map(|service| service.view.as_ref());
@@ -153,7 +162,83 @@ impl Inventory {
         {
             all.unread.remove(&Listed::ANNOUNCEMENTS);
         }
+        let is_cilium = |pod: &Pod| pod.labels.get("k8s-app").is_some_and(|app| app == "cilium");
+        let has_cilium = all.all_tenants().any(is_cilium);
+        all.has_cilium = has_cilium;
+        all.find_members();
+        all.dependents = all.find_dependents();
         all
+    }
+
+    fn find_members(&mut self) {
+        let has_agents = self.nodes.values().any(|node| node.has_key);
+        for (name, node) in &self.nodes {
+            if (node.has_key || !has_agents) && platform::unsupported(node).is_none() && !has_left(node) {
+                self.members.insert(name.clone());
+                self.silent.extend(is_silent(node).then(|| name.clone()));
+            }
+        }
+    }
+
+    fn find_dependents(&self) -> BTreeMap<String, Dependents> {
+        let mut all = BTreeMap::<String, Dependents>::new();
+        for (name, service) in &self.services {
+            let hosts = service.endpoints().map(|endpoint| endpoint.node.as_str());
+            let owners = service
+                .outside_addresses()
+                .filter_map(|address| self.addresses.get(&address));
+            for node in hosts
+                .chain(owners.map(String::as_str))
+                .chain(addresses::announcers(service))
+            {
+                all.entry(node.to_owned())
+                    .or_default()
+                    .services
+                    .insert(name.clone());
+            }
+        }
+        for (key, held) in self.leases.iter().enumerate() {
+            for node in &held.nodes {
+                all.entry(node.clone()).or_default().leases.insert(key);
+            }
+        }
+        for (key, announcement) in self.announcements.iter().enumerate() {
+            all.entry(announcement.node().to_owned())
+                .or_default()
+                .announcements
+                .insert(key);
+        }
+        all
+    }
+
+    fn keys_on<K: Ord>(
+        &self,
+        nodes: &BTreeSet<String>,
+        keys: fn(&Dependents) -> &BTreeSet<K>,
+    ) -> BTreeSet<&K> {
+        nodes
+            .iter()
+            .filter_map(|node| self.dependents.get(node))
+            .flat_map(keys)
+            .collect()
+    }
+
+    /// The Services with a ready endpoint or an outside address on these nodes.
+    pub(super) fn services_on(&self, nodes: &BTreeSet<String>) -> Vec<(&String, &Service)> {
+        let keys = self.keys_on(nodes, |one| &one.services).into_iter();
+        keys.filter_map(|key| self.services.get_key_value(key)).collect()
+    }
+
+    /// The Leases whose holders run on these nodes.
+    pub(super) fn leases_on(&self, nodes: &BTreeSet<String>) -> Vec<&HeldLease> {
+        let keys = self.keys_on(nodes, |one| &one.leases).into_iter();
+        keys.filter_map(|key| self.leases.get(*key)).collect()
+    }
+
+    /// The Services that MetalLB announces from these nodes.
+    pub(super) fn announcements_on(&self, nodes: &BTreeSet<String>) -> Vec<&Announcement> {
+        let keys = self.keys_on(nodes, |one| &one.announcements).into_iter();
+        keys.filter_map(|key| self.announcements.get(*key)).collect()
     }
 
     fn find_control_plane(&mut self, nodes: &[(NodeView, Node)], slices: &[SliceView]) {
@@ -181,7 +266,7 @@ impl Inventory {
     }
 
     fn hosts_of(&self, namespace: &str, label: &str, value: &str) -> Hosts {
-        let found = self.all_tenants().map(|tenant| &tenant.pod).filter(|pod| {
+        let found = self.all_tenants().filter(|pod| {
             pod.id.namespace == namespace
                 && pod.labels.get(label).is_some_and(|found| found == value)
                 && pod.ready
@@ -190,14 +275,14 @@ impl Inventory {
         found.map(|pod| Some(pod.node.clone())).collect()
     }
 
-    pub(super) fn all_tenants(&self) -> impl Iterator<Item = &Tenant> {
+    pub(super) fn all_tenants(&self) -> impl Iterator<Item = &Pod> {
         self.tenants.values().flatten()
     }
 
     /// The pods on these nodes.
-    pub(super) fn tenants_of(&self, nodes: &BTreeSet<String>) -> BTreeMap<&PodRef, &Tenant> {
+    pub(super) fn tenants_of(&self, nodes: &BTreeSet<String>) -> BTreeMap<&PodRef, &Pod> {
         let tenants = nodes.iter().filter_map(|node| self.tenants.get(node)).flatten();
-        tenants.map(|tenant| (&tenant.pod.id, tenant)).collect()
+        tenants.map(|tenant| (&tenant.id, tenant)).collect()
     }
 
     /// The namespaces whose labels may decide where a pod can run.
@@ -206,7 +291,7 @@ impl Inventory {
         let mut terms = demands.flat_map(|demands| demands.affinity.iter().chain(&demands.anti_affinity));
         let is_needed = terms.any(|term| term.needs_namespaces());
         let tenants = self.all_tenants().filter(|_| is_needed);
-        tenants.map(|tenant| tenant.pod.id.namespace.clone()).collect()
+        tenants.map(|tenant| tenant.id.namespace.clone()).collect()
     }
 
     /// Whether Nodes or pods seem to be missing.
@@ -217,7 +302,7 @@ impl Inventory {
     /// Whether this node still runs after the loss.
     pub(super) fn is_left(&self, name: &str, lost: &BTreeSet<String>) -> bool {
         let node = self.nodes.get(name);
-        !lost.contains(name) && node.map_or_else(|| self.unsaved.contains(name), |(node, _)| !node.is_lost)
+        !lost.contains(name) && node.map_or_else(|| self.unsaved.contains(name), |node| !node.is_lost)
     }
 
     pub(super) fn survivors(&self, lost: &BTreeSet<String>) -> Survivors {
@@ -226,18 +311,15 @@ impl Inventory {
             let (all, left) = (hosts.len(), hosts.len() - gone.count());
             (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left })
         };
-        let nodes = self.nodes.values().map(|(node, _)| node);
-        let has_agents = nodes.clone().any(|node| node.has_key);
-        let members = nodes.filter(|node| {
-            (node.has_key || !has_agents) && platform::unsupported(node).is_none() && !has_left(node)
-        });
-        let all = members.clone().count() + self.unsaved.len();
-        let others = members.filter(|node| !lost.contains(&node.name));
-        let (silent, heard): (Vec<_>, Vec<_>) = others.partition(|node| is_silent(node));
-        let left = heard.len() + self.unsaved.difference(lost).count();
+        let silent = Vec::from_iter(self.silent.difference(lost).cloned());
+        let gone = lost
+            .iter()
+            .filter(|name| self.members.contains(*name) || self.unsaved.contains(*name));
+        let all = self.members.len() + self.unsaved.len();
+        let left = all - gone.count() - silent.len();
         Survivors {
             members: (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left }),
-            silent: silent.iter().map(|node| node.name.clone()).collect(),
+            silent,
             stewards: count(&self.stewards),
             api_servers: count(&self.api_servers),
             etcd: count(&self.etcd),

@@ -28,14 +28,14 @@ type Bearer<'a> = (&'a str, Option<&'a Pod>);
 pub(super) fn locate(views: &[LeaseView], inventory: &Inventory) -> Vec<HeldLease> {
     let mut names: BTreeMap<String, Vec<Bearer>> = BTreeMap::new();
     let mut add = |name: &str, bearer| names.entry(name.to_ascii_lowercase()).or_default().push(bearer);
-    for (node, _) in inventory.nodes.values() {
+    for node in inventory.nodes.values() {
         node.host_names()
             .for_each(|name| add(name, (node.name.as_str(), None)));
     }
     for (node, tenants) in &inventory.tenants {
         add(node, (node.as_str(), None));
         for tenant in tenants {
-            add(&tenant.pod.id.name, (node.as_str(), Some(&tenant.pod)));
+            add(&tenant.id.name, (node.as_str(), Some(tenant)));
         }
     }
     let held = views.iter().filter_map(|view| {

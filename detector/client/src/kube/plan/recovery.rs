@@ -67,10 +67,9 @@ impl<'a> Recovery<'a> {
         moving: &'a [Moving<'a>],
         leader: Option<Delay>,
     ) -> Self {
-        let is_down = |node: &String| {
-            lost.contains(node) || inventory.nodes.get(node).is_some_and(|(node, _)| node.is_lost)
-        };
-        let emptied = inventory.services.iter().filter(|(_, service)| {
+        let is_down =
+            |node: &String| lost.contains(node) || inventory.nodes.get(node).is_some_and(|node| node.is_lost);
+        let emptied = inventory.services_on(lost).into_iter().filter(|(_, service)| {
             service.endpoints().all(|endpoint| is_down(&endpoint.node))
                 && service.endpoints().any(|endpoint| lost.contains(&endpoint.node))
         });

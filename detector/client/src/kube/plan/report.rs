@@ -11,6 +11,7 @@ use super::inventory::{Standstill, describe};
 use super::services::{self, WaitingService};
 use crate::kube::platform;
 use detector_controller::plan::{NodePlan, PlannedAction, PlannedForce, PlannedPod, Restraint, WayOut};
+use detector_core::move_after::MoveAfter;
 use detector_k8s::objects::fence::Proof;
 use detector_support::text::{self, printable, table};
 
@@ -32,6 +33,8 @@ pub struct PlanReport {
     pub(super) standstill: Option<Standstill>,
     /// The steps that stewards would hold back, and the sentences about the lost nodes that cause it.
     pub(super) restraint: Option<(Restraint, String)>,
+    /// How long the pods of this node wait.
+    pub(super) move_after: Option<MoveAfter>,
     /// The effects on the rest of the cluster, which all nodes of a group share.
     pub(super) damage: Arc<Damage>,
     /// Whether the whole cluster was read.
@@ -51,6 +54,8 @@ struct Line<'a> {
     node_nothing_moves: Option<Standstill>,
     #[serde(skip_serializing_if = "Option::is_none")]
     node_restraint: Option<Restraint>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node_move_after: Option<MoveAfter>,
     /// The share of the node's pods with the action `move` or `delete`, from 0 to 1.
     node_move_share: f64,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
@@ -85,15 +90,23 @@ impl PlanReport {
                 "{node} has no agent yet, so stewards would not notice its death. With an agent, they would do this:"
             )),
         };
+        let mut pods = plan.pods().context("an answer about the pods is missing")?;
+        for row in &mut pods {
+            if ways_out.get(&row.pod).is_some_and(|way| way.is_stuck) {
+                row.why += "; on a dead node it is stuck, and no successor can run until it is gone";
+                row.stay_reason = None;
+            }
+        }
         Ok(Self {
             remark,
-            pods: plan.pods().context("an answer about the pods is missing")?,
+            pods,
             ways_out,
             hint,
             has_force,
             annotation_errors: plan.annotation_errors().collect(),
             standstill: None,
             restraint: None,
+            move_after: None,
             damage: Arc::default(),
             is_certain: false,
         })
@@ -182,11 +195,13 @@ impl PlanReport {
         });
         let restraint = (self.restraint.iter())
             .flat_map(|(restraint, losses)| [losses.clone(), describe(*restraint).to_owned()]);
+        let own_time = self.move_after.filter(MoveAfter::is_own);
         self.annotation_errors
             .iter()
             .cloned()
             .chain(standstill)
             .chain(restraint)
+            .chain(own_time.map(|time| format!("This node's move-after is {time}.")))
             .chain(self.remark.clone())
             .collect()
     }
@@ -242,6 +257,7 @@ impl PlanReport {
                 way_out: self.ways_out.get(&pod.pod).map(|way| way.text.as_str()),
                 node_nothing_moves: self.standstill,
                 node_restraint: self.restraint.as_ref().map(|(restraint, _)| *restraint),
+                node_move_after: self.move_after.filter(MoveAfter::is_own),
                 node_move_share,
                 node_losses: &self.damage.losses,
                 node_waiting_services: &self.damage.waiting_services,

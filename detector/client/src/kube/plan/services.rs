@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use serde::Serialize;
 
+use super::damage::{Kind, Loss, Outage};
+use super::inventory::Inventory;
 use super::report::section;
 use detector_k8s::objects::webhook::Webhook;
 use detector_k8s::objects::{Endpoint, EndpointSlice, Tie};
@@ -96,22 +98,51 @@ impl Service {
     /// The tie of its endpoints on these nodes. None: they leave at the verdict, or never.
     fn tie_on(&self, nodes: &BTreeSet<String>) -> Option<Tie> {
         let routing = self.view.as_ref()?.routing();
-        let slices = self.slices.iter();
-        let slices = slices.filter(|slice| ready(slice).any(|endpoint| nodes.contains(&endpoint.node)));
-        let tie = slices.filter_map(|slice| routing.tie_of(slice)).max();
+        let tied = self
+            .slices
+            .iter()
+            .filter_map(|slice| Some((slice, routing.tie_of(slice)?)));
+        let tied = tied.filter(|(slice, _)| ready(slice).any(|endpoint| nodes.contains(&endpoint.node)));
+        let tie = tied.map(|(_, tie)| tie).max();
         tie.filter(|_| !routing.publishes_unready)
     }
 }
 
 /// The Services whose endpoints on these nodes wait for `move-after`.
-pub(super) fn waiting(services: &Services, nodes: &BTreeSet<String>) -> Vec<WaitingService> {
-    let tied = services.iter().filter_map(|(name, service)| {
-        Some(WaitingService {
-            tie: service.tie_on(nodes)?,
-            service: name.clone(),
-        })
-    });
+pub(super) fn waiting(inventory: &Inventory, nodes: &BTreeSet<String>) -> Vec<WaitingService> {
+    let tied = inventory
+        .services_on(nodes)
+        .into_iter()
+        .filter_map(|(name, service)| {
+            Some(WaitingService {
+                tie: service.tie_on(nodes)?,
+                service: name.clone(),
+            })
+        });
     tied.collect()
+}
+
+/// The Services that go on sending clients to these nodes. A headless one sends none, as its clients choose for themselves.
+pub(super) fn keeping(inventory: &Inventory, nodes: &BTreeSet<String>) -> impl Iterator<Item = Loss> {
+    inventory.services_on(nodes).into_iter().filter_map(|(name, service)| {
+        let view = service.view.as_ref().filter(|view| view.cluster_address() != Some("None"))?;
+        let routing = view.routing();
+        let (clients, cause) = if routing.publishes_unready {
+            ("sends clients to", "it has publishNotReadyAddresses")
+        } else if inventory.has_cilium && routing.tie == Some(Tie::Flows) {
+            ("can keep its open UDP or SCTP flows at", "Cilium moves no flow from a pod that is only unready")
+        } else {
+            return None;
+        };
+        let dead = service.endpoints().filter(|one| nodes.contains(&one.node));
+        let (dead, all) = (dead.count(), service.endpoints().count());
+        (dead > 0).then(|| {
+            let text = format!(
+                "The Service {name} {clients} dead pods ({dead} of {all} endpoints) for as long as their objects exist, because {cause}."
+            );
+            Loss::new(Kind::DeadEndpoint, name, Outage::Open, text)
+        })
+    })
 }
 
 /// Lists them for people. Empty: there is none.

@@ -1,8 +1,10 @@
 #![expect(clippy::indexing_slicing, reason = "a test fails by panicking")]
 
 mod force;
+mod growth;
 mod held_alone;
 mod placement;
+mod quota;
 mod room;
 mod shop;
 mod ways_out;
@@ -101,7 +103,7 @@ fn from_files(
     let config = PlanConfig {
         scope: scope.clone(),
         force: force.cloned(),
-        move_after,
+        move_after: Some(move_after),
         ..shop::options(node)
     };
     let files = SavedFiles::read(files).map_err(anyhow::Error::msg)?;
@@ -440,14 +442,9 @@ async fn plan_names_the_leases_of_the_host_and_its_pods() {
     let server = Answers::new(Vec::from_iter(
         start.map(|body| (200, body)).into_iter().chain(rest),
     ));
-    let report = make(
-        "worker-1",
-        &Cluster(&server),
-        &shop::options("worker-1"),
-        &mut Reads::default(),
-    )
-    .await
-    .unwrap();
+    let report = make("worker-1", &Cluster(&server), &shop::options("worker-1"))
+        .await
+        .unwrap();
     assert_eq!(
         report.damage.leases.as_deref().unwrap(),
         ["kube-system/kube-scheduler"]

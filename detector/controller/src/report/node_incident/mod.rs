@@ -52,6 +52,9 @@ pub const MAX_LEASES: usize = 64;
 /// seconds.
 const CLOCK_TOLERANCE_MS: u64 = 3_000;
 
+/// By default, Kubernetes takes no Node for lost sooner after its death, in ms.
+const EARLIEST_NOT_READY_MS: u64 = 30_000;
+
 /// Path of the objects in the API.
 pub const PATH: &str = "/apis/node-failure-detector.io/v1/nodeincidents";
 
@@ -145,6 +148,15 @@ impl NodeIncident {
     pub fn followed_pods(&self) -> impl Iterator<Item = (&String, &PodReport)> {
         self.moving_pods()
             .filter(|(name, _)| name.split('/').next() != Some(names::NAMESPACE))
+    }
+
+    /// When Kubernetes evicted this pod. A delete before the Node was lost is somebody else's. Stewards record that too
+    /// if the pod vanishes at once, and earlier versions always did.
+    #[must_use]
+    pub fn evicted_ms(&self, pod: &PodReport) -> Option<u64> {
+        let lost_ms = |seen: &KubernetesReaction| seen.not_ready_ms.unwrap_or(EARLIEST_NOT_READY_MS);
+        let lost_ms = self.kubernetes.as_ref().map_or(0, lost_ms);
+        pod.kubernetes_ms.filter(|ms| *ms >= lost_ms)
     }
 
     fn cause(&self) -> Option<&str> {

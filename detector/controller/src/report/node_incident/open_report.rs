@@ -24,11 +24,12 @@ use detector_k8s::objects::{Node, Pod};
 use detector_k8s::read::{Answer, Read};
 
 /// The kinds of writes that may only take back earlier ones.
-const UNDOING: [WriteKind; 8] = [
+const UNDOING: [WriteKind; 9] = [
     WriteKind::Ledger,
     WriteKind::Untaint,
     WriteKind::DegradedUntaint,
     WriteKind::Reinstate,
+    WriteKind::Soften,
     WriteKind::Restore,
     WriteKind::GiveBack,
     WriteKind::Condition,
@@ -138,6 +139,8 @@ pub(super) struct OpenReport {
     /// Whether the workloads in the report may be out of date.
     pub(super) must_evaluate: bool,
     has_leases: bool,
+    /// The pods that were deleted without an eviction, as by a scale-down. Kubernetes still marks them as evicted later.
+    deleted_by_others: BTreeSet<String>,
     /// Pods are about to be forced, and only a list before that shows their workloads.
     must_read_host: bool,
     /// The watches that run.
@@ -189,6 +192,7 @@ impl OpenReport {
             replacements: Replacements::default(),
             must_evaluate: false,
             has_leases: false,
+            deleted_by_others: BTreeSet::new(),
             must_read_host: false,
             watches: Vec::new(),
             selectors: Vec::new(),
@@ -444,8 +448,8 @@ impl OpenReport {
             | WriteKind::Evict
             | WriteKind::Unfence
             | WriteKind::Event => {}
-            // Version 0.4.0 could not read an incident with these steps.
-            WriteKind::Withdraw | WriteKind::Reinstate => {}
+            // Older versions could not read an incident with these steps.
+            WriteKind::Withdraw | WriteKind::Reinstate | WriteKind::Soften => {}
             _ => self.report.add_step(step, at_ms),
         }
     }
@@ -769,7 +773,10 @@ impl OpenReport {
             .iter()
             .map(|pod| (pod.id.to_string(), pod.deleted_ms))
             .collect();
-        for (name, pod) in &mut self.report.pods {
+        let others = pods.iter().filter(|pod| pod.terminating && !pod.is_evicted);
+        (self.deleted_by_others).extend(others.map(|pod| pod.id.to_string()));
+        let recorded = self.report.pods.iter_mut();
+        for (name, pod) in recorded.filter(|(name, _)| !self.deleted_by_others.contains(*name)) {
             let evicted_at = deleted.get(name).copied().unwrap_or(Some(now_ms));
             pod.kubernetes_ms = pod.kubernetes_ms.or(evicted_at.map(since_start));
         }

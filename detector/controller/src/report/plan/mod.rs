@@ -71,7 +71,7 @@ pub struct PlannedPod {
     pub action: PlannedAction,
     /// The reason, for people.
     pub why: String,
-    /// The same for programs. None: it is replaced, or its whole node is left alone.
+    /// The same for programs. None: it is replaced or stuck terminating, or its whole node is left alone.
     #[serde(skip)]
     pub stay_reason: Option<StayReason>,
     /// What its delete waits for. None: it is not deleted.
@@ -169,6 +169,8 @@ pub enum DecidingKind {
     ReplicaSet,
     /// `apps/v1/Deployment`.
     Deployment,
+    /// `argoproj.io/v1alpha1/Rollout`.
+    Rollout,
     /// `batch/v1/Job`.
     Job,
     /// `resource.k8s.io/v1/ResourceClaim`.
@@ -184,14 +186,31 @@ fn deciding_object(read: &Read) -> Option<(DecidingKind, String)> {
         Read::ReplicationController { name, .. } => (DecidingKind::ReplicationController, name),
         Read::ReplicaSet { name, .. } => (DecidingKind::ReplicaSet, name),
         Read::Deployment { name, .. } => (DecidingKind::Deployment, name),
+        Read::Rollout { name, .. } => (DecidingKind::Rollout, name),
         Read::Job { name, .. } => (DecidingKind::Job, name),
         _ => return None,
     };
     Some((kind, name.clone()))
 }
 
-/// The planned node among the Nodes. Saved Nodes may have no UID, so they are numbered.
-const HOST: MemberId = MemberId(0);
+/// The Nodes of a cluster, which the plans for all of them share. Saved Nodes may have no UID, so they are numbered by name.
+#[derive(Default)]
+pub struct AllNodes {
+    nodes: Nodes,
+    numbers: BTreeMap<String, MemberId>,
+}
+
+impl FromIterator<Node> for AllNodes {
+    fn from_iter<T: IntoIterator<Item = Node>>(nodes: T) -> Self {
+        let by_name = BTreeMap::from_iter(nodes.into_iter().map(|node| (node.name.clone(), node)));
+        let mut all = Self::default();
+        for (number, (name, node)) in (1..).map(MemberId).zip(by_name) {
+            all.numbers.insert(name, number);
+            all.nodes.insert(number, node);
+        }
+        all
+    }
+}
 
 /// The usual time that a verdict in a storm waits for the Leases of the kubelets.
 const STORM_WAIT: Duration = Duration::from_secs(11);
@@ -201,7 +220,8 @@ const STORM_WAIT: Duration = Duration::from_secs(11);
 pub struct NodePlan {
     name: String,
     force: Option<Force>,
-    nodes: Nodes,
+    node: Option<Node>,
+    cluster: Arc<AllNodes>,
     /// There are none, as no judge runs.
     verdicts: Verdicts,
     is_node_refused: bool,
@@ -240,7 +260,7 @@ impl NodePlan {
         match required(Read::node(name))? {
             Outcome::Done(Answer::Node(node)) => {
                 plan.left_alone = policy::why_spared(&node, force.as_ref());
-                plan.nodes.insert(HOST, *node);
+                plan.node = Some(*node);
             }
             other => {
                 plan.left_alone = Some("its Node could not be read");
@@ -269,8 +289,8 @@ impl NodePlan {
 
     /// The Node, if it could be read.
     #[must_use]
-    pub fn node(&self) -> Option<&Node> {
-        self.nodes.get(HOST)
+    pub const fn node(&self) -> Option<&Node> {
+        self.node.as_ref()
     }
 
     /// The pods on the node.
@@ -279,7 +299,9 @@ impl NodePlan {
     }
 
     fn candidates(&self) -> Option<Candidates<'_>> {
-        Candidates::new(HOST, &self.nodes, &self.verdicts)
+        let AllNodes { nodes, numbers } = &*self.cluster;
+        let number = numbers.get(&self.name).copied().unwrap_or(MemberId(0));
+        Some(Candidates::beside(self.node()?, number, nodes, &self.verdicts))
     }
 
     /// Whether the plan for a pod may depend on the other Nodes. Listing them is expensive in a large cluster.
@@ -303,12 +325,9 @@ impl NodePlan {
     }
 
     /// Sets the Nodes of the cluster, which a steward knows from its watch. Without them, no other Node fits.
-    pub fn set_nodes(&mut self, nodes: Vec<Node>) {
-        let others = nodes.into_iter().filter(|node| node.name != self.name);
-        for (id, node) in (1..).map(MemberId).zip(others) {
-            self.nodes.insert(id, node);
-            self.has_other_nodes = true;
-        }
+    pub fn set_nodes(&mut self, nodes: Arc<AllNodes>) {
+        self.has_other_nodes = nodes.numbers.keys().any(|name| *name != self.name);
+        self.cluster = nodes;
     }
 
     /// Namespace and name of the ResourceClaims that replacements would use. Stewards do not read them, as they change no
@@ -461,7 +480,7 @@ impl NodePlan {
 
     /// The pods as the forced move sees them. There are none if it is off, or if the node is left alone or reserved.
     fn coverage(&self) -> Coverage {
-        let may_force = self.left_alone.is_none() && !self.nodes.is_reserved(HOST);
+        let may_force = self.left_alone.is_none() && !self.node().is_some_and(Node::is_reserved);
         let force = self.force.as_ref().filter(|_| may_force);
         let known = force.zip(self.candidates());
         known.map_or_else(Coverage::default, |(force, candidates)| {
@@ -497,20 +516,11 @@ impl NodePlan {
             (PlannedAction::Delete, self.why_released(pod))
         } else {
             match self.action(pod)? {
-                PodAction::HandOver(deployment)
-                    if cannot_start.is_some() || delay.is_some() || unchecked_spread =>
-                {
-                    (
-                        PlannedAction::Move,
-                        format!("handed over to Deployment {}", deployment.name),
-                    )
-                }
                 PodAction::HandOver(deployment) => {
-                    let why = format!(
-                        "handed over to Deployment {}, {}",
-                        deployment.name,
-                        self.prospect(pod)?
-                    );
+                    let mut why = format!("handed over to Deployment {}", deployment.name);
+                    if cannot_start.is_none() && delay.is_none() && !unchecked_spread {
+                        why = format!("{why}, {}", self.prospect(pod)?);
+                    }
                     (PlannedAction::Move, why)
                 }
                 PodAction::Delete(reason) => {
@@ -573,13 +583,8 @@ impl NodePlan {
                 )
             }
             (StayReason::OtherController, ..) if has_operator => {
-                let verdict = if self.is_storm() {
-                    STORM_WAIT
-                } else {
-                    Duration::ZERO
-                };
                 let after = |wait: Duration| {
-                    let seconds = (verdict + wait.max(self.prospects.move_after)).as_secs_f32();
+                    let seconds = (self.verdict_wait() + wait.max(self.prospects.move_after)).as_secs_f32();
                     format!("after {seconds} s")
                 };
                 let when = match pod.fail_over() {
@@ -608,12 +613,7 @@ impl NodePlan {
 
     /// What becomes of the replacement of a pod that is handed over.
     fn prospect(&self, pod: &Pod) -> Option<String> {
-        let storm_wait = if self.is_storm() {
-            STORM_WAIT
-        } else {
-            Duration::ZERO
-        };
-        let when = match storm_wait + self.prospects.move_after {
+        let when = match self.verdict_wait() + self.prospects.move_after {
             wait if !self.prospects.backlog.is_zero() => format!(
                 "after {} to {} s, as the controller manager's default request limit allows",
                 wait.as_secs_f32(),
@@ -706,14 +706,9 @@ impl NodePlan {
 fn why_deleted(pod: &Pod, reason: &DeleteReason, when: &str) -> String {
     let owner = pod.owner.clone().unwrap_or_default();
     let why = match reason {
-        DeleteReason::NoSurge(name) if owner.is_replication_controller() => {
-            &format!("DeploymentConfig {name} allows no new pod beside the old one")
-        }
-        DeleteReason::NoSurge(name) => &format!("Deployment {name} allows no new pod beside the old one"),
         DeleteReason::NoDeployment => &format!("{} {} belongs to no Deployment", owner.kind, owner.name),
         DeleteReason::HandoverRefused => "the API server refuses the handover",
         DeleteReason::OwnerGone => "its controller or Deployment does not exist any more",
-        DeleteReason::OwnerUnreadable => "its controller or Deployment could not be read",
         DeleteReason::MovesEarly => "its owner allows no handover, and it has the annotation move-early",
         DeleteReason::KeepsSpread => "a handover could skew its topology spread",
         DeleteReason::NoOtherNode => "its owner allows no handover, and no other Node fits",

@@ -126,8 +126,7 @@ impl NodePlan {
             (Cause::Proof, _) => None,
             (Cause::Release, _) => Some(shortest(self.wait(DeleteWait::ForceAfter))),
             (Cause::Move, Some(PodAction::Delete(reason))) => Some(shortest(self.wait(reason.wait()))),
-            (Cause::Move, _) if self.is_storm() => Some(STORM_WAIT + self.prospects.move_after),
-            (Cause::Move, _) => Some(Duration::ZERO),
+            (Cause::Move, _) => Some(self.verdict_wait() + self.prospects.move_after),
         };
         Replacement {
             of: pod.id.clone(),
@@ -152,6 +151,13 @@ impl NodePlan {
             DeleteWait::Kubernetes
         } else {
             usual
+        }
+    }
+
+    pub(super) fn verdict_wait(&self) -> Duration {
+        match self.prospects.restraint {
+            Some(Restraint::Storm) => STORM_WAIT,
+            Some(Restraint::ReducedQuorum) | None => Duration::ZERO,
         }
     }
 

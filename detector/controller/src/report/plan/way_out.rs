@@ -4,13 +4,15 @@
 //! were made, until the pod moves or meets a reason that no change removes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use thiserror::Error;
 
+use super::NodePlan;
 use super::release::KEEP_RETRIES;
-use super::{HOST, NodePlan};
 use crate::decide::action::{DeleteReason, PodAction, StayReason};
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Role};
+use crate::decide::owner::PodOwner;
 use crate::decide::policy;
 use crate::decide::release::{self, Obstacle};
 use crate::decide::release_request::Request;
@@ -18,18 +20,20 @@ use crate::know::cache::Cache;
 use crate::model::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::placement::Placement;
-use detector_k8s::objects::{AddressRequest, ForceConsent, HostContent, Pod, Releases};
+use detector_k8s::objects::{AddressRequest, ForceConsent, HostContent, Owner, Pod, Releases};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
 /// The way out for one pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WayOut {
     /// The advice as text for people: the changes to make, or the reason why none helps.
     pub text: String,
     /// Whether the forced move is off, and nothing else is known to hold the pod.
     pub needs_only_force: bool,
+    /// Whether the pod is terminating, and its successor waits for an end that no kubelet will confirm.
+    pub is_stuck: bool,
 }
 
 /// One thing that a user can change. The texts follow the words "if you".
@@ -45,6 +49,11 @@ enum Change {
     RespectTaint,
     #[error("give its toleration of an unreachable node a tolerationSeconds")]
     LimitToleration,
+    #[error(
+        "set its annotation {}: \"true\", which accepts that the old pod may still run beside the new one",
+        names::MOVE_EARLY
+    )]
+    MoveEarly,
     #[error("let its template allow other nodes")]
     Unbind,
     #[error("turn its hostNetwork off")]
@@ -56,7 +65,7 @@ enum Change {
     #[error("set the option release-pods")]
     ReleasePods,
     #[error(
-        "give its pod template the annotation {}: \"true\", which accepts a twin (deploy/jobs.md)",
+        "give its pod template the annotation {}: \"true\", which accepts a twin that can write to the same volumes (deploy/jobs.md)",
         names::RELEASE
     )]
     RequestRelease,
@@ -114,6 +123,7 @@ impl Change {
                     toleration.toleration_seconds.get_or_insert(300);
                 }
             }
+            Self::MoveEarly => pod.moves_early = Some(true),
             Self::Unbind => pod.placement = Placement::default(),
             Self::LeaveHostNetwork => pod.host_network = false,
             Self::Consent(consent) => pod.force_consent = *consent,
@@ -144,6 +154,15 @@ impl Change {
             }
             _ => {}
         }
+    }
+
+    /// Whether it is made in the workload. An operator would undo that, or relies on what it has written.
+    const fn is_of_workload(&self) -> bool {
+        use Change::{EnforceNamespace, ListDriver, OptIn, OptNamespaceIn, ReleasePods};
+        !matches!(
+            self,
+            OptIn | OptNamespaceIn | EnforceNamespace | ListDriver(_) | ReleasePods
+        )
     }
 
     /// Whether this change makes an earlier one needless.
@@ -187,6 +206,8 @@ const RELAX_SPREAD: &str = "its spread stops counting dead and tainted nodes if 
 const SHARE_MANAGER: &str =
     "Longhorn replaces it once the Node is not Ready, or sooner with its setting rwx-volume-fast-failover";
 
+const UNSTICK: &str = "it moves on a proof, or by the taint node.kubernetes.io/out-of-service once the machine is off: see deploy/databases.md";
+
 const BLOCKS: &str = "it blocks the node's proof as long as it runs there";
 
 const NO_PROOF: &str = "no proof moves it";
@@ -199,7 +220,7 @@ impl NodePlan {
     ///
     /// # Errors
     /// The cache lacks these reads. Add their outcomes, and call this again.
-    pub fn ways_out(&mut self, cache: &Cache) -> Result<BTreeMap<String, WayOut>, Vec<Read>> {
+    pub fn ways_out(&self, cache: &Cache) -> Result<BTreeMap<String, WayOut>, Vec<Read>> {
         let (mut ways, mut missing) = (BTreeMap::new(), Vec::new());
         if self.left_alone.is_some() {
             return Ok(ways);
@@ -223,28 +244,29 @@ impl NodePlan {
         }
     }
 
-    fn way_out(&mut self, pod: &Pod, blocks: bool, cache: &Cache) -> Result<Option<WayOut>, Vec<Read>> {
+    fn way_out(&self, pod: &Pod, blocks: bool, cache: &Cache) -> Result<Option<WayOut>, Vec<Read>> {
         if (pod.owner.as_ref()).is_some_and(|owner| {
             owner.kind == "ShareManager" && owner.api_version.starts_with("longhorn.io/")
         }) {
+            let parts = Vec::from_iter([SHARE_MANAGER].into_iter().chain(blocks.then_some(BLOCKS)));
             return Ok(Some(WayOut {
-                text: if blocks {
-                    format!("{SHARE_MANAGER}; {BLOCKS}")
-                } else {
-                    SHARE_MANAGER.to_owned()
-                },
-                needs_only_force: false,
+                text: parts.join("; "),
+                ..WayOut::default()
             }));
         }
         let has_force = self.force.is_some();
+        let is_ending = self.action(pod) == Some(PodAction::Stay(StayReason::Terminating));
         let (changes, end) = match self.action(pod) {
-            Some(PodAction::Stay(reason)) if !is_needless(reason) && !self.is_released(pod) => {
-                self.search(pod, Self::towards_move, cache)?
+            Some(PodAction::Stay(reason))
+                if (is_ending || !is_needless(reason)) && !self.is_released(pod) =>
+            {
+                self.search(pod, |plan, pod| plan.towards_move(pod, false), cache)?
             }
             _ => (Vec::new(), End::Needless),
         };
         let needs_only_force =
             !has_force && changes.is_empty() && matches!(end, End::Proof | End::Unknown(_));
+        let (is_stuck, may_edit) = (is_ending && end != End::Needless, self.operator(pod).is_none());
         let shortcut = match end {
             End::Proof | End::OtherProof(_) | End::Unknown(_) => {
                 Some(self.search(pod, Self::towards_twin, cache)?)
@@ -253,19 +275,20 @@ impl NodePlan {
         };
         let mut parts = Vec::from_iter(match end {
             End::Reached => Some(format!("it moves{}", if_you(&changes))),
+            End::Proof if is_stuck && changes.is_empty() => Some(UNSTICK.to_owned()),
             End::Proof if !has_force => Some(format!(
                 "it moves on a proof{}: see deploy/databases.md",
                 if_you(&changes)
             )),
             End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
-            End::Never(reason) if reason == NO_PROOF && self.nodes.is_reserved(HOST) => {
+            End::Never(reason) if reason == NO_PROOF && self.node().is_some_and(|node| node.is_reserved()) => {
                 Some(format!("none: {}", Obstacle::ControlPlane))
             }
             End::Never(reason) => Some(format!("none: {reason}")),
             End::OtherProof(driver) => Some(other_proof(&driver)),
             End::Unknown(reason) => Some(format!("not known: {reason}")),
             End::Needless if self.failing_job(pod).is_some_and(|job| !job.has_operator) => Some(KEEP_RETRIES.to_owned()),
-            End::Needless => (self.binding_resource_claim(pod)).map(|claim| {
+            End::Needless => (self.binding_resource_claim(pod).filter(|_| may_edit)).map(|claim| {
                 format!("its replacement starts if you use a ResourceClaimTemplate in the place of the claim {claim}")
             }),
         });
@@ -293,17 +316,26 @@ impl NodePlan {
                 _ => Some(BLOCKS.to_owned()),
             });
         }
-        parts.extend(self.way_out_of_wait(pod));
-        parts.extend(self.has_unchecked_spread(pod).then(|| RELAX_SPREAD.to_owned()));
+        parts.extend(self.way_out_of_wait(pod, may_edit));
+        parts.extend((may_edit && self.has_unchecked_spread(pod)).then(|| RELAX_SPREAD.to_owned()));
         let text = parts.join("; ");
         Ok((!text.is_empty()).then_some(WayOut {
             text,
             needs_only_force,
+            is_stuck,
         }))
     }
 
+    /// The operator that writes the Deployment of this pod.
+    fn operator(&self, pod: &Pod) -> Option<Owner> {
+        match self.moves.as_ref()?.owner(pod)? {
+            PodOwner::Known(_, deployment) => deployment?.operator,
+            PodOwner::Gone | PodOwner::Unreadable => None,
+        }
+    }
+
     /// How a pod whose delete waits gets its replacement sooner.
-    fn way_out_of_wait(&self, pod: &Pod) -> Option<String> {
+    fn way_out_of_wait(&self, pod: &Pod, may_edit: bool) -> Option<String> {
         if self.prospects.restraint.is_some()
             || self.is_released(pod)
             || self.unreadable_object(pod).is_some()
@@ -326,16 +358,14 @@ impl NodePlan {
             }
             _ => None,
         };
-        let annotation = (now != then).then(|| {
-            format!("set its annotation {}: \"true\", which accepts that the old pod may still run beside the new one", names::MOVE_EARLY)
-        });
+        let annotation = (may_edit && now != then).then(|| Change::MoveEarly.to_string());
         let changes = Vec::from_iter(node.into_iter().chain(annotation));
         (!changes.is_empty()).then(|| format!("it moves sooner{}", if_you(&changes)))
     }
 
     /// Adds changes for as long as `next` names one.
     fn search(
-        &mut self,
+        &self,
         pod: &Pod,
         next: fn(&Self, &Pod) -> Next,
         cache: &Cache,
@@ -343,13 +373,15 @@ impl NodePlan {
         let mut changes: Vec<Change> = Vec::new();
         for _ in 0..MAX_TRIALS {
             let mut trial = self.trial(pod, &changes, cache)?;
-            // A large cluster has too many Nodes to copy them for each trial.
-            std::mem::swap(&mut trial.nodes, &mut self.nodes);
+            trial.cluster = Arc::clone(&self.cluster);
             let changed = trial.listed().iter().find(|listed| listed.id == pod.id);
             let shown = changed.map_or(Next::End(End::Needless), |changed| next(&trial, changed));
-            std::mem::swap(&mut trial.nodes, &mut self.nodes);
             match shown {
                 Next::Try(change) => {
+                    if let Some(owner) = self.operator(pod).filter(|_| change.is_of_workload()) {
+                        let why = format!("the operator of its {} writes its Deployment", owner.kind);
+                        return Ok((changes, End::Never(why)));
+                    }
                     changes.retain(|earlier| !change.replaces(earlier));
                     changes.push(change);
                 }
@@ -401,13 +433,19 @@ impl NodePlan {
             .find(|assessed| assessed.pod.id == pod.id)
     }
 
-    fn towards_move(&self, pod: &Pod) -> Next {
+    /// `accepts_twin`: a release is tried for any pod, and not only for those of Jobs.
+    fn towards_move(&self, pod: &Pod, accepts_twin: bool) -> Next {
+        let is_awaited = || self.assessed(pod).is_some_and(|one| one.is_concerned());
         let reason = match self.action(pod) {
+            Some(PodAction::Stay(StayReason::Terminating)) if !self.is_released(pod) && !is_awaited() => {
+                return Next::End(End::Needless);
+            }
             Some(PodAction::Stay(reason)) if !self.is_released(pod) => reason,
             Some(_) => return Next::End(End::Reached),
             None => return Next::End(End::Needless),
         };
-        if matches!(reason, StayReason::Job | StayReason::JobHangs) || pod.release == Some(true) {
+        let is_job = matches!(reason, StayReason::Job | StayReason::JobHangs);
+        if accepts_twin || is_job || pod.release == Some(true) {
             match self
                 .candidates()
                 .map(|candidates| release::obstacle(pod, Request::Pod, &self.proof, candidates))
@@ -445,7 +483,8 @@ impl NodePlan {
         }
     }
 
-    /// The same for an owner who accepts two writers on a file share. A disk, or a volume that was not read, gets no such advice.
+    /// The same for an owner who accepts a twin, also on a file share. A disk, data on the host, or a volume that
+    /// was not read, gets no such advice.
     fn towards_twin(&self, pod: &Pod) -> Next {
         let is_share = |claim: &String| {
             self.proof
@@ -460,10 +499,13 @@ impl NodePlan {
             Some(PodAction::Stay(StayReason::ExclusiveClaim)) if self.mixed_claim(pod).is_some() => {
                 Next::Try(Change::UnmixClaims)
             }
+            Some(PodAction::Stay(StayReason::NoSurge | StayReason::ToleratesLong)) => {
+                Next::Try(Change::MoveEarly)
+            }
             Some(PodAction::Stay(StayReason::OnlyWriter)) => Next::Try(Change::AcceptSecondWriter {
                 has_host_data: pod.host_content == HostContent::Data,
             }),
-            _ => self.towards_move(pod),
+            _ => self.towards_move(pod, pod.host_content < HostContent::Unclear),
         }
     }
 
@@ -486,7 +528,11 @@ impl NodePlan {
 
 /// Whether nobody wants such a pod to move, or the plan already names the right that it lacks.
 const fn is_needless(reason: StayReason) -> bool {
-    reason.needs_no_replacement() || matches!(reason, StayReason::NamespaceUnreadable)
+    reason.needs_no_replacement()
+        || matches!(
+            reason,
+            StayReason::NamespaceUnreadable | StayReason::OwnerUnreadable
+        )
 }
 
 fn against_reason(reason: StayReason, pod: &Pod) -> Next {
@@ -499,6 +545,7 @@ fn against_reason(reason: StayReason, pod: &Pod) -> Next {
         StayReason::NamespaceObserved => Next::Try(Change::EnforceNamespace),
         StayReason::ToleratesTaint => Next::Try(Change::RespectTaint),
         StayReason::ToleratesUnreachable => Next::Try(Change::LimitToleration),
+        StayReason::NoSurge | StayReason::ToleratesLong => Next::Try(Change::MoveEarly),
         StayReason::DataOnHost => Next::Try(Change::Consent(ForceConsent::True)),
         StayReason::BoundToHost if has_template => Next::Try(Change::Unbind),
         StayReason::BoundToHost => never("its controller has bound it to this host"),

@@ -135,7 +135,10 @@ pub(super) fn of(pod: &Pod, host: PodEnding, survey: &Survey, candidates: Candid
             (PodAction::Delete(DeleteReason::KeepsSpread), Some(PodOwner::Known(set, _))) => {
                 Fate::HandOver(set.owner?)
             }
-            (PodAction::Delete(_), _) => Fate::Stay(Stay::NoHandover),
+            (
+                PodAction::Delete(_) | PodAction::Stay(StayReason::NoSurge | StayReason::OwnerUnreadable),
+                _,
+            ) => Fate::Stay(Stay::NoHandover),
             // It does not hang, because its node lives.
             (PodAction::Stay(StayReason::JobHangs), _) => Fate::Stay(Stay::Reason(StayReason::Job)),
             (PodAction::Stay(reason), _) => Fate::Stay(Stay::Reason(reason)),

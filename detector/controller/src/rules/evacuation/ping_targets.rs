@@ -76,9 +76,7 @@ fn pods_of(node: &Member, healthy: &BTreeMap<&str, MemberId>, context: &Context)
             .first()
             .filter(|address| address.is_ipv6() == is_ipv6)?;
         // A pod in the host's network needs no forwarding.
-        let is_usable = !endpoint.ending
-            && context.config.settings.pod_ranges.covers(address)
-            && !context.mesh.node_addresses.contains(&address);
+        let is_usable = !endpoint.ending && context.is_of_pod(address);
         is_usable.then_some(SocketAddr::new(address, slice.port?))
     };
     let mut targets: Vec<(&str, PingTarget)> = Vec::new();

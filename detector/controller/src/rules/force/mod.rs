@@ -27,6 +27,7 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::model::schedule::SLOW_TURN;
 use crate::rules::shared::failure::{DRILL_OVER, FailedNode};
+use crate::rules::shared::taints;
 use crate::write::queue::{Event, Write};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
@@ -86,5 +87,10 @@ fn write_due(after: Duration, off_since: Option<Instant>, node: &FailedNode, con
     let waited = off_since.unwrap_or_else(|| node.confirmation_due(profile).max(node.given_up_at()));
     let in_drill = node.is_drill(context);
     let after_drill = node.failed_at() + if in_drill { DRILL_OVER } else { Duration::ZERO };
-    silent.max(waited).max(after_drill) + SLOW_TURN * context.mesh.rank
+    let due = silent.max(waited).max(after_drill) + SLOW_TURN * context.mesh.rank;
+    // The survey may start behind a soft taint, but no write may.
+    if context.now >= due && !taints::allows_moves(node, context) {
+        return Instant::NEVER;
+    }
+    due
 }

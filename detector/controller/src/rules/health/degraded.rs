@@ -1,7 +1,7 @@
 //! Our taint for a degraded node that can start no pod, because its kubelet or container runtime is down.
 //!
-//! The taint is `degraded:NoSchedule`, so the node gets no new pods. A steward sets it after
-//! [`DEGRADED_TAINT_AFTER`] without a break, and removes it after [`DEGRADED_UNTAINT_AFTER`].
+//! A steward sets the taint after [`DEGRADED_TAINT_AFTER`] without a break, and removes it after [`DEGRADED_UNTAINT_AFTER`].
+//! It is soft at first, so that a slow restart gives the descheduler no reason to evict, and hard after [`SOFT_FOR`].
 //!
 //! Each steward compares the state of the node with the taints of its Node, in the takeover order. A steward
 //! only remembers since when each of them has been so. So a steward that starts continues what others began.
@@ -12,6 +12,8 @@
 //!
 //! A node with planned work needs no such taint, and its repair may need a new pod of a DaemonSet. A Node that stays Ready for
 //! minutes loses it too, as our own check is then likely to be wrong.
+
+use std::time::Duration;
 
 use crate::context::Context;
 use crate::decide::policy::describe_hold;
@@ -28,9 +30,12 @@ use detector_core::judge::JudgeEvent;
 use detector_core::profile::{DEGRADED_TAINT_AFTER, DEGRADED_UNTAINT_AFTER};
 use detector_core::time::Instant;
 use detector_core::verdict::Hold;
-use detector_k8s::objects::{Node, OwnTaint};
+use detector_k8s::objects::{Node, OwnTaint, TaintEffect};
 
 const OWN: OwnTaint = OwnTaint::Degraded;
+
+/// The taint is soft for this time. It ends 45 s after the verdict, which outlasts a slow restart of k3s.
+const SOFT_FOR: Duration = Duration::from_secs(35);
 
 /// Whether a member can start no pod, or has our taint for this.
 pub(crate) fn is_degraded(member: MemberId, context: &Context) -> bool {
@@ -51,6 +56,8 @@ pub(crate) struct DegradedTaint {
     /// Whether the node can start no pod. None: nobody knows, or the node needs remediation.
     starts_no_pod: Option<bool>,
     has_taint: bool,
+    /// When the taint came or went. A kubelet that crashes in a loop does not restart this time.
+    tainted_at: Instant,
     /// Since when both have been so without a break.
     since: Instant,
     /// Since when it is not known to start pods.
@@ -101,11 +108,18 @@ impl Rule for DegradedTaint {
                 let causes: Vec<String> = causes.iter().map(|cause| cause.to_string()).collect();
                 let note = format!("no pod can start there ({}): incident {id}", causes.join(", "));
                 taints::write(
-                    (OWN, TaintChange::Add),
+                    (OWN, TaintChange::AddSoft),
                     Some(Event::warning("NodeTainted", note)),
                     &incident,
                     context,
                 );
+            }
+            (Some(true), true)
+                if context.nodes.effect(member, OWN) == Some(TaintEffect::Soft)
+                    && context.hold_of(member).is_none()
+                    && context.reached(self.tainted_at + SOFT_FOR + SLOW_TURN * context.mesh.rank) =>
+            {
+                taints::write((OWN, TaintChange::Add), None, &incident, context);
             }
             (Some(false), true) if context.reached(turn + DEGRADED_UNTAINT_AFTER) => {
                 let note = format!("as far as is known, pods can start there again: incident {id}");
@@ -144,7 +158,7 @@ impl DegradedTaint {
             (incident.boot, self.since) = (boot, now);
         }
         if self.has_taint != has_taint {
-            (self.has_taint, self.since) = (has_taint, now);
+            (self.has_taint, self.since, self.tainted_at) = (has_taint, now, now);
             // The steward that set the taint has also chosen the incident.
             incident.id = of_taint.filter(|_| has_taint).unwrap_or(incident.id);
         }
@@ -166,6 +180,7 @@ impl DegradedTaint {
                     evidence: evidence.clone(),
                     heard_by: None,
                     reports: Vec::new(),
+                    move_after: None,
                 };
                 context.queue.record(incident, step, *at);
             }

@@ -1,6 +1,7 @@
 //! The remediation of one node. The taint and the endpoints come first, as they are easy to undo. The pods
 //! follow when the node is `Dead`, and has been [silent for long enough](super::shared::failure::silence).
 
+mod effect;
 pub(super) mod endpoints;
 mod leases;
 mod ownership;
@@ -16,6 +17,7 @@ use crate::know::cache::Fresh;
 use crate::know::group_wait::{GroupWait, HANDOVERS_WAIT, PATCHES_WAIT};
 use crate::model::incident::Step;
 use crate::model::task::Incident;
+use crate::rules::remediation::effect::Softening;
 use crate::rules::remediation::endpoints::Patches;
 use crate::rules::remediation::ownership::{Activity, Ownership};
 use crate::rules::remediation::pods::NodePods;
@@ -24,14 +26,14 @@ use crate::rules::remediation::traffic::{Rejections, Traffic};
 use crate::rules::remediation::work::Work;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::suspects;
-use crate::rules::shared::taints::{self, TaintChange};
+use crate::rules::shared::taints;
 use crate::rules::{cold_start, force};
 use detector_core::judge::JudgeEvent;
 use detector_core::time::Instant;
 use detector_core::verdict::{Hold, Verdict};
 use detector_k8s::call::WriteKind;
-use detector_k8s::objects::OwnTaint;
 use detector_k8s::objects::ledger::{LedgerEntry, Progress};
+use detector_k8s::objects::{OwnTaint, TaintEffect};
 use detector_k8s::read::Read;
 
 /// A suspicion that led to nothing is forgotten after this time.
@@ -58,6 +60,7 @@ pub(crate) struct NodeRemediation {
     work: Option<Work>,
     pods: NodePods,
     recovery: Recovery,
+    softening: Softening,
     /// Whether the work was stopped since the rules last ran.
     has_restarted: bool,
     /// Whether our taint was [waived](cold_start), and has not come back.
@@ -73,6 +76,7 @@ impl NodeRemediation {
             work: None,
             pods: NodePods::default(),
             recovery: Recovery::default(),
+            softening: Softening::default(),
             has_restarted: true,
             is_taint_waived: false,
         }
@@ -228,9 +232,12 @@ impl NodeRemediation {
                 node.group_wait_end(wait, context)
             }
         };
+        // A soft taint holds the handovers back by itself, but only once the ledger has this death.
+        let is_tainted = (context.nodes.effect(subject, OwnTaint::Dead))
+            .is_some_and(|effect| effect == TaintEffect::Hard || self.entry(context).is_some());
         GroupWait {
             patches: until(can_patch, PATCHES_WAIT),
-            handovers: until(context.nodes.has_taint(subject, OwnTaint::Dead), HANDOVERS_WAIT),
+            handovers: until(is_tainted, HANDOVERS_WAIT),
         }
     }
 
@@ -245,6 +252,7 @@ impl NodeRemediation {
         }
         self.recovery.observe(&mut self.node, context);
         self.remediate(patches, context);
+        self.softening.step(&self.node, context);
         self.node.note_off_taint(context);
     }
 
@@ -376,7 +384,8 @@ impl NodeRemediation {
             && context.mesh.are_all_stewards_current()
             && cold_start::lacks_taint(subject, context)
         {
-            taints::write((OwnTaint::Dead, TaintChange::Add), None, node.incident(), context);
+            let change = effect::due_change(node, context);
+            taints::write((OwnTaint::Dead, change), None, node.incident(), context);
         }
     }
 

@@ -8,6 +8,7 @@ use crate::know::group_wait::PATCHES_WAIT;
 use crate::know::slices::LastEndpoints;
 use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP};
 use crate::rules::cold_start;
+use crate::rules::remediation::effect;
 use crate::rules::remediation::endpoints::{EndpointPatches, Patches};
 use crate::rules::remediation::leases::NodeLeases;
 use crate::rules::remediation::ownership::Activity;
@@ -15,13 +16,14 @@ use crate::rules::remediation::pods::NodePods;
 use crate::rules::shared::confirmation::Confirmation;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::failure::silence::{Shift, Stage};
+use crate::rules::shared::planned::{self, Planned};
 use crate::rules::shared::taints::{self, TaintChange};
 use crate::write::queue::retry::End;
 use detector_core::profile::CONFIRMATION_WAIT_MAX;
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
 use detector_k8s::objects::ledger::{LedgerEntry, Progress};
-use detector_k8s::objects::{Node, OwnTaint};
+use detector_k8s::objects::{Node, OwnTaint, TaintEffect};
 
 /// Longest wait of a repeated patch before the start of the first confirmation, and after it.
 const PATCH_PAUSE: Duration = Duration::from_millis(20);
@@ -135,6 +137,16 @@ impl Work {
         context: &mut Context,
     ) {
         let mut spared = spared_endpoints(node, context);
+        let is_drained = matches!(
+            planned::of(node.subject(), context),
+            Planned::Cordoned | Planned::Removal
+        );
+        if is_drained && !node.is_given_up() {
+            // A drain may evict a pod that is not ready, whatever its disruption budget says. Patches and redraws suffice.
+            spared
+                .pods
+                .extend(pods.facts.listed().iter().map(|pod| pod.id.uid.clone()));
+        }
         let awaits_marks = self.put_marks_first(&mut spared, pods, node, context);
         let is_lost = context
             .nodes
@@ -169,12 +181,21 @@ impl Work {
             }
             patches.add(due, node.incident());
         }
-        if self.is_taint_written {
-            pods.step(&spared.pods, node, context);
-        } else if !cold_start::is_waived(node.subject(), context) {
+        let change = effect::due_change(node, context);
+        let is_too_soft = change == TaintChange::Add
+            && context.nodes.effect(node.subject(), OwnTaint::Dead) == Some(TaintEffect::Soft);
+        if (!self.is_taint_written || is_too_soft) && !cold_start::is_waived(node.subject(), context) {
             // Without the taint, Kubernetes would assign replacement pods to the dead node.
-            taints::write((OwnTaint::Dead, TaintChange::Add), None, node.incident(), context);
+            taints::write((OwnTaint::Dead, change), None, node.incident(), context);
         }
+        if self.may_change_pods(node, context) {
+            pods.step(&spared.pods, node, context);
+        }
+    }
+
+    /// Marks need only the taint. Once the pods are given up, it must be hard too.
+    fn may_change_pods(&self, node: &FailedNode, context: &Context) -> bool {
+        self.is_taint_written && (!node.is_given_up() || taints::allows_moves(node, context))
     }
 
     /// Spares the EndpointSlices of a full node that wait for the marks of their pods, and returns whether there are any.
@@ -234,7 +255,7 @@ impl Work {
     /// Runs a confirmation if marks, deletes or Leases wait for one. After it, deletes the pods and releases the Leases.
     fn confirm(&mut self, pods: &mut NodePods, node: &mut FailedNode, context: &mut Context) {
         let now = context.now;
-        let may_delete = self.is_taint_written && pods.may_delete(node, context);
+        let may_delete = self.may_change_pods(node, context) && pods.may_delete(node, context);
         let may_vacate = self.leases.may_vacate(node, context);
         let is_first = !node.is_confirmed() && context.reached(self.first_confirmation_due(node, context));
         if !node.is_dead() || !(is_first || may_delete || may_vacate) {

@@ -151,7 +151,7 @@ pub(super) fn heard_boot(member: MemberId, context: &Context) -> Option<BootId> 
 
 /// The boot whose handed-over pods were only paused, and are settled now. None: the node is shutting down, is fenced, or may be
 /// unable to serve them. A drain makes no difference: it may spare these pods for days.
-pub(super) fn paused_boot(subject: MemberId, context: &Context) -> Option<BootId> {
+pub(crate) fn paused_boot(subject: MemberId, context: &Context) -> Option<BootId> {
     let boot = heard_boot(subject, context)?;
     let is_fenced = context.nodes.get(subject).is_some_and(Node::is_fenced);
     (serves(subject, context) && !is_fenced && !planned::of(subject, context).is_shutdown()).then_some(boot)
@@ -163,7 +163,7 @@ pub(super) fn is_unwanted(owner: &PodOwner) -> bool {
 }
 
 /// Whether the pod would run old code after a boot: its ReplicaSet is gone, wants no pod, or is not the newest.
-pub(crate) fn is_outdated(owner: &PodOwner) -> bool {
+fn is_outdated(owner: &PodOwner) -> bool {
     match owner {
         PodOwner::Gone => true,
         PodOwner::Unreadable | PodOwner::Known(_, None) => false,

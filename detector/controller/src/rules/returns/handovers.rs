@@ -2,7 +2,7 @@
 //! same boot, each of its ReplicaSets gets its pods back in a [settlement](super::settlement). After a reboot, the pods must
 //! start first, so they wait for the recovery. If the node stays dead, this steward deletes the pod, but not
 //! before Kubernetes itself has noticed the death. Until then, the node may only be paused. Only two kinds of pods go
-//! after 10 s: those with old code, and those that a cloud load balancer keeps until they are deleted.
+//! after 10 s: those that their ReplicaSet no longer wants, and those that a cloud load balancer keeps until they are deleted.
 //!
 //! This needs no ledger entry. All stewards see these pods by a watch, and act one after the other. Each only does
 //! what those before it have not done. So pods also return if the steward that handed them over is gone.
@@ -20,8 +20,8 @@ use crate::model::schedule::ANSWER_VALID;
 use crate::model::schedule::{BUDGET_KEPT, CONFIRMATION_GIVEN_UP, KUBERNETES_NOTICES_AFTER, SLOW_TURN};
 use crate::model::task::Incident;
 use crate::rules::returns::handover_steps::{
-    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_outdated, is_sick, is_starting_again,
-    is_unwanted, next_after_reboot, outcome_as_of, paused_boot, state_of,
+    LONGEST_WAIT, NextStep, NodeState, has_its_only_pod, is_failing, is_sick, is_starting_again, is_unwanted,
+    next_after_reboot, outcome_as_of, paused_boot, state_of,
 };
 use crate::rules::returns::surplus::Surplus;
 use crate::rules::rule::{Change, ClusterRule};
@@ -259,7 +259,7 @@ impl NodeHandovers {
         incident
     }
 
-    /// The time between two reads of an owner. While the node is dead, owners only tell which pods have old code. These go after
+    /// The time between two reads of an owner. While the node is dead, owners only tell which pods are unwanted. These go after
     /// 10 s, so each steward reads in its turn for deletes.
     fn reading_period(&self, context: &Context) -> Duration {
         match self.state.0 {
@@ -315,7 +315,8 @@ impl NodeHandovers {
         };
         let is_lost_for_good = is_lost && entry.is_some_and(|entry| !has_time(entry.reboot));
         // An earlier silence may have handed these pods over.
-        let may_be_pause = dead_for + context.config.profile.window < Stage::GivenUp.silence(&context.config)
+        let may_be_pause = dead_for + context.config.profile.window
+            < Stage::GivenUp.silence(subject, context)
             && !planned::of(subject, context).is_shutdown();
         let state = self.state.0;
         let back_for = context.now.since(self.back_at);
@@ -373,7 +374,7 @@ impl NodeHandovers {
             }
             let known = owner(&handover.owner).filter(|known| *known != PodOwner::Unreadable)?;
             Some(match state {
-                NodeState::Dead(_) => delete.filter(|_| is_harmful(is_outdated(&known))),
+                NodeState::Dead(_) => delete.filter(|_| is_harmful(is_unwanted(&known))),
                 NodeState::Recovered(_) => next_after_reboot(pod, &known, back_for),
                 NodeState::Heard(_) | NodeState::Other => None,
             })

@@ -1,6 +1,6 @@
 //! The rules that give a node its pods and its traffic back. They need no ledger entry.
 
-mod handover_steps;
+pub(super) mod handover_steps;
 pub(crate) mod handovers;
 pub(crate) mod rebalance;
 pub(crate) mod restore;

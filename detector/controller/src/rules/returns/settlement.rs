@@ -69,6 +69,8 @@ pub(super) struct Settlement {
     switch_at: Option<Instant>,
     /// Since when this steward tells the agents. They join the lists of all stewards, so one that only follows would undo the switch.
     leads_since: Option<Instant>,
+    /// Since when one of its pods is ending.
+    ending_since: Option<Instant>,
     /// The last result of [`Self::avoided`].
     avoided: Vec<IpAddr>,
 }
@@ -270,8 +272,13 @@ impl Settlement {
             .switch_at
             .is_some_and(|at| self.newcomers.is_empty() || context.reached(at));
         let (ending, living): (Vec<&Pod>, Vec<&Pod>) = self.pods.values().partition(|pod| pod.terminating);
-        if !self.avoided.is_empty() && (replicas == 0 || living.is_empty()) {
-            // A rollout ends all of them. Until kube-proxy knows the new version, the clients stay where they are.
+        self.ending_since = (!ending.is_empty()).then(|| self.ending_since.unwrap_or(context.now));
+        let is_syncing = |since| replicas <= 1 && !context.reached(since + PROXY_SYNC);
+        if self.ending_since.is_some_and(is_syncing)
+            || living.is_empty()
+            || (replicas == 0 && !self.avoided.is_empty())
+        {
+            // A rollout ends these pods one after the other. Until kube-proxy knows the new version, the clients stay where they are.
             return &self.avoided;
         }
         let going = self.going.iter().filter_map(|uid| self.pods.get(uid));
@@ -281,12 +288,9 @@ impl Settlement {
         // If the ReplicaSet has deleted another pod than the chosen one, that one must get its clients back.
         let spare = living.len().saturating_sub(replicas as usize);
         let chosen = going.filter(|pod| !pod.terminating).chain(newcomers).take(spare);
-        let is_in_scope = |pod: &&Pod| {
-            !pod.opted_out
-                && !exempt.contains(pod.node.as_str())
-                && context.watches.is_open(&pod.id.namespace)
-        };
-        let pods = chosen.chain(ending).filter(is_in_scope);
+        let pods = chosen
+            .chain(ending)
+            .filter(|pod| is_in_scope(pod, exempt, context));
         self.avoided = pods.flat_map(|pod| &pod.addresses).copied().collect();
         &self.avoided
     }
@@ -300,6 +304,10 @@ fn is_about_to_return(pod: &Pod, context: &Context) -> bool {
         .filter(|node| !context.is_evacuated(*node));
     let boot = node.and_then(|node| context.verdicts.heard_boot(node));
     (pod.handover.as_ref()).is_some_and(|handover| !handover.flaps && Some(handover.boot) == boot)
+}
+
+fn is_in_scope(pod: &Pod, exempt: &BTreeSet<&str>, context: &Context) -> bool {
+    !pod.opted_out && !exempt.contains(pod.node.as_str()) && context.watches.is_open(&pod.id.namespace)
 }
 
 fn has_endpoint(pod: &Pod, context: &Context) -> bool {
@@ -317,7 +325,8 @@ fn lower_cost(pod: &Pod, incident: &Incident, context: &mut Context) -> bool {
     let last = context.queue.last(context.task(incident), KIND, &pod.id.uid);
     let is_over = last.is_some_and(|last| matches!(last.end, End::Done | End::Missing | End::Refused));
     // A handed-over pod gets its cost when it returns.
-    if is_over || pod.handover.is_some() || cost_change(pod, true) == CostChange::None {
+    let is_needed = pod.handover.is_none() && cost_change(pod, true) != CostChange::None;
+    if is_over || !is_needed || !is_in_scope(pod, &context.exempt_nodes(), context) {
         return true;
     }
     let call = Call::ChangePod {

@@ -6,6 +6,7 @@ use super::gate::gated;
 use super::{SHARES, objects, out_of_service};
 use crate::model::api::ApiEvent;
 use crate::tests::rejections::told;
+use crate::tests::resets::ADMIN_PORT;
 use crate::tests::world::{RemediationHarness, kind, ms, uid};
 use detector_core::judge::JudgeRequest;
 use detector_core::message::refusal_list::ListKind;
@@ -146,6 +147,9 @@ fn withheld_handover_ends_no_connection() {
             .get_mut(&uid("n0-web-a"))
             .unwrap()
             .moves_with_volumes = Some(false);
+        for pod in harness.api.pods.values_mut() {
+            pod.ports = vec![ADMIN_PORT];
+        }
         switch(&mut harness, false);
         harness.run(ms(15_000));
         let ends = told(&harness, 0).unwrap().into_iter().map(|(_, ends)| ends);

@@ -14,10 +14,11 @@ use detector_core::gate::{GateNotice, Record, Terms};
 use detector_core::judge::JudgeRequest;
 use detector_core::mode::Mode;
 use detector_core::names;
+use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::lease::LeaseName;
-use detector_k8s::objects::{ForceConsent, HostContent, VolumeSource};
+use detector_k8s::objects::{ForceConsent, HostContent, OwnTaint, TaintEffect, VolumeSource};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -417,4 +418,32 @@ fn tainted_control_plane_is_neither_gated_nor_fenced() {
         assert_eq!(harness.forcing(), [""; 0]);
         assert_eq!((harness.has_asked(), harness.count("hand over")), (false, 2));
     }
+}
+
+#[test]
+fn taint_of_a_node_with_an_armed_gate_is_never_soft() {
+    let mut harness = gated(SHARES, Mode::Enforce);
+    harness.move_after = ms(20_000);
+    let mut harness = harness.start();
+    harness.kill_for(ms(100));
+    assert_eq!(harness.effect("n0", OwnTaint::Dead), Some(TaintEffect::Hard));
+    harness.verdict("n0", Verdict::Alive, None);
+    harness.run(ms(5_000));
+    assert_eq!(harness.effect("n0", OwnTaint::Dead), Some(TaintEffect::Hard));
+}
+
+#[test]
+fn nothing_is_forced_behind_a_soft_taint() {
+    let mut harness = objects(DISKS, Mode::Enforce);
+    harness.move_after = ms(1_000);
+    let mut harness = harness.start();
+    harness.fault = |call, _| {
+        let is_hard = matches!(call, Call::Taints { taints, .. } if OwnTaint::Dead.effect_in(taints) == Some(TaintEffect::Hard));
+        is_hard.then(|| Outcome::GaveUp("timeout".into()))
+    };
+    harness.kill_for(ms(20_000));
+    assert_eq!(harness.proof(), None);
+    harness.fault = |_, _| None;
+    harness.run(ms(20_000));
+    assert_eq!(harness.proof(), Some(Proof::Storage));
 }

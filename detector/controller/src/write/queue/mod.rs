@@ -82,7 +82,8 @@ impl Purpose {
                     | WriteKind::Condition
                     | WriteKind::Event
                     | WriteKind::Withdraw
-                    | WriteKind::Reinstate,
+                    | WriteKind::Reinstate
+                    | WriteKind::Soften,
                 ),
             ) => None,
             (_, kind) => kind,

@@ -84,7 +84,11 @@ impl Counts {
             (Kind::Force | Kind::FailPod, _) | (Kind::Taint | Kind::Untaint | Kind::Mark, Done) => {
                 Duration::ZERO
             }
-            (Kind::Taint | Kind::Untaint | Kind::Withdraw, Conflict) => conflict_wait(self.conflicts),
+            (Kind::Taint | Kind::Soften | Kind::Untaint | Kind::Withdraw, Conflict) => {
+                conflict_wait(self.conflicts)
+            }
+            // A soft taint that a policy has refused is followed by a hard one.
+            (Kind::Taint | Kind::DegradedTaint, Refused) if self.failures == 1 => Duration::ZERO,
             (Kind::Taint | Kind::Untaint, _) => retry_pause(self.failures).max(RETRY),
             (Kind::Slice, Done | Conflict) => PATCHES.pause(self.all),
             // The first refusal is followed by a patch without `serving`.

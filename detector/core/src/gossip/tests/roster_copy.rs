@@ -72,6 +72,19 @@ fn member_without_api_server_copies_the_newest_roster() {
     }
 }
 
+#[test]
+fn only_a_heard_steward_with_the_same_roster_confirms_it() {
+    let (mut mesh, outdated, _) = divided(20, 1);
+    mesh.run(SECOND * 5);
+    let current = mesh.ids()[5];
+    assert_eq!(mesh.node(current).confirmed_revision(|_| true), 300);
+    assert_eq!(mesh.node(current).confirmed_revision(|_| false), 0);
+    let outdated = mesh.node(outdated[0]);
+    assert_eq!(outdated.confirmed_revision(|_| true), 0);
+    outdated.set_roster(RosterCopy::of(&roster(1_000)), 200);
+    assert_eq!(outdated.confirmed_revision(|_| true), 300);
+}
+
 /// Anybody can send a part with the right digest. It is no secret.
 #[test]
 fn only_the_agent_that_was_asked_can_answer() {

@@ -6,7 +6,7 @@ use detector_common::packet::health;
 
 use super::{JudgeHarness, boot, member};
 use crate::judge::JudgeEvent;
-use crate::message::{Goodbye, GoodbyeReason, Heartbeat, Message};
+use crate::message::{Goodbye, GoodbyeReason, Message};
 use crate::verdict::{Cause, Verdict};
 
 /// The goodbye of a member.
@@ -156,16 +156,13 @@ fn a_host_that_dies_while_its_agent_restarts_is_dead() {
     );
 
     let mut harness = JudgeHarness::new(9);
-    harness.awake.remove(&0);
-    let by_socket = Heartbeat {
-        health: health::USER_ECHO,
-        ..JudgeHarness::heartbeat(0)
-    };
-    harness.seen.remove(&0);
-    harness.send(0, Message::Heartbeat(by_socket));
-    harness.run_to(2_060);
+    harness.health = health::USER_ECHO;
+    harness.run_to(3_020);
+    // The last heartbeat is later than all that the observers have said, and no heartbeat has that bit.
+    harness.send(0, Message::Heartbeat(JudgeHarness::heartbeat(0)));
+    harness.run_to(3_060);
     harness.send(0, goodbye(0, GoodbyeReason::Restart { ttl }));
-    harness.crash(0, 2_400);
+    harness.crash(0, 3_400);
     assert_eq!(
         harness.verdict(0),
         Verdict::Away,

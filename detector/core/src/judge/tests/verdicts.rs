@@ -339,10 +339,10 @@ fn host_that_refuses_partly_is_alive() {
 #[test]
 fn longest_silence_includes_a_restart_when_the_socket_echoes() {
     let mut harness = JudgeHarness::new(9);
-    let mut heartbeat = JudgeHarness::heartbeat(0);
-    heartbeat.health = health::USER_ECHO;
-    harness.send(0, Message::Heartbeat(heartbeat));
-    harness.crash(0, 2_800);
+    harness.health = health::USER_ECHO;
+    harness.run_to(3_000);
+    harness.send(0, Message::Heartbeat(JudgeHarness::heartbeat(0)));
+    harness.crash(0, 3_800);
     let longest = |harness: &JudgeHarness| {
         harness.events.iter().rev().find_map(|(_, event)| match event {
             JudgeEvent::Changed {

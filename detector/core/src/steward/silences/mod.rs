@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  judge of each steward ─▶ recorder ─▶ history (one ConfigMap) ─▶ advice, metric
+//!                                    └▶ pauses (the same one)   ─▶ move-after
 //! ```
 //!
 //! Every steward adds what it has seen, because none sees the silences of its own host, or any while it is paused. The
@@ -14,13 +15,14 @@ use std::time::Duration;
 
 use crate::identity::MemberId;
 use crate::judge::{LongestSilences, Silence};
+use crate::move_after::{Pause, Pauses};
 use crate::profile::{OBSERVERS, Profile};
 use crate::time::{Instant, Wall};
 
 pub use advice::{LongestSilence, MARGIN, WindowAdvice, WindowScore};
 pub use history::{KEY, MAX_TEXT, OUTAGE_MS, SilenceHistory, WINDOWS_MS};
 
-/// How often a steward takes the new silences from its judge.
+/// How often a steward saves new silences. A pause that changes a node's `move-after` does not wait.
 pub const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Without a silence, a steward saves its watched time at least this often. A new steward does so sooner.
@@ -44,6 +46,8 @@ struct NamedSilence {
     /// Its start, since the epoch.
     began_ms: u64,
     node: String,
+    /// See [`Silence::is_own`].
+    is_own: bool,
 }
 
 /// Holds what one steward has seen until it is saved.
@@ -75,7 +79,7 @@ impl SilenceRecorder {
         }
     }
 
-    /// Handles an answer of the judge, each [`INTERVAL`]. `name` returns the name of a member.
+    /// Handles an answer of the judge, at least each [`INTERVAL`]. `name` returns the name of a member.
     pub fn handle_seen(&mut self, seen: &SeenSilences, name: impl Fn(MemberId) -> Option<String>, now: Wall) {
         self.members = seen.members;
         let before = std::mem::replace(&mut self.watching_at, seen.is_watching.then_some(now.at));
@@ -90,6 +94,7 @@ impl SilenceRecorder {
                     length_ms,
                     began_ms,
                     node,
+                    is_own: silence.is_own,
                 });
             }
         }
@@ -112,7 +117,24 @@ impl SilenceRecorder {
         history
     }
 
-    /// The result of the last [`Self::merge`] is stored.
+    /// The unsaved silences from which a node learns.
+    pub fn pauses(&self) -> impl Iterator<Item = (&str, Pause)> {
+        self.silences.iter().filter_map(|silence| {
+            let (began_ms, length_ms) = (silence.began_ms, silence.length_ms);
+            let pause = Pause { began_ms, length_ms };
+            (silence.is_own && pause.matters()).then_some((silence.node.as_str(), pause))
+        })
+    }
+
+    /// Returns the stored pauses with those that are not saved yet, and without the old ones.
+    #[must_use]
+    pub fn learn(&self, stored: &Pauses, now_ms: u64) -> Pauses {
+        let mut pauses = stored.clone();
+        self.pauses().for_each(|(node, pause)| pauses.add(node, pause));
+        pauses.pruned(now_ms)
+    }
+
+    /// The results of the last [`Self::merge`] and [`Self::learn`] are stored.
     pub fn handle_saved(&mut self) {
         self.silences = LongestSilences::new();
         self.saved += std::mem::take(&mut self.watched);

@@ -22,6 +22,7 @@ impl Watcher {
     /// At this second, the judge returns these silences: host, start in ms, and length in ms.
     fn see(&mut self, second: u64, silences: &[(u64, u64, u64)]) -> &mut Self {
         let silences = silences.iter().map(|&(host, began_ms, length_ms)| Silence {
+            is_own: true,
             subject: MemberId(host),
             began_at: Instant(began_ms * 1_000_000),
             length: Duration::from_millis(length_ms),

@@ -27,7 +27,7 @@ use xtask_options::ChaosOptions;
 
 use self::clients::Client;
 use self::judge::{Moves, Played, Run};
-use self::neighbours::{FIRST_VICTIM, NEIGHBOURS, Neighbour, VICTIMS};
+use self::neighbours::{DESCHEDULER, FIRST_VICTIM, NEIGHBOURS, Neighbour, VICTIMS};
 use super::save_logs;
 use crate::failover::gap::Gap;
 use crate::failover::round::{await_idle_proxies, await_recovery};
@@ -76,6 +76,7 @@ pub(super) fn run(wanted: &ChaosOptions, detector: &Path) -> Result<ExitCode> {
     }
     let mut neighbours = Vec::from_iter(&NEIGHBOURS);
     neighbours.retain(|neighbour| neighbour.add_on.is_none() || !wanted.short.skip_add_ons);
+    neighbours.extend((!wanted.short.skip_add_ons).then_some(&DESCHEDULER));
     let config = json!({
         "seed": wanted.seed, "gaps": wanted.short.gaps, "previous": wanted.planned.previous,
         "neighbours": Vec::from_iter(neighbours.iter().map(|neighbour| neighbour.name)),

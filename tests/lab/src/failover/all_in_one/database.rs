@@ -1,4 +1,4 @@
-//! The primary of CloudNativePG runs on the victim. One client commits from outside, and another beside the primary.
+//! An instance of CloudNativePG runs on the victim. One client commits from outside, and another beside the primary.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -25,6 +25,8 @@ const ENGINE: Engine = Engine::Postgres;
 const LIMIT: Duration = Duration::from_secs(240);
 /// No failover follows a cut once the database has been healthy for this time. The operator looks again after 10 s.
 const CALM: Duration = Duration::from_secs(12);
+/// A primary that cannot renew its Lease has stopped after this time.
+const STEP_DOWN: Duration = Duration::from_secs(20);
 
 /// The settings of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,6 +162,30 @@ impl<'a> Database<'a> {
             was_not_ready: ready_since(lab)? != ready,
             heartbeat,
         })
+    }
+
+    /// Cuts the power of a replica's node while it leads etcd, and waits until the database is healthy again. Returns the log of
+    /// the primary if that has stopped meanwhile.
+    pub fn lose_replica_with_etcd_leader(&self) -> Result<Option<String>> {
+        let lab = self.lab;
+        cloudnative_pg::place_operator(lab, SURVIVORS[0])?;
+        let primary = self.instances.primary()?;
+        if lab.kubectl(&["get", "pod", &primary, "-o=jsonpath={.spec.nodeName}"])? == VICTIM {
+            self.instances.promote(SURVIVORS[1])?;
+        }
+        await_alive(lab, LIMIT)?;
+        let started = || query(lab, ENGINE, "SELECT pg_postmaster_start_time()");
+        let (primary, before) = (self.instances.primary()?, started()?);
+        lab.move_etcd_leader_to(&host(lab, VICTIM)?)?;
+        lab.cut(VICTIM)?;
+        sleep(STEP_DOWN);
+        lab.heal(VICTIM)?;
+        self.instances.await_health()?;
+        if started()? == before {
+            return Ok(None);
+        }
+        let log = lab.kubectl(&["logs", &primary, "--previous", "--tail=20"]);
+        Ok(Some(log.unwrap_or_else(|error| format!("{error:#}"))))
     }
 
     fn await_promotion(&self, fault: Fault, writer: &Writer, since: Moment) -> Result<()> {

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::go_clients::GoClients;
 use super::{Entry, LIMIT, RealClient, Scene, Workload};
 use crate::add_on::AddOn;
+use crate::cgroup::{self, Sockets};
 use crate::client::{Client, PATIENCE, Query, Request, await_pods};
 use crate::failover::callers::namespace_of_pod;
 use crate::failover::gate::host;
@@ -66,6 +67,12 @@ impl Clients {
         let Scene { workload, entry, .. } = *scene;
         let (query, namespace, port) = match workload {
             Workload::Dns | Workload::ControlPlaneDns => (Query::Lookup, workload.namespace(), 53),
+            Workload::Quota => {
+                return Ok(Self {
+                    own: Vec::new(),
+                    go: None,
+                });
+            }
             Workload::Traefik => (Query::PatientGet(PATIENCE), AddOn::Traefik.name(), 8_000),
             _ => (Query::PatientGet(PATIENCE), workload.namespace(), 80),
         };
@@ -103,9 +110,12 @@ impl Clients {
             && workload != Workload::Traefik
         {
             let host = host(lab, &node.name())?;
-            let pod = pod_network(lab, node)?;
+            let (pod, process) = namespace_of_pod(host.init, await_pod(lab, "client")?)?;
+            let at_connect = lab.state()?.network.translates_at_connect();
+            let group = at_connect.then(|| cgroup::of_process(process)).transpose()?;
             for (name, network) in [("pod", pod), ("host", Namespace::open(&host.network)?)] {
-                clients.push((name, Client::asking(network, &services, query)?));
+                let sockets = group.clone().map(Sockets::new);
+                clients.push((name, Client::with_sockets(network, &services, query, sockets)?));
             }
         }
         Ok(Self { own: clients, go })

@@ -24,7 +24,7 @@ const WORKERS: [(&str, &str); 2] = [
 ];
 
 /// Starts the database. The workers have no pods yet.
-pub(crate) fn deploy(lab: &Lab) -> Result<()> {
+pub fn deploy(lab: &Lab) -> Result<()> {
     for image in [images::postgres(), images::psql()] {
         lab.import(&image.cached(&Cache::open()?, &mut Progress::terminal())?)?;
     }
@@ -42,7 +42,7 @@ pub(crate) fn deploy(lab: &Lab) -> Result<()> {
 }
 
 /// Ends all sessions, and lets new workers on these nodes take the locks.
-pub(crate) fn arrange(lab: &Lab, victims: &[Host]) -> Result<()> {
+pub fn arrange(lab: &Lab, victims: &[Host]) -> Result<()> {
     const END: &str = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity \
                        WHERE client_addr IS NOT NULL AND pid <> pg_backend_pid()";
     let workers = |words: &[&str]| lab.kubectl(&[words, &["-n", "kube-public", "-l", "app=worker"]].concat());

@@ -8,7 +8,7 @@ mod control_plane;
 mod draws;
 mod effort;
 pub(super) mod go_clients;
-pub(crate) mod locks;
+pub mod locks;
 mod many_gaps;
 mod tally;
 mod workload;
@@ -61,6 +61,8 @@ const FLAP: Duration = Duration::from_millis(800);
 const MOVE_LIMIT: Duration = Duration::from_secs(30);
 /// The same with real clients. By then, Kubernetes has noticed the death.
 const REAL_LIMIT: Duration = Duration::from_secs(70);
+/// A quota is counted anew every five minutes, and a ReplicaSet whose pods were refused waits for up to 1,000 s.
+const QUOTA_LIMIT: Duration = Duration::from_mins(30);
 /// A leader that cannot renew its Lease has given up after this time.
 const LEASE_DURATION: Duration = Duration::from_secs(15);
 
@@ -89,6 +91,8 @@ pub struct Scene {
     pub is_busy: bool,
     /// Whether the other nodes are cordoned, so that new pods are created and never start.
     pub is_cordoned: bool,
+    /// Whether Kubernetes is left alone, so that a death ends when its endpoints are gone.
+    pub is_observed: bool,
     /// The fault.
     pub fault: Fault,
     /// The nodes that have it.
@@ -212,6 +216,7 @@ impl From<&ConnectionScene> for Scene {
             workload: row.workload,
             is_busy: row.is_busy,
             is_cordoned: row.is_cordoned,
+            is_observed: false,
             fault: row.fault,
             victims: row.victims.iter().copied().map(Host).collect(),
             entry: Entry::Host(Host(row.entry)),
@@ -376,6 +381,11 @@ impl Scene {
                     && self.unreplaced(&round.watcher().changes()) == 0;
                 Ok(has_moved || clock.elapsed() > MOVE_LIMIT)
             }),
+            _ if self.workload == Workload::Quota => {
+                until("the quota has admitted all pods", QUOTA_LIMIT, || {
+                    Ok(round.so_far(began).ready.is_some())
+                })
+            }
             _ if !self.real.is_empty() => until("the failover has ended, or will not", LIMIT, || {
                 let so_far = round.so_far(began);
                 ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
@@ -395,7 +405,9 @@ impl Scene {
                 || {
                     let so_far = round.so_far(began);
                     ensure!(so_far.pods > 0, "no pod ran on {victims:?}");
-                    let last_step = if self.is_cordoned {
+                    let last_step = if self.is_observed {
+                        so_far.endpoints
+                    } else if self.is_cordoned {
                         so_far.created
                     } else {
                         so_far.ready

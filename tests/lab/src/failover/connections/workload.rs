@@ -33,6 +33,12 @@ impl Scene {
                 lab.apply(batch::OBJECTS)?;
                 deploy_nginx(lab, LIMIT)?;
             }
+            Workload::Quota => {
+                deploy_nginx(lab, LIMIT)?;
+                self.arrange(lab)?;
+                lab.kubectl(&["create", "quota", "seven", "--hard=pods=7"])?;
+                lab.kubectl(&["wait", "--for=jsonpath={.status.used.pods}=6", "quota/seven"])?;
+            }
             Workload::Traefik => {
                 only_on(lab, &[self.entry.host()], || add_on::install(lab, AddOn::Traefik))?;
                 lab.apply(INGRESS)?;
@@ -128,7 +134,7 @@ impl Scene {
                     scale(lab, self.workload.replicas(), LIMIT)
                 })?;
             }
-            (Workload::SixPods | Workload::Packed | Workload::Traefik, [victim])
+            (Workload::SixPods | Workload::Packed | Workload::Quota | Workload::Traefik, [victim])
                 if nginx_on(lab, &victim.name())?.len() != ON_VICTIM =>
             {
                 crowd_nginx(lab, &victim.name(), ON_VICTIM, LIMIT)?;

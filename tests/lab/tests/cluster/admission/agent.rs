@@ -12,6 +12,7 @@ pub(super) fn tries(account: &mut Account<'_>) {
     for key in [
         "node-failure-detector.io/public-key",
         "node-failure-detector.io/alive",
+        "node-failure-detector.io/machine",
         "node-failure-detector.io/gate",
     ] {
         account.allowed(own.0, own.1, MERGE, &metadata("annotations", json!({key: "a"})));

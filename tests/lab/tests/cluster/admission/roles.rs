@@ -80,7 +80,7 @@ pub(super) fn tries_of_a_steward(account: &mut Account<'_>) {
     account.forbidden("GET", policies);
     account.forbidden("PATCH", "/api/v1/namespaces/default/endpoints/kubernetes");
     let settings = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{SETTINGS}");
-    account.forbidden("PATCH", &settings);
+    account.forbidden("DELETE", &settings);
     account.forbidden("PATCH", "/apis/apps/v1/namespaces/default/deployments/moved");
 }
 

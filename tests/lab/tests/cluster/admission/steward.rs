@@ -27,13 +27,11 @@ fn nodes(account: &mut Account<'_>) {
     // on Nodes without a kubelet.
     let taint = |key: &str, effect: &str| json!([{"op": "add", "path": "/spec/taints/-", "value": {"key": key, "effect": effect}}]);
     let (ours, degraded) = (DEAD_TAINT, DEGRADED_TAINT);
-    account.allowed("PATCH", "/api/v1/nodes/own", PATCH, &taint(ours, "NoSchedule"));
-    account.allowed(
-        "PATCH",
-        "/api/v1/nodes/own",
-        PATCH,
-        &taint(degraded, "NoSchedule"),
-    );
+    for key in [ours, degraded] {
+        for effect in ["NoSchedule", "PreferNoSchedule"] {
+            account.allowed("PATCH", "/api/v1/nodes/own", PATCH, &taint(key, effect));
+        }
+    }
     account.allowed(
         "PATCH",
         "/api/v1/nodes/busy-plane",
@@ -53,18 +51,17 @@ fn nodes(account: &mut Account<'_>) {
             JSON,
             Value::Null,
         ),
-        ("our taint is NoSchedule", own, PATCH, taint(ours, "NoExecute")),
         (
-            "our taint is NoSchedule",
+            "our taint is NoSchedule or PreferNoSchedule",
+            own,
+            PATCH,
+            taint(ours, "NoExecute"),
+        ),
+        (
+            "our taint is NoSchedule or PreferNoSchedule",
             own,
             PATCH,
             taint(degraded, "NoExecute"),
-        ),
-        (
-            "our taint is NoSchedule",
-            own,
-            PATCH,
-            taint(degraded, "PreferNoSchedule"),
         ),
         ("taints that are not ours", own, PATCH, taint("a", "NoSchedule")),
         (
@@ -523,12 +520,15 @@ fn own(account: &mut Account<'_>) {
     for (message, request, body) in cases {
         account.refused("steward-own", message, *request, JSON, body);
     }
-    let resume = json!({"data": {"paused": "false"}});
-    account.refused(
-        "steward-own",
-        "a ConfigMap that is not a steward's",
-        ("PATCH", &format!("{maps}/{SETTINGS}")),
-        MERGE,
-        &resume,
-    );
+    let switch = format!("{maps}/{SETTINGS}");
+    account.allowed("PATCH", &switch, MERGE, &json!({"data": {"paused": "lost"}}));
+    for value in [json!("false"), json!(" false "), Value::Null] {
+        account.refused(
+            "steward-own",
+            "a ConfigMap that is not a steward's",
+            ("PATCH", &switch),
+            MERGE,
+            &json!({"data": {"paused": value}}),
+        );
+    }
 }

@@ -69,9 +69,7 @@ fn answers_are_valid_and_other_packets_stay_unchanged() -> Result<()> {
         return skipped("tcx", &why);
     }
     let mut programs = RejectPrograms::load()?;
-    for (family, header, icmp, [no_route, no_port]) in
-        [(0, 20, 1, [[3, 0], [3, 3]]), (1, 40, 58, [[1, 0], [1, 4]])]
-    {
+    for (family, header, icmp, no_port) in [(0, 20, 1, [3, 3]), (1, 40, 58, [1, 4])] {
         let (client, dead) = (CLIENT[family], DEAD[family]);
         let reject = |programs: &mut RejectPrograms, scope, seconds| {
             let until = clock::now() + Duration::from_secs(seconds);
@@ -100,13 +98,12 @@ fn answers_are_valid_and_other_packets_stay_unchanged() -> Result<()> {
         reject(&mut programs, RefusalScope::New, 30)?;
         let reset = answer(&mut programs, &syn, TCP)?;
         assert_eq!(reset[..14], [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0x50, RST | ACK]);
-        for (sent, kind) in [(&ack, no_route), (&datagram, no_port)] {
-            let error = answer(&mut programs, sent, icmp)?;
-            assert_eq!(
-                (&error[..2], &error[8..]),
-                (&kind[..], &sent[14..14 + header + 8])
-            );
-        }
+        let error = answer(&mut programs, &datagram, icmp)?;
+        assert_eq!(
+            (&error[..2], &error[8..]),
+            (&no_port[..], &datagram[14..14 + header + 8])
+        );
+        assert_eq!(run(&mut programs, &ack)?, (GO_ON, ack.clone()));
         reject(&mut programs, RefusalScope::All, 30)?;
         let reset = answer(&mut programs, &ack, TCP)?;
         assert_eq!(reset[..14], [0, 2, 0, 1, 9, 8, 7, 6, 0, 0, 0, 0, 0x50, RST]);

@@ -68,3 +68,63 @@ fn only_eligible_node_is_left_alone() {
     );
     assert!(finding(&facts).is_some());
 }
+
+/// Each advertisement selects one node, and has these further fields. Those that follow our label say so.
+fn one_for_each_node(advertisements: &[(bool, Value)]) -> Facts {
+    let mut facts = healthy();
+    for (node, (follows, fields)) in facts.nodes.iter_mut().zip(advertisements) {
+        let name = node.metadata.name.clone();
+        node.metadata.labels.insert("host".to_owned(), name.clone());
+        let expressions = Vec::from_iter(follows.then(ours));
+        let selectors = json!([{"matchLabels": {"host": name}, "matchExpressions": expressions}]);
+        let mut spec = fields.as_object().unwrap().clone();
+        spec.insert("nodeSelectors".to_owned(), selectors);
+        let object = json!({"metadata": {"namespace": "lb", "name": name}, "spec": spec});
+        facts.advertisements.push(serde_json::from_value(object).unwrap());
+    }
+    let pool = |name: &str| json!({"metadata": {"name": name, "labels": {"pool": name}}});
+    facts.pools = serde_json::from_value(json!([pool("a"), pool("b")])).unwrap();
+    facts
+}
+
+/// The lines of the finding, each up to its patch.
+fn fixes(facts: &Facts) -> Option<Vec<String>> {
+    let start = |line: &String| line.split(" --type").next().unwrap().to_owned();
+    Some(finding(facts)?.lines.iter().map(start).collect())
+}
+
+#[test]
+fn advertisements_of_single_nodes_count_together() {
+    let patch = |name: &str| format!("kubectl -n lb patch l2advertisement {name}");
+    for (follow, wanted) in [
+        ([false, false], vec![patch("n0"), patch("n1")]),
+        ([true, false], vec![patch("n1")]),
+        ([true, true], Vec::new()),
+    ] {
+        let mut facts = one_for_each_node(&follow.map(|follows| (follows, json!({}))));
+        assert_eq!(fixes(&facts).as_ref(), Some(&wanted));
+        facts.pools.clear();
+        assert_eq!(fixes(&facts), Some(wanted), "the pools cannot be read");
+    }
+    let alone = one_for_each_node(&[(true, json!({}))]);
+    assert_eq!(fixes(&alone), None, "its addresses cannot move");
+}
+
+#[test]
+fn only_advertisements_of_the_same_pool_count_together() {
+    let named = |pools: &[&str]| (false, json!({"ipAddressPools": pools}));
+    let selected = |pool: &str| {
+        (
+            false,
+            json!({"ipAddressPoolSelectors": [{"matchLabels": {"pool": pool}}]}),
+        )
+    };
+    assert_eq!(fixes(&one_for_each_node(&[named(&["a"]), selected("b")])), None);
+    assert_eq!(
+        fixes(&one_for_each_node(&[named(&["a", "b"]), selected("a")])).unwrap(),
+        [
+            "lb/n0: first give the pool b a second node",
+            "kubectl -n lb patch l2advertisement n1"
+        ]
+    );
+}

@@ -36,26 +36,27 @@ fn private_pods_and_those_in_the_network_of_a_node_need_no_range() {
 }
 
 #[test]
-fn global_pod_addresses_need_the_range_in_both_roles() {
+fn option_must_cover_global_pod_addresses_in_each_role_that_has_it() {
     let mut facts = with_pods(&["2001:db8:42:1::2", "2001:db8:42:2::2"]);
-    assert_shown("check with global pod addresses", &render(&diagnose(&facts)));
     let level = |facts: &Facts| find(facts, "pod addresses").unwrap().level;
     let ranged = || with_variable("DETECTOR_POD_RANGES", "2001:db8:42::/56");
+    let wrong = || with_variable("DETECTOR_POD_RANGES", "2001:db8:7::/56");
     let plain = || healthy().installation.agents;
     let off = with_variable("DETECTOR_REFUSE_CONNECTIONS", "off");
     for (agents, stewards, expected) in [
-        (plain(), plain(), Level::Degraded),
-        (ranged(), plain(), Level::Degraded),
-        (plain(), ranged(), Level::Degraded),
+        (plain(), plain(), Level::Fine),
+        (ranged(), plain(), Level::Fine),
         (ranged(), ranged(), Level::Fine),
-        (plain(), off, Level::Fine),
+        (wrong(), off, Level::Fine),
         (None, None, Level::Fine),
+        (wrong(), plain(), Level::Degraded),
+        (ranged(), wrong(), Level::Degraded),
+        (wrong(), wrong(), Level::Degraded),
     ] {
         (facts.installation.agents, facts.installation.stewards) = (agents, stewards);
         assert_eq!(level(&facts), expected, "{:?}", facts.installation);
     }
-    let before_installation = find(&facts, "pod addresses").unwrap();
-    assert!(before_installation.cure.contains("{2001:db8:42::/56}"));
+    assert_shown("check with global pod addresses", &render(&diagnose(&facts)));
 }
 
 #[test]

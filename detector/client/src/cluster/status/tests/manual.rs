@@ -51,10 +51,11 @@ impl Cluster {
             mesh: Some(&self.mesh),
             now_ms: WRITTEN_MS,
         };
-        let mut problems = installation_problems(&self.installation);
+        let mut problems = installation_problems(&self.installation, Some(&self.mesh));
         problems.extend(mesh_problems(situation.mesh, situation.now_ms));
         let report = StatusReport {
             problems,
+            is_switch_on: self.installation.paused.is_some(),
             outage: outage::tell(&self.mesh, &[]),
             taints: situation.explain(&situation.decode(&self.tainted), &[]),
             ..report(self.mesh)
@@ -73,6 +74,7 @@ fn healthy_cluster() {
 #[test]
 fn emergency_stop() {
     let mut cluster = Cluster::new(3);
+    cluster.mesh.paused = true;
     cluster.installation.paused = Some("emergency".to_owned());
     let node = cluster.node("node-2");
     (node.verdict, node.heard_by) = (Verdict::Dead, 0);

@@ -169,7 +169,7 @@ fn pod_stays_if_its_template_names_its_host() {
             "{spec}"
         );
         cluster.set = Value::Null;
-        assert_eq!(cluster.row().wait, Some(DeleteWait::Kubernetes));
+        assert_eq!(cluster.row().wait, None);
         assert!(
             cluster
                 .report()
@@ -361,7 +361,8 @@ fn annotation_of_the_pod_wins_and_that_of_the_replica_set_does_not_count() {
         cluster.pod["metadata"]["annotations"] = of_pod.clone();
         cluster.set["metadata"]["annotations"] = annotation("true");
         cluster.deployment["metadata"]["annotations"] = of_deployment.clone();
-        assert_eq!(cluster.is_deleted_early(), is_early, "{of_pod} {of_deployment}");
+        let wait = is_early.then_some(DeleteWait::Confirmation);
+        assert_eq!(cluster.row().wait, wait, "{of_pod} {of_deployment}");
     }
 }
 
@@ -454,7 +455,7 @@ fn only_pod_with_data_on_its_host_stays() {
 
 #[test]
 fn deployment_config_without_surge_gets_no_twin() {
-    use DeleteWait::{Confirmation, Kubernetes, TenSeconds};
+    use DeleteWait::{Confirmation, TenSeconds};
     let cluster = |strategy: &Value| {
         let mut cluster = Cluster::new(&json!({}));
         cluster.pod["metadata"]["ownerReferences"] = owner("ReplicationController", "web-5d9c");
@@ -469,26 +470,63 @@ fn deployment_config_without_surge_gets_no_twin() {
     let rolling = |limits: Value| json!({"type": "Rolling", "rollingParams": limits});
     let recreate = json!({"type": "Recreate"});
     for (strategy, wait) in [
-        (recreate.clone(), Kubernetes),
-        (json!({"type": "Custom"}), Kubernetes),
-        (json!("unreadable"), Kubernetes),
-        (rolling(json!({"maxSurge": 0, "maxUnavailable": 1})), Kubernetes),
-        (rolling(json!({"maxUnavailable": "50%"})), Kubernetes),
+        (recreate.clone(), None),
+        (json!({"type": "Custom"}), None),
+        (json!("unreadable"), None),
+        (rolling(json!({"maxSurge": 0, "maxUnavailable": 1})), None),
+        (rolling(json!({"maxUnavailable": "50%"})), None),
         (
             rolling(json!({"maxSurge": "25%", "maxUnavailable": "25%"})),
-            TenSeconds,
+            Some(TenSeconds),
         ),
-        (json!({"type": "Rolling"}), TenSeconds),
+        (json!({"type": "Rolling"}), Some(TenSeconds)),
     ] {
-        assert_eq!(cluster(&strategy).row().wait, Some(wait), "{strategy}");
+        assert_eq!(cluster(&strategy).row().wait, wait, "{strategy}");
     }
     let mut cluster = cluster(&recreate);
-    assert!(
-        cluster
-            .row()
-            .why
-            .contains("DeploymentConfig web allows no new pod")
-    );
+    assert!(cluster.row().why.contains("its owner allows no new pod"));
     cluster.pod["metadata"]["annotations"] = json!({"node-failure-detector.io/move-early": "true"});
     assert_eq!(cluster.row().wait, Some(Confirmation));
+}
+
+#[test]
+fn long_toleration_keeps_the_pod_unless_it_moves_early() {
+    for (seconds, action) in [(300, "move"), (1_800, "stay")] {
+        let toleration = json!({"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": seconds});
+        let mut cluster = Cluster::new(&json!({"tolerations": [toleration]}));
+        assert_eq!(cluster.action(), action);
+        let advice = cluster.report().table();
+        assert_eq!(advice.contains("move-early"), action == "stay", "{advice}");
+        cluster.pod["metadata"]["annotations"] = json!({"node-failure-detector.io/move-early": "true"});
+        assert_eq!(cluster.action(), "move");
+    }
+}
+
+#[test]
+fn strategy_of_an_argo_rollout_decides() {
+    let mut cluster = Cluster::new(&json!({}));
+    for object in [
+        &mut cluster.deployment,
+        &mut cluster.set["metadata"]["ownerReferences"][0],
+    ] {
+        (object["apiVersion"], object["kind"]) = (json!("argoproj.io/v1alpha1"), json!("Rollout"));
+    }
+    cluster.deployment["status"] = json!({"observedGeneration": "4"});
+    for (strategy, action) in [
+        (json!({"canary": {"maxSurge": "0%"}}), "stay"),
+        (json!({"canary": {"maxSurge": 0}}), "stay"),
+        (json!({"canary": {"steps": [{"setWeight": 20}]}}), "delete"),
+        (json!({"blueGreen": {"activeService": "web"}}), "delete"),
+    ] {
+        cluster.deployment["spec"]["strategy"] = strategy.clone();
+        assert_eq!(cluster.action(), action, "{strategy}");
+    }
+    cluster.deployment = Value::Null;
+    assert!(
+        cluster
+            .report()
+            .hint
+            .unwrap()
+            .contains("get rollouts.argoproj.io -A")
+    );
 }

@@ -78,6 +78,7 @@ fn old_pod_keeps_its_zone_unless_it_is_forced() {
     let mut shop = cluster("abca", "123", &apart(ZONE));
     assert_has(&shop.json("n1")[0]["cannot_start"], "anti-affinity");
     shop.get("web")["spec"]["strategy"] = json!({"type": "Recreate"});
+    shop.get("web")["metadata"]["annotations"] = json!({"node-failure-detector.io/move-early": "true"});
     assert_has(&shop.json("n1")[0]["why"], "cannot start");
     shop.get("p1")["metadata"]["ownerReferences"] = owner("StatefulSet", "db");
     assert_eq!(shop.json("n1 --force=on")[0].get("cannot_start"), None);
@@ -289,8 +290,8 @@ async fn cluster_of_two_moves_no_pod() {
         remark.starts_with("Nothing would move") && !remark.contains("files"),
         "{remark}"
     );
-    // The last answer serves for each of seven lists.
-    assert_eq!(server.requests().len(), answers.len() + 6);
+    // The last answer serves for each of nine lists.
+    assert_eq!(server.requests().len(), answers.len() + 8);
 }
 
 #[test]

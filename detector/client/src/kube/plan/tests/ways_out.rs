@@ -1,6 +1,7 @@
 //! The ways out in a plan, and ResourceClaims.
 
 use super::force::{arm_gate, plan_with, proof_of_db, with_disk};
+use super::shop::{HOSTNAME, Shop, assert_has};
 use super::*;
 
 const FORCE: &str = "node-failure-detector.io/force";
@@ -200,4 +201,77 @@ fn name_starts_no_row_of_its_own() {
             "{text}"
         );
     }
+}
+
+/// A cluster with one pod on `n1`, whose controller has this type.
+fn owned_by(api_version: &str, kind: &str, volumes: &Value) -> Shop {
+    let mut shop = Shop::new("abc");
+    if kind == "ReplicaSet" {
+        shop.add("p", "n1", &json!({"volumes": volumes}));
+    } else {
+        shop.add("p", "n1", &json!({"volumes": volumes}))["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": api_version, "kind": kind, "name": "o", "uid": "o", "controller": true}]);
+    }
+    shop.get("disk")["spec"]["volumeName"] = json!("pv");
+    shop.0.push(
+        json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "csi": {"driver": "disk.example"}}}),
+    );
+    shop
+}
+
+fn disk() -> Value {
+    json!([{"name": "data", "persistentVolumeClaim": {"claimName": "disk"}}])
+}
+
+#[test]
+fn release_is_named_for_a_pod_of_any_controller_unless_it_has_data() {
+    let on_host = json!([{"name": "data", "hostPath": {"path": "/srv"}}]);
+    for (api_version, kind) in [("tekton.dev/v1", "TaskRun"), ("apps/v1", "StatefulSet")] {
+        for volumes in [disk(), on_host.clone()] {
+            let (table, _) = owned_by(api_version, kind, &volumes).texts("n1");
+            assert!(!table.contains("release"), "{table}");
+        }
+        let mut shop = owned_by(api_version, kind, &json!([]));
+        for part in ["option release-pods", "io/release: ", "on a proof"] {
+            assert_has(&shop.json("n1")[0]["way_out"], part);
+        }
+        shop.get("p")["metadata"]["annotations"] = json!({"node-failure-detector.io/release": "true"});
+        assert_eq!(shop.json("n1 --release-pods=on")[0]["action"], "delete");
+    }
+}
+
+#[test]
+fn terminating_pod_is_stuck_if_its_successor_waits_for_it() {
+    for (kind, volumes, is_stuck) in [
+        ("StatefulSet", disk(), true),
+        ("StatefulSet", json!([]), true),
+        ("ReplicaSet", disk(), true),
+        ("ReplicaSet", json!([]), false),
+        ("DaemonSet", json!([]), false),
+    ] {
+        let mut shop = owned_by("apps/v1", kind, &volumes);
+        shop.get("p")["metadata"]["deletionTimestamp"] = json!("2026-12-01T09:00:00Z");
+        let row = &shop.json("n1")[0];
+        let signs = [
+            row["why"].to_string().contains("no successor"),
+            row["way_out"].to_string().contains("on a proof"),
+            row["way_out"].to_string().contains("out-of-service"),
+            shop.json("--zone=a")[0]["staying_pods"] == 1,
+        ];
+        assert_eq!(signs, [is_stuck; 4], "{kind}: {row}");
+    }
+}
+
+#[test]
+fn no_change_is_advised_for_the_deployment_of_an_operator() {
+    let mut shop = Shop::new("abc");
+    shop.add("p", "n1", &json!({"nodeSelector": {HOSTNAME: "n1"}}));
+    assert_has(&shop.json("n1")[0]["way_out"], "allow other nodes");
+    shop.get("web")["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "store.example/v1", "kind": "Store", "name": "main", "controller": true}]);
+    assert_eq!(
+        shop.json("n1")[0]["way_out"],
+        "none: the operator of its Store writes its Deployment"
+    );
 }

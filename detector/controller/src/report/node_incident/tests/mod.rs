@@ -225,6 +225,7 @@ fn verdict_after(verdict: Verdict, silence_ms: Option<u64>) -> Step {
         },
         heard_by: None,
         reports: Vec::new(),
+        move_after: None,
     }
 }
 

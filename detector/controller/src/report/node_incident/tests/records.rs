@@ -271,8 +271,22 @@ fn stall_has_its_start_its_last_error_and_its_end() {
     );
 }
 
-/// Answers the reads until one asks what Kubernetes has done. Returns whether there was one.
+/// The same as [`check_pods`], with the time of each pod's eviction.
 fn check(world: &mut World, ms: u64, pods: &[(&str, Option<u64>)], not_ready_ms: Option<u64>) -> bool {
+    let pod = |(name, evicted_ms): &(&str, Option<u64>)| {
+        let name = name.strip_prefix("shop/").unwrap();
+        Pod {
+            terminating: evicted_ms.is_some(),
+            is_evicted: evicted_ms.is_some(),
+            deleted_ms: evicted_ms.map(|ms| START_MS + ms),
+            ..pod_of(("ReplicaSet", "web"), name, "node-1", 0, PodPhase::Ready(0))
+        }
+    };
+    check_pods(world, ms, &Vec::from_iter(pods.iter().map(pod)), not_ready_ms)
+}
+
+/// Answers the reads until one asks what Kubernetes has done. Returns whether there was one.
+fn check_pods(world: &mut World, ms: u64, pods: &[Pod], not_ready_ms: Option<u64>) -> bool {
     loop {
         world.written(ms);
         let Some((id, reads)) = world.steward.reads.last() else {
@@ -284,20 +298,11 @@ fn check(world: &mut World, ms: u64, pods: &[(&str, Option<u64>)], not_ready_ms:
         world.steward.answer(*id, ms, []);
         world.steward.reads.pop();
     }
-    let pod = |(name, evicted_ms): &(&str, Option<u64>)| {
-        let name = name.strip_prefix("shop/").unwrap();
-        Pod {
-            deleted_ms: evicted_ms.map(|ms| START_MS + ms),
-            ..pod_of(("ReplicaSet", "web"), name, "node-1", 0, PodPhase::Ready(0))
-        }
-    };
     let node = Node {
         not_ready_ms: not_ready_ms.map(|ms| START_MS + ms),
         ..Node::default()
     };
-    world
-        .steward
-        .answer_host(ms, &node, &Vec::from_iter(pods.iter().map(pod)), &[]);
+    world.steward.answer_host(ms, &node, pods, &[]);
     true
 }
 
@@ -325,6 +330,33 @@ fn observing_steward_notes_what_kubernetes_does_itself() {
     );
     assert!(!check(&mut world, 300_000, &[], None), "all is known");
     assert_eq!(world.steward.watch.1, [], "nothing was replaced");
+}
+
+#[test]
+fn scale_down_is_no_eviction_even_if_kubernetes_marks_the_pod_later() {
+    let mut world = World::new();
+    world.steward.death(false, &["shop/a", "shop/b"]);
+    world.written(WRITE_MS).unwrap();
+    let deleted = |name: &str, ms: u64, is_evicted: bool| Pod {
+        terminating: true,
+        deleted_ms: Some(START_MS + ms),
+        is_evicted,
+        ..pod_of(("ReplicaSet", "web"), name, "node-1", 0, PodPhase::Ready(0))
+    };
+    let running = pod_of(("ReplicaSet", "web"), "b", "node-1", 0, PodPhase::Ready(0));
+    assert!(check_pods(
+        &mut world,
+        70_000,
+        &[deleted("a", 60_000, false), running],
+        Some(45_000)
+    ));
+    let marked = [deleted("a", 60_000, true), deleted("b", 345_000, true)];
+    assert!(check_pods(&mut world, 350_000, &marked, Some(45_000)));
+    let report = world.written(355_000).unwrap();
+    let evicted: Vec<_> = report.pods.values().map(|pod| pod.kubernetes_ms).collect();
+    assert_eq!(evicted, [None, Some(345_000)]);
+    assert!(check_pods(&mut world, 370_000, &[], Some(45_000)));
+    assert_eq!(world.written(375_000), None, "its removal is no eviction either");
 }
 
 #[test]

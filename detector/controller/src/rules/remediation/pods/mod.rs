@@ -7,10 +7,12 @@
 //! the pods that Kubernetes has assigned late.
 
 pub(super) mod facts;
+mod preemption;
 mod summary;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::context::Context;
@@ -26,7 +28,7 @@ use crate::model::schedule::{self, BUDGET_KEPT};
 use crate::model::task::Moment;
 use crate::rules::remediation::pods::facts::{LIST_VALID, PodFacts};
 use crate::rules::remediation::pods::summary::Summary;
-use crate::rules::remediation::pods::work::{Offer, PodWork, Write};
+use crate::rules::remediation::pods::work::{Offer, PodWork, Preemption, Write};
 use crate::rules::shared::deletes::may_delete;
 use crate::rules::shared::failure::FailedNode;
 use crate::rules::shared::pod_writes;
@@ -37,19 +39,24 @@ use detector_core::profile::{CONFIRMATION_WAIT_MAX, LATE_PODS};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::WriteKind;
-use detector_k8s::objects::Node;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::webhook::Admission;
+use detector_k8s::objects::{Endpoint, Node, Pod};
 
 /// No pod is handed over or deleted on the basis of an older list. A normal wait for a confirmation is shorter.
 const DECISION_VALID: Duration = Duration::from_secs(15);
 
-/// Longest time after `move-after` for which replacements wait for a webhook that has died with the node.
+/// Longest time after `move-after` for which replacements wait for a dead webhook that fails closed. The wait for one that fails
+/// open has no limit, because a pod would miss its mutation for good.
 const WEBHOOK_WAIT: Duration = Duration::from_secs(30);
 
 /// A webhook that still has other backends is safe to call after this time. By then, the agents have ended the API
 /// server's connections to the dead one. It only delays pods that would silently miss a mutation.
 const CONNECTIONS_END: Duration = Duration::from_millis(200);
+
+/// The same where no agent ends them. An API server drops a connection that has been idle for 90 s, which is the default of Go's
+/// HTTP client. Until then, each such connection makes one pod miss the webhook.
+const CONNECTIONS_EXPIRE: Duration = Duration::from_secs(91);
 
 /// A node without a place in the budget hands over no pod for this time after another one has died apart from it. The fault
 /// may be rolling from host to host.
@@ -206,6 +213,7 @@ impl NodePods {
         }
         self.take_in_list(node, context);
         self.decide(is_dead && node.is_given_up(), node, context);
+        self.check_preemption(node, context);
         let has_lost_place = has_lost_place(node, context);
         for work in &mut self.pods {
             work.is_spared = spared.contains(&work.pod.id.uid);
@@ -339,8 +347,7 @@ impl NodePods {
 
     /// The webhooks for which replacements wait now.
     fn awaited_webhooks<'a>(&self, node: &FailedNode, context: &'a Context) -> Vec<NeededWebhook<'a>> {
-        if context.reached(node.given_up_at() + WEBHOOK_WAIT) || !context.expects_replacements(node.subject())
-        {
+        if !context.expects_replacements(node.subject()) {
             return Vec::new();
         }
         // A leaving host closes its connections itself.
@@ -348,22 +355,77 @@ impl NodePods {
             || self
                 .started_at
                 .is_some_and(|at| context.reached(at.max(node.given_up_at()) + CONNECTIONS_END));
-        let mut needed = context
-            .webhooks
-            .needed_on(&node.incident().node, &self.opted_out, &context.slices);
-        needed.retain(|needed| !needed.is_up || (needed.webhook.is_optional() && !are_connections_over));
+        let has_waited = context.reached(node.given_up_at() + WEBHOOK_WAIT);
+        // A node can be `Partial` for days, and the API server may reach it all the while.
+        let suspected = context.mesh.suspected.iter().map(|(member, _)| *member);
+        let suspected =
+            suspected.filter(|member| !matches!(context.verdicts.get(*member), Some((_, Verdict::Partial))));
+        let names = suspected.filter_map(|member| Some(context.nodes.get(member)?.name.as_str()));
+        let mut silent: BTreeSet<&str> = names.collect();
+        silent.insert(&node.incident().node);
+        let mut needed = (context.webhooks).needed_on(&silent, &self.opted_out, &context.slices);
+        needed.retain(|needed| {
+            if needed.webhook.is_optional() {
+                !needed.is_up || !are_connections_over || self.may_keep_connections(needed, node, context)
+            } else {
+                !needed.is_up && !has_waited
+            }
+        });
+        if silent.len() > 1 && !needed.is_empty() {
+            // The return of another node runs no step for this one.
+            context.wake_at(context.now + schedule::RETRY);
+        }
         needed
     }
 
-    /// Whether the replacement of this pod must pass one of these webhooks. Their own backends wait for none.
-    fn waits_for(&self, webhooks: &[NeededWebhook<'_>], work: &PodWork) -> bool {
-        let namespace = self.facts.survey.labels_of(&work.pod.id.namespace);
-        let matches = |needed: &NeededWebhook<'_>| {
-            needed
-                .webhook
-                .matches(Admission::NEW_POD, Some(&work.pod.labels), namespace)
+    /// Whether an API server may still have connections to a lost backend, because no agent ends them.
+    fn may_keep_connections(&self, needed: &NeededWebhook<'_>, node: &FailedNode, context: &Context) -> bool {
+        let has_agent = |server: &SocketAddr| {
+            let mut members = context.mesh.members.values();
+            members.any(|member| member.key.is_some() && member.addresses.contains(&server.ip()))
         };
-        !work.serves_webhook && webhooks.iter().any(matches)
+        let agents_reset = context.config.settings.end_connections_after.is_some()
+            && context.slices.api_servers.iter().all(has_agent);
+        let is_kept = |lost: &&&Endpoint| {
+            let is_annotated =
+                |pod: &Pod| lost.pod.as_ref() == Some(&pod.id.uid) && pod.connections_end.is_some();
+            !agents_reset
+                || !lost.addresses.iter().all(|address| context.is_of_pod(*address))
+                || self.facts.listed().iter().any(is_annotated)
+        };
+        let is_recent = |lost: &Endpoint| {
+            let member = context.nodes.find(&lost.node);
+            let mut suspected = context.mesh.suspected.iter();
+            suspected.any(|&(other, at)| member == Some(other) && !context.reached(at + CONNECTIONS_EXPIRE))
+        };
+        !node.is_leaving() && needed.lost.iter().filter(is_kept).any(|lost| is_recent(lost))
+    }
+
+    /// Whether the replacement of this pod must pass one of these webhooks. A backend does not wait for a webhook whose own
+    /// backends wait for it in turn, unless that fails open and has a spare one. Those on other nodes are not known, and may do so.
+    fn waits_for(&self, webhooks: &[NeededWebhook<'_>], work: &PodWork) -> bool {
+        let must_pass = |needed: &NeededWebhook<'_>, pod: Option<&Pod>| {
+            let namespace = pod.and_then(|pod| self.facts.survey.labels_of(&pod.id.namespace));
+            (needed.webhook).matches(Admission::NEW_POD, pod.map(|pod| &pod.labels), namespace)
+        };
+        let is_pod = |endpoint: &Endpoint, pod: &Pod| endpoint.pod.as_ref() == Some(&pod.id.uid);
+        let is_own = |needed: &&NeededWebhook<'_>| needed.lost.iter().any(|lost| is_pod(lost, &work.pod));
+        let waits_in_turn = |lost: &&Endpoint| {
+            let backend = || {
+                self.pods
+                    .iter()
+                    .map(|work| &work.pod)
+                    .find(|pod| is_pod(lost, pod))
+            };
+            let mut own = webhooks.iter().filter(is_own);
+            own.any(|own| own.webhook.can_hold_up_stewards() || must_pass(own, backend()))
+        };
+        let mut needed = webhooks
+            .iter()
+            .filter(|needed| must_pass(needed, Some(&work.pod)));
+        needed.any(|needed| {
+            (needed.has_spare && needed.webhook.is_optional()) || !needed.lost.iter().any(waits_in_turn)
+        })
     }
 
     /// Positions of the pods whose handover is due. Beyond a third, an earlier verdict also waits for the kubelets.
@@ -393,7 +455,7 @@ impl NodePods {
             .pods
             .iter()
             .enumerate()
-            .filter(|(_, work)| node.is_given_up() && is_due(work))
+            .filter(|(_, work)| node.is_given_up() && work.preemption == Preemption::Harmless && is_due(work))
             .collect();
         if !due.is_empty() {
             let webhooks = self.awaited_webhooks(node, context);
@@ -786,8 +848,8 @@ fn record_stay(work: &PodWork, reason: &str, node: &FailedNode, context: &mut Co
     context.record(node.incident(), step);
 }
 
-/// Whether a pod has its result, or only waits: for the time of its mark, or for a delete that comes later than the first
-/// confirmation.
+/// Whether a pod has its result, or only waits: for the time of its mark, for room, or for a delete that comes later than the
+/// first confirmation.
 fn is_settled(work: &PodWork, node: &FailedNode, context: &Context) -> bool {
     let is_deleted_late = || {
         let first = node.confirmation_due(&context.config.profile);
@@ -796,7 +858,7 @@ fn is_settled(work: &PodWork, node: &FailedNode, context: &Context) -> bool {
             && delete_due(work, node, context) > first.max(context.now)
     };
     (work.mark.is_over() || work.is_mark_deferred(node, context))
-        && (work.replace.is_over() || is_deleted_late())
+        && (work.replace.is_over() || work.preemption == Preemption::Possible || is_deleted_late())
 }
 
 /// When the confirmation for the delete of this pod may start.

@@ -64,6 +64,17 @@ pub(super) enum Offer {
     Refused,
 }
 
+/// Whether the replacement of a pod could [preempt](super::preemption) others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Preemption {
+    /// The last list is not checked yet.
+    Unchecked,
+    /// It could, so it waits.
+    Possible,
+    /// It cannot, or it may.
+    Harmless,
+}
+
 /// One pod, and the writes that it still needs.
 #[derive(Clone, Debug)]
 pub(super) struct PodWork {
@@ -84,7 +95,8 @@ pub(super) struct PodWork {
     /// Whether a mark of this steward has arrived while the node was dead.
     pub(super) has_own_mark: bool,
     pub(super) offer: Offer,
-    /// Whether the incident says that its delete waits.
+    pub(super) preemption: Preemption,
+    /// Whether the incident says that its move waits.
     pub(super) is_wait_reported: bool,
     pub(super) serves_webhook: bool,
     pub(super) has_endpoint: bool,
@@ -115,6 +127,7 @@ impl PodWork {
             mark_seen_at: Instant(0),
             has_own_mark: false,
             offer: Offer::NotSent,
+            preemption: Preemption::Unchecked,
             is_wait_reported: false,
             serves_webhook: false,
             has_endpoint: false,
@@ -229,6 +242,7 @@ impl PodWork {
         if self.marked_at.is_some() && (pod.ready || !pod.marked || is_old) {
             (self.mark, self.marked_at) = (Write::Due, None);
         }
+        self.preemption = Preemption::Unchecked;
         self.set_state(pod.clone());
     }
 
@@ -261,6 +275,12 @@ impl PodWork {
             Some(PodAction::Stay(reason)) => reason.is_marked(),
             Some(PodAction::HandOver(_) | PodAction::Delete(_)) => true,
         }
+    }
+
+    /// Whether its handover or delete must still be sent.
+    pub(super) fn needs_move(&self) -> bool {
+        self.replace == Write::Due
+            && matches!(self.action, Some(PodAction::HandOver(_) | PodAction::Delete(_)))
     }
 
     /// Whether its handover must still be sent.

@@ -2,7 +2,8 @@
 //!
 //! A redraw only shifts load, and ends with the pod's next packet. A reset costs the requests in flight if the node has only
 //! paused, and it can free a lock whose holder still runs. So clients go first that have somewhere else to go, and the
-//! connections that the pod has opened go last.
+//! connections that the pod has opened end only if it cannot run any more, or asks for that. Until then, only single ports end,
+//! because a reset for a whole address also answers the packets of its servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -35,6 +36,8 @@ pub(super) struct SilentNode {
     pub(super) is_usual_end_due: bool,
     /// Whether Kubernetes has lost the node too.
     pub(super) is_lost: bool,
+    /// Whether it has the proof Off, or is fenced on that or on the proof Gate. The proof Storage says nothing about its other pods.
+    pub(super) is_stopped: bool,
 }
 
 /// A pod of a silent node.
@@ -56,6 +59,8 @@ pub(super) struct SilentPod {
     /// Whether this steward has got it a replacement.
     pub(super) is_replaced: bool,
     pub(super) is_forced: bool,
+    /// The TCP ports that it declares.
+    pub(super) ports: Vec<u16>,
     pub(super) served: Served,
 }
 
@@ -69,7 +74,7 @@ pub(super) struct Served {
     pub(super) tie: Option<Tie>,
     /// The ports of its webhooks, each with the stage at which their connections end. None: it is the last endpoint.
     pub(super) webhooks: BTreeMap<(ServiceName, u16), Option<Stage>>,
-    /// Whether one of its Services has no ready endpoint on another node now.
+    /// Whether one of its Services may have no ready endpoint on another node now.
     pub(super) is_last: bool,
     /// Whether each of `services` has a pod on another node. It is only known while early ends are allowed.
     pub(super) has_alternatives: bool,
@@ -86,9 +91,9 @@ enum Ended {
     ToWebhooks,
     /// Those to the ports of its Services.
     ToServingPorts,
-    /// Those of all clients, and of servers that send it a packet.
-    ToPod,
-    /// Those of silent servers too.
+    /// Those to the ports that it declares, too.
+    ToKnownPorts,
+    /// All, also those that it has opened. Their servers then free its locks.
     BothWays,
 }
 
@@ -106,6 +111,14 @@ pub(super) struct Fate {
 }
 
 impl Fate {
+    /// That of a rejected pod whose boot is over, or whose Node is deleted.
+    pub(super) fn of_ended(pod: &SilentPod) -> Self {
+        Self {
+            scope: (pod.annotation != Some(ConnectionsEnd::Never)).then_some(RefusalScope::BothWays),
+            ..Self::default()
+        }
+    }
+
     /// Its entry in the list `Reject`.
     pub(super) fn rejection(&self, address: IpAddr) -> Option<RefusedAddress> {
         Some(RefusedAddress::whole(address, self.scope?.min(RefusalScope::All)))
@@ -154,17 +167,21 @@ impl SilentNode {
         });
         fate.scope = is_rejected.then_some(match ended {
             Ended::BothWays => RefusalScope::BothWays,
-            Ended::ToPod => RefusalScope::All,
-            Ended::Nothing | Ended::ToWebhooks | Ended::ToServingPorts => RefusalScope::New,
+            Ended::Nothing | Ended::ToWebhooks | Ended::ToServingPorts | Ended::ToKnownPorts => {
+                RefusalScope::New
+            }
         });
-        if matches!(ended, Ended::ToWebhooks | Ended::ToServingPorts) {
+        if (Ended::ToWebhooks..Ended::BothWays).contains(&ended) {
             let is_due = |stage: Option<Stage>| stage.map_or(is_rejected, |stage| self.stage >= stage);
             let due = served.webhooks.iter().filter(|(_, stage)| is_due(**stage));
             fate.webhook_ports = due.map(|((_, port), _)| *port).collect();
             fate.ports.clone_from(&fate.webhook_ports);
         }
-        if ended == Ended::ToServingPorts {
+        if matches!(ended, Ended::ToServingPorts | Ended::ToKnownPorts) {
             fate.ports.extend(&served.ports);
+        }
+        if ended == Ended::ToKnownPorts {
+            fate.ports.extend(&pod.ports);
         }
         fate
     }
@@ -179,7 +196,7 @@ impl SilentNode {
             _ if !self.allows_early_ends => self.usual(pod),
             Some(ConnectionsEnd::After(_)) => Ended::BothWays,
             // An operator asks the pod before it promotes another, and would wait for the answer.
-            None if pod.is_failing_over => self.early(pod).max(Ended::ToPod),
+            None if pod.is_failing_over => self.early(pod).max(Ended::ToKnownPorts),
             None => self.usual(pod).max(self.early(pod)),
         }
     }
@@ -187,7 +204,7 @@ impl SilentNode {
     /// The connections that end in any silence, as nobody expects the pod back.
     const fn usual(&self, pod: &SilentPod) -> Ended {
         if self.is_usual_end_due && (pod.is_handed_over || pod.is_replaced || self.is_lost) {
-            Ended::ToPod
+            Ended::ToKnownPorts
         } else {
             Ended::ToWebhooks
         }
@@ -196,7 +213,7 @@ impl SilentNode {
     /// The connections that end beyond that, if the silence allows early ends.
     const fn early(&self, pod: &SilentPod) -> Ended {
         let is_moved = pod.is_likely_moved || pod.is_handed_over;
-        if pod.is_forced || (pod.is_handed_over && self.is_usual_end_due && self.is_lost) {
+        if pod.is_forced || self.is_stopped {
             Ended::BothWays
         } else if (self.is_usual_end_due && pod.served.has_failed_over)
             || (self.is_early_end_due && is_moved && pod.served.has_alternatives)

@@ -9,7 +9,7 @@ mod pods;
 mod redraws;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use crate::context::Context;
@@ -17,7 +17,7 @@ use crate::model::task::Incident;
 use crate::rules::group::kubelets::may_end_hold;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::traffic::api_server::ApiServer;
-use crate::rules::remediation::traffic::fate::SilentNode;
+use crate::rules::remediation::traffic::fate::{Fate, SilentNode};
 use crate::rules::remediation::traffic::pods::SilentPods;
 use crate::rules::remediation::traffic::redraws::Redraws;
 use crate::rules::shared::failure::FailedNode;
@@ -25,6 +25,7 @@ use crate::rules::shared::failure::silence::Stage;
 use detector_core::identity::MemberId;
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::time::Instant;
+use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{EndpointSlice, Pod};
 
@@ -34,6 +35,9 @@ const TCP_GIVES_UP: Duration = Duration::from_mins(15);
 /// Shortest time between two changes of the resets. A slow API server decides pod by pod, and each change makes all agents
 /// read their conntrack tables.
 const RESET_PACE: Duration = Duration::from_millis(250);
+
+/// After a new boot or the Node's deletion, the rejections go on for this time, so that agents can end the old pods' connections.
+const LAST_RESETS: Duration = Duration::from_secs(2);
 
 /// What the remediation of a node allows for the rejections and resets of its pods.
 #[derive(Clone, Copy, Debug)]
@@ -56,6 +60,10 @@ pub(crate) struct Traffic {
     redraws: Option<Redraws>,
     api_server: ApiServer,
     resets: Resets,
+    /// The addresses that agents reject. Only for these do they notice a new owner, so no others get the last resets.
+    rejected: BTreeSet<IpAddr>,
+    /// When the [last resets](LAST_RESETS) end. None: they have not begun, or are over.
+    last_resets_until: Option<Instant>,
 }
 
 /// What the rule wants the agents to do.
@@ -110,6 +118,11 @@ impl Traffic {
         self.pods.forget_own_moves();
     }
 
+    /// Whether the connections of the old pods are just ending. The remediation must outlast that.
+    pub(crate) const fn is_ending(&self) -> bool {
+        self.last_resets_until.is_some()
+    }
+
     /// Tells the agents the lists that have changed or must be repeated. Returns whether the node is silent.
     pub(crate) fn update(
         &mut self,
@@ -136,13 +149,17 @@ impl Traffic {
         } else {
             self.redraws = None;
         }
-        let mut node = self.facts(dead, may_shift, context);
+        let mut node = self.facts(subject, dead, may_shift, context);
         if let (Some(dead), Rejections::Allowed(work)) = (dead, rejections) {
             self.pods.note_death(dead, work, context);
             node.may_reject = refuses && !has_timed_out;
         }
+        let has_ended = !self.rejected.is_empty() && failure.is_some_and(|node| has_ended(node, context));
+        let until = self.last_resets_until.unwrap_or(context.now + LAST_RESETS);
+        self.last_resets_until = (has_ended && !context.reached(until)).then_some(until);
         let lists = self.lists(&node, subject, context);
-        if !matches!(rejections, Rejections::Undecided) {
+        if has_ended || !matches!(rejections, Rejections::Undecided) {
+            self.rejected = lists.rejected.iter().map(|entry| entry.address).collect();
             self.resets.follow(lists.resets, context);
             tell(ListKind::Reject, lists.rejected, incident, context);
             let resets = self.resets.entries.iter().copied().collect();
@@ -173,7 +190,11 @@ impl Traffic {
     fn lists(&self, node: &SilentNode, subject: MemberId, context: &Context) -> Lists {
         let mut lists = Lists::default();
         for (address, uid, pod) in self.pods.iter(context) {
-            let fate = node.of_pod(pod);
+            let fate = if self.is_ending() && self.rejected.contains(&address) {
+                Fate::of_ended(pod)
+            } else {
+                node.of_pod(pod)
+            };
             let has_served = self.redraws.as_ref().is_some_and(|redraws| redraws.has(uid));
             if fate.may_redraw && has_served && context.watches.is_open(&pod.namespace) {
                 lists
@@ -198,11 +219,17 @@ impl Traffic {
     }
 
     /// The facts about the node. Without `dead`, its verdict may be held because so many others are silent.
-    fn facts(&self, dead: Option<&FailedNode>, may_shift: bool, context: &Context) -> SilentNode {
+    fn facts(
+        &self,
+        subject: MemberId,
+        dead: Option<&FailedNode>,
+        may_shift: bool,
+        context: &Context,
+    ) -> SilentNode {
         let settings = &context.config.settings;
         // A held node has no remediation that counts its silence.
         let is_overdue = self.redraws.as_ref().is_some_and(|redraws| {
-            dead.is_none() && context.reached(redraws.began_at + Stage::GivenUp.silence(&context.config))
+            dead.is_none() && context.reached(redraws.began_at + Stage::GivenUp.silence(subject, context))
         });
         let held = SilentNode {
             stage: if is_overdue {
@@ -231,7 +258,10 @@ impl Traffic {
             // An alternative may be on a node that is only suspected, and its return runs no step for this one.
             context.wake_at(context.now + Duration::from_secs(1));
         }
+        let fence = context.nodes.get(subject).and_then(|node| node.present_fence());
         SilentNode {
+            is_stopped: node.off_taint().proves_since().is_some()
+                || fence.is_some_and(|fence| matches!(fence.proof, Proof::Off | Proof::Gate)),
             stage: node.stage(),
             dead_for: context.now.since(node.failed_at()),
             is_confirmed: node.is_confirmed() || is_marked,
@@ -242,6 +272,13 @@ impl Traffic {
             ..held
         }
     }
+}
+
+/// Whether the host has booted again, or somebody has deleted its Node.
+fn has_ended(node: &FailedNode, context: &Context) -> bool {
+    let verdict = context.verdicts.get(node.subject());
+    context.nodes.get(node.subject()).is_none()
+        || verdict.is_some_and(|(boot, _)| boot != node.incident().boot)
 }
 
 /// Whether this steward may shift the traffic of a silent node on the word of its watches alone.

@@ -29,7 +29,7 @@ impl SilentPods {
         context: &'a Context,
     ) -> impl Iterator<Item = (IpAddr, &'a str, &'a SilentPod)> {
         let own = self.addresses.iter();
-        own.filter(|(address, _)| is_of_pod(**address, context))
+        own.filter(|(address, _)| context.is_of_pod(**address))
             .filter_map(|(address, uid)| Some((*address, uid.as_str(), self.pods.get(uid)?)))
     }
 
@@ -52,7 +52,7 @@ impl SilentPods {
                     && endpoint
                         .addresses
                         .iter()
-                        .any(|address| is_of_pod(*address, context))
+                        .any(|address| context.is_of_pod(*address))
                 {
                     self.add(uid, &slice.namespace, &endpoint.addresses);
                     serving.insert(uid.clone());
@@ -82,6 +82,7 @@ impl SilentPods {
             let known = self.add(&pod.id.uid, &pod.id.namespace, &pod.addresses);
             known.is_listed = true;
             known.is_handed_over |= pod.handover.is_some();
+            known.ports.clone_from(&pod.ports);
             known.fail_over = pod.fail_over();
             known.annotation = pod.connections_end.clone().and_then(Result::ok);
         }
@@ -154,6 +155,8 @@ impl SilentPods {
             let has_alternative = |service| slices.offers_alternative(service, name, &doubtful);
             allows_early_ends && !services.is_empty() && services.iter().all(has_alternative)
         };
+        // A steward that was cut off itself a moment ago may still see endpoints that have ended meanwhile.
+        let may_lag = doubtful.contains(context.config.own_node.as_str());
         let replaced = work.replaced();
         for (uid, pod) in &mut self.pods {
             pod.is_open = pod.is_open || work.facts.survey.is_open(&pod.namespace);
@@ -161,7 +164,7 @@ impl SilentPods {
             pod.is_likely_moved = work.facts.likely_moved().contains(uid);
             pod.is_forced = node.has_forced(uid);
             pod.is_failing_over = context.reached(node.fail_over_at(pod.fail_over, context));
-            pod.served.is_last = last.pods.contains(uid);
+            pod.served.is_last = may_lag || last.pods.contains(uid);
             pod.served.has_alternatives = have_alternatives(&pod.served.services);
             pod.served.has_failed_over = have_alternatives(&pod.served.as_last);
             if let Some(ConnectionsEnd::After(time)) = pod.annotation {
@@ -179,9 +182,4 @@ impl SilentPods {
             }
         }
     }
-}
-
-/// Whether agents may be told about this address. A pod with `hostNetwork` has that of its Node.
-fn is_of_pod(address: IpAddr, context: &Context) -> bool {
-    context.config.settings.pod_ranges.covers(address) && !context.mesh.node_addresses.contains(&address)
 }

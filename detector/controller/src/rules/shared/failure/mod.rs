@@ -212,7 +212,10 @@ impl FailedNode {
             let is_final = planned::of(self.incident.subject, context).is_shutdown()
                 || matches!(self.goodbye, Some((GoodbyeReason::PowerOff, _)))
                 || self.off_taint.proves_since().is_some();
-            *stage = self.silence.due_stage(is_final, context).max(*stage);
+            *stage = self
+                .silence
+                .due_stage(self.incident.subject, is_final, context)
+                .max(*stage);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The option `move-after`: which steps a silence of a given length allows.
+//! A node's [`move-after`](detector_core::move_after): which steps a silence of a given length allows.
 //!
 //! Living nodes pause far more often than they die. So **before `move-after`, stewards take only steps that the node's return
 //! undoes completely.** [`Stage`] is the table. A step also has a time of its own, and comes at the later of the two.
@@ -15,7 +15,8 @@ use detector_k8s::objects::Tie;
 /// TCP repeats a SYN after this time. A client that is not rejected earlier outlasts a shorter pause.
 pub(super) const SYN_REPEAT: Duration = Duration::from_secs(1);
 
-/// Silences add up until the node has been heard for this time, or for `move-after` if that is longer.
+/// Silences add up until the node has been heard for this time, or for the option `move-after` if that is longer. A node's own
+/// time does not count here, or a series of the pauses from which it has learned would move its pods.
 const CALM: Duration = Duration::from_secs(3);
 
 /// The steps that a silence allows. A pod has an *alternative* if it is in a Service, and each of its Services has a ready
@@ -71,12 +72,12 @@ impl Stage {
         }
     }
 
-    /// The silence after which it begins.
-    pub(crate) fn silence(self, config: &Config) -> Duration {
+    /// The silence of this member after which it begins.
+    pub(crate) fn silence(self, subject: MemberId, context: &Context) -> Duration {
         match self {
             Self::Verdict => Duration::ZERO,
-            Self::Rejected => config.settings.move_after.min(SYN_REPEAT),
-            Self::GivenUp => config.settings.move_after,
+            Self::Rejected => context.move_after(subject).time().min(SYN_REPEAT),
+            Self::GivenUp => context.move_after(subject).time(),
         }
     }
 }
@@ -103,8 +104,8 @@ impl Silence {
     }
 
     /// The stage that is due. With `is_final`, the host is known to go down or to be off, and nothing waits.
-    pub(super) fn due_stage(&mut self, is_final: bool, context: &Context) -> Stage {
-        let due = |stage: Stage| match stage.silence(&context.config).saturating_sub(self.head_start) {
+    pub(super) fn due_stage(&mut self, subject: MemberId, is_final: bool, context: &Context) -> Stage {
+        let due = |stage: Stage| match stage.silence(subject, context).saturating_sub(self.head_start) {
             Duration::ZERO => self.judged_at.min(context.now),
             _ if is_final => context.now,
             // A steward that has been paused itself may not know yet that the node is back.
@@ -128,7 +129,10 @@ impl Silences {
     /// Handles the first verdict that needs remediation, and returns its silence.
     pub(crate) fn begin(&mut self, member: MemberId, at: Instant, config: &Config) -> Silence {
         self.end(member, at);
-        let (window, calm) = (config.profile.window, config.settings.move_after.max(CALM));
+        let (window, calm) = (
+            config.profile.window,
+            config.settings.move_after.unwrap_or_default().max(CALM),
+        );
         let head_start = match self.0.get(&member) {
             Some(&(last, Some(end))) if at.since(end) < calm + window => {
                 // A verdict can return within a window, and no moment may count twice.

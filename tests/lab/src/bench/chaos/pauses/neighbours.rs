@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::LIMIT;
 use super::callers::{self, Caller, PATIENCE};
 use super::clients::Client;
+use crate::add_on::descheduler::Descheduler;
 use crate::add_on::{self, AddOn, TRAEFIK_PORT, metallb};
 use crate::api::Cluster;
 use crate::database::Engine;
@@ -170,6 +171,18 @@ pub(super) static NEIGHBOURS: [Neighbour; 12] = [
         clients: turnover_clients,
     },
 ];
+
+/// It looks at the pods of all other neighbours. It must be compiled like an add-on, but runs in no pod.
+pub(super) static DESCHEDULER: Neighbour = Neighbour {
+    name: "descheduler",
+    add_on: None,
+    deploy: |_| Ok(()),
+    clients: |lab| {
+        let mut descheduler = Descheduler::start(lab)?;
+        let evicted: Caller = Box::new(move || Ok(format!("{:?}", descheduler.evicted()?)));
+        Ok(vec![Client::new("evicted pods", &lab.hub()?, [evicted]).slow()])
+    },
+};
 
 /// Gives all hosts the image of the responder, and starts the pod of the clients.
 pub(super) fn prepare_responders(lab: &Lab) -> Result<()> {
