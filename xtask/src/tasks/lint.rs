@@ -4,12 +4,11 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::builds::client;
 use crate::checks::queries;
 use crate::command::{cargo, run as run_command, tool, with_time_limit};
-use crate::host::background::Background;
 use crate::host::stages::Deadline;
 use crate::host::steps::Steps;
 use crate::host::workspace::Workspace;
@@ -50,19 +49,6 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
             println!("{skipped}");
         }
     }
-    Ok(())
-}
-
-/// Starts the checks beside other work.
-pub(crate) fn start(workspace: &Workspace) -> Result<Background> {
-    Background::start(&workspace.xtask("lint"), workspace.target.join("lint.log"))
-}
-
-/// Waits for their end, and prints their output.
-pub(crate) fn finish(checks: Background) -> Result<()> {
-    let (status, output) = checks.finish()?;
-    print!("{}", String::from_utf8_lossy(&output));
-    ensure!(status.success(), "cargo xtask lint failed ({status})");
     Ok(())
 }
 

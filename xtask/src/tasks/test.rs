@@ -91,7 +91,7 @@ pub(crate) struct Options {
     /// Also runs the tests that each commit must pass: more scenarios, the upgrade, second writers, and random faults
     #[arg(long, conflicts_with_all = ["all", "no_labs", "vm", "filter"])]
     required: bool,
-    /// Also runs the checks of `cargo xtask lint`: first, or with --required beside those tests
+    /// Runs the checks of `cargo xtask lint` first
     #[arg(long)]
     lint: bool,
     /// Leaves out labs and guests, which need root
@@ -142,8 +142,8 @@ impl Options {
 pub(crate) fn run(workspace: &Workspace, options: &Options) -> Result<bool> {
     let mut table = Table::default();
     table.add_build_of_xtask();
-    // The labs of `production` mostly wait, so the checks run beside them.
-    let checks: &[lint::Check] = if options.lint && !options.required {
+    // The checks never run beside labs. Even at idle priority, a compiler can delay a whole cluster by seconds.
+    let checks: &[lint::Check] = if options.lint {
         table.run_stage("components", || {
             setup::install_components(&workspace.steps()?).map(|()| String::new())
         });
@@ -323,12 +323,7 @@ impl<'a> Tests<'a> {
                 crate::tools::networks::install(workspace, steps, Network::Bypass).map(|()| String::new())
             });
         }
-        let has_lint = self.options.lint && self.options.required;
-        let lint = has_lint.then(|| lint::start(workspace));
         table.add(self.run_group(Group::Production, built));
-        if let Some(lint) = lint {
-            table.run_stage("rest of lint", || lint::finish(lint?).map(|()| String::new()));
-        }
         table.add(self.run_group(Group::Labs, built));
     }
 
