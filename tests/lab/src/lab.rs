@@ -181,6 +181,31 @@ impl Lab {
         })
     }
 
+    /// The newest version of etcd.
+    pub(crate) fn version(&self) -> Result<u64> {
+        let list = self.kubectl(&["get", "--raw", "/api/v1/namespaces?limit=1"])?;
+        let list: serde_json::Value = serde_json::from_str(&list)?;
+        let version = list.pointer("/metadata/resourceVersion");
+        Ok(version
+            .and_then(serde_json::Value::as_str)
+            .context("a list without a version")?
+            .parse()?)
+    }
+
+    /// Raises the version of etcd by so many writes.
+    pub fn raise_version(&self, writes: u64) -> Result<()> {
+        self.with_cluster(|cluster| {
+            (0..writes).try_for_each(|number| {
+                let patch =
+                    serde_json::json!({"metadata": {"annotations": {"lab.local/write": number.to_string()}}});
+                let path = "/api/v1/namespaces/default";
+                cluster
+                    .request("PATCH", path, "application/merge-patch+json", &patch)
+                    .map(drop)
+            })
+        })
+    }
+
     /// Applies other settings of agents and stewards. Waits until Kubernetes has replaced the pods whose settings
     /// changed, one after the other.
     pub fn reconfigure(&self, options: &DetectorOptions) -> Result<()> {

@@ -254,6 +254,9 @@ impl Chaos<'_> {
         let (database, pod) = databases
             .find(|(database, _)| database.engine() == round.database)
             .context("no database")?;
+        if round.has_restore() {
+            lab.back_up_etcd()?;
+        }
         set_gates(lab, &pods, (round.proof != Proof::Gate).then_some(&pod.host))?;
         let mut hosts: Vec<_> = (1..=NODES).map(|number| Host(number).name()).collect();
         hosts.sort_by_key(|name| *name != pod.host);
@@ -270,7 +273,7 @@ impl Chaos<'_> {
             off: Mutex::default(),
         };
         let watched = log.watch(lab, &pods, || {
-            record.faults = faults.cause(&round.faults)?;
+            record.faults = faults.cause(round)?;
             let ended = log.now();
             // A damaged database may never be calm.
             record.violations = self.judge_data(false)?;

@@ -64,19 +64,6 @@ fn await_repair(what: &str, holds: impl FnMut() -> Result<bool>) -> Result<()> {
     Ok(())
 }
 
-/// Raises the versions of etcd by so many.
-fn write(lab: &Lab, times: u32) -> Result<()> {
-    lab.with_cluster(|cluster| {
-        (0..times).try_for_each(|number| {
-            let patch = json!({"metadata": {"annotations": {"lab.local/write": number.to_string()}}});
-            let path = "/api/v1/namespaces/default";
-            cluster
-                .request("PATCH", path, "application/merge-patch+json", &patch)
-                .map(drop)
-        })
-    })
-}
-
 /// Makes a gap, and returns whether the node got our taint within the time.
 fn is_tainted_within(lab: &Lab, time: Duration) -> Result<bool> {
     let mut is_tainted = false;
@@ -104,7 +91,7 @@ fn pause_survives_a_restore_and_agents_get_the_restored_roster() -> Result<()> {
         })
     };
     lab.back_up_etcd()?;
-    write(&lab, 1_000)?;
+    lab.raise_version(1_000)?;
     lab.apply("{apiVersion: v1, kind: Node, metadata: {name: later}}")?;
     lab.set_paused(true)?;
     await_stewards(&lab, true)?;
@@ -132,7 +119,7 @@ fn pause_survives_a_restore_and_agents_get_the_restored_roster() -> Result<()> {
 fn pause_switch_works_after_a_restore_whose_versions_have_caught_up() -> Result<()> {
     let lab = start("caught-up")?;
     lab.back_up_etcd()?;
-    write(&lab, 300)?;
+    lab.raise_version(300)?;
     // The watches of the switch are now at a version that the restore takes back.
     for is_paused in [true, false] {
         lab.set_paused(is_paused)?;
@@ -145,7 +132,7 @@ fn pause_switch_works_after_a_restore_whose_versions_have_caught_up() -> Result<
         .try_for_each(|host| lab.pause(&host.name).map(drop))?;
     lab.restore_etcd(LIMIT)?;
     lab.set_paused(true)?;
-    write(&lab, 900)?;
+    lab.raise_version(900)?;
     hosts
         .iter()
         .try_for_each(|host| lab.resume(&host.name).map(drop))?;

@@ -6,16 +6,17 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use detector_core::names::{LEDGER, NAMESPACE, PUBLIC_KEY, ROSTER, SILENCES, STATUS, STEWARDS};
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::Serialize;
 
-use super::schedule::{Fault, Kind, LAST_COMMIT, Program, When};
+use super::schedule::{Fault, Kind, LAST_COMMIT, Program, Round, When};
 use super::witness::Log;
 use crate::components::{API_SERVER, ETCD};
 use crate::control::HostState;
 use crate::database::Database;
 use crate::failover::gate::host;
-use crate::failover::stateful::Move;
+use crate::failover::stateful::{LIMIT, Move};
 use crate::lab::Lab;
 use crate::mesh::load::Load;
 use crate::netns::Bridge;
@@ -27,6 +28,9 @@ use crate::{detector, processes, webhook};
 
 /// Interval in which a fault checks whether its time has come.
 const PACE: Duration = Duration::from_millis(4);
+
+/// More writes than the cluster makes between the last look at its version and the end of etcd.
+const MARGIN: u64 = 30;
 
 /// A fault as it happened. Times are in ms from the start of its round.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -54,12 +58,19 @@ pub(super) struct Faults<'a> {
 
 impl Faults<'_> {
     /// Returns when all faults have ended. The result leaves out those that found nothing to hit.
-    pub(super) fn cause(&self, faults: &[Fault]) -> Result<Vec<Caused>> {
+    pub(super) fn cause(&self, round: &Round) -> Result<Vec<Caused>> {
+        if round.has_restore() {
+            self.restore()?;
+        }
+        let began = self.log.now();
         let mut caused = std::thread::scope(|scope| {
             let start = |(number, fault)| {
-                scope.spawn(move || self.run(number, fault).with_context(|| format!("{fault:?}")))
+                scope.spawn(move || {
+                    self.run(number, fault, began)
+                        .with_context(|| format!("{fault:?}"))
+                })
             };
-            let threads: Vec<_> = faults.iter().enumerate().map(start).collect();
+            let threads: Vec<_> = round.faults.iter().enumerate().map(start).collect();
             let ended = threads
                 .into_iter()
                 .map(|thread| thread.join().map_err(|_| anyhow!("a fault panicked"))?);
@@ -69,17 +80,27 @@ impl Faults<'_> {
         Ok(caused)
     }
 
-    fn run(&self, number: usize, fault: &Fault) -> Result<Option<Caused>> {
+    /// Restores etcd, and lets its versions catch up, which hides the restore from a watch. Otherwise kubelets would skip the
+    /// next changes of their pods.
+    fn restore(&self) -> Result<()> {
+        let lost = self.lab.version()?;
+        self.lab.restore_etcd(LIMIT)?;
+        self.lab
+            .raise_version(lost.saturating_sub(self.lab.version()?) + MARGIN)
+    }
+
+    /// Times in the fault count from `began`.
+    fn run(&self, number: usize, fault: &Fault, began: u64) -> Result<Option<Caused>> {
         let names = fault
             .hosts
             .iter()
             .filter_map(|index| self.hosts.get(usize::from(*index)));
         let mut hosts: Vec<String> = names.cloned().collect();
         let first = hosts.first().cloned().unwrap_or_default();
-        self.wait(fault.from);
+        self.wait(fault.from, began);
         let (kind, from) = (fault.kind, self.log.now());
         let wait = || {
-            self.wait(fault.until);
+            self.wait(fault.until, began);
             Ok(())
         };
         let (sent, received) = (format!("iifname \"{first}\""), format!("oifname \"{first}\""));
@@ -145,6 +166,28 @@ impl Faults<'_> {
                 wait()?;
                 self.load.off()?;
             }
+            // These calls fail while another fault stops the API server.
+            Kind::RemovedKey => {
+                let key = format!("{PUBLIC_KEY}-");
+                if self.lab.kubectl(&["annotate", "node", &first, &key]).is_err() {
+                    return Ok(None);
+                }
+            }
+            Kind::DeletedMaps => {
+                let delete = [
+                    "-n",
+                    NAMESPACE,
+                    "delete",
+                    "configmap",
+                    "--ignore-not-found",
+                    "--wait=false",
+                ];
+                let maps = [LEDGER, ROSTER, STEWARDS, STATUS, SILENCES];
+                if self.lab.kubectl(&[&delete[..], &maps].concat()).is_err() {
+                    return Ok(None);
+                }
+            }
+            Kind::Restore => {}
             Kind::Guess => Move::watch(self.lab, self.database)?.force_without_proof()?,
         }
         Ok(Some(Caused {
@@ -155,11 +198,12 @@ impl Faults<'_> {
         }))
     }
 
-    fn wait(&self, when: When) {
+    fn wait(&self, when: When, began: u64) {
         let commit = || self.hosts.first().and_then(|victim| self.log.commit(victim));
+        let last = began + LAST_COMMIT;
         let due = || match when {
-            When::At(at) => at,
-            When::AfterCommit(after) => commit().map_or(LAST_COMMIT, |at| at.min(LAST_COMMIT)) + after,
+            When::At(at) => began + at,
+            When::AfterCommit(after) => commit().map_or(last, |at| at.min(last)) + after,
         };
         while self.log.now() < due() {
             std::thread::sleep(PACE);

@@ -63,6 +63,12 @@ pub(super) enum Kind {
     Kill(Program),
     FailingDetaches,
     BusyCpus,
+    /// The host's Node loses its public key.
+    RemovedKey,
+    /// All ConfigMaps that the stewards write are deleted.
+    DeletedMaps,
+    /// etcd goes back to a backup from before the round's gates were chosen. The other faults begin when the API server is back.
+    Restore,
     /// The control: a gap, in which an operator forces the pod without a proof.
     Guess,
 }
@@ -92,6 +98,9 @@ impl Kind {
         Self::FailingDetaches,
         Self::BusyCpus,
     ];
+
+    /// The faults that take a part of the detector's state away.
+    const OF_STATE: [Self; 3] = [Self::RemovedKey, Self::DeletedMaps, Self::Restore];
 
     /// Whether it takes a host's power or network. After all other faults, the host counts as healthy.
     pub(super) fn hits_host(self) -> bool {
@@ -145,6 +154,13 @@ pub(super) struct Round {
     pub(super) faults: Vec<Fault>,
 }
 
+impl Round {
+    /// Whether it begins with a restore of etcd.
+    pub(super) fn has_restore(&self) -> bool {
+        self.faults.iter().any(|fault| fault.kind == Kind::Restore)
+    }
+}
+
 /// One database has a driver that gives the proof Storage, and nothing protects the other one. The seed says which.
 pub(super) fn driver(seed: u64, engine: Engine) -> Driver {
     if engine == on_revoking_driver(seed) {
@@ -165,6 +181,7 @@ const fn on_revoking_driver(seed: u64) -> Engine {
 /// All rounds of a seed, without an end.
 pub(super) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
     let mut dice = Dice(SmallRng::seed_from_u64(seed));
+    let mut state_dice = Dice(SmallRng::seed_from_u64(!seed));
     let proofs = [Proof::Gate, Proof::Storage, Proof::Gate, Proof::Off];
     proofs.into_iter().cycle().map(move |proof| {
         let database = match proof {
@@ -184,6 +201,7 @@ pub(super) fn rounds(seed: u64) -> impl Iterator<Item = Round> {
         }
         let more = dice.0.random_range(3..=4);
         faults.extend((0..more).map(|_| dice.further_fault()));
+        faults.extend(state_dice.state_fault());
         Round {
             database,
             proof,
@@ -267,6 +285,22 @@ impl Dice {
             from,
             until: from.plus(self.ms(200..longest)),
         }
+    }
+
+    /// Two of three rounds have one.
+    fn state_fault(&mut self) -> Option<Fault> {
+        let kind = self.pick(Kind::OF_STATE);
+        let (hosts, at) = match kind {
+            Kind::Restore => (Vec::new(), When::At(0)),
+            Kind::RemovedKey => (vec![self.0.random_range(0..NODES)], self.critical()),
+            _ => (Vec::new(), self.critical()),
+        };
+        self.0.random_ratio(2, 3).then_some(Fault {
+            kind,
+            hosts,
+            from: at,
+            until: at,
+        })
     }
 
     /// A time near the confirmation or the commit.
@@ -358,7 +392,10 @@ mod tests {
             .flat_map(faults)
             .map(|fault| fault.kind)
             .collect();
-        assert_eq!(kinds.len(), Kind::OF_HOSTS.len() + Kind::OTHERS.len() + 1);
+        assert_eq!(
+            kinds.len(),
+            Kind::OF_HOSTS.len() + Kind::OTHERS.len() + Kind::OF_STATE.len() + 1
+        );
         let all = [1, 2].into_iter().flat_map(hour);
         let pairs: BTreeSet<_> = all
             .map(|round| (round.database.name(), round.proof.word()))
