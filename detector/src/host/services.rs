@@ -48,6 +48,8 @@ struct ServiceKind {
     end: Option<String>,
     /// Time since which no check has found a process.
     missing_since: Option<Instant>,
+    /// Whether it is one network agent that no other can replace.
+    is_established: bool,
 }
 
 impl ServiceKind {
@@ -59,6 +61,7 @@ impl ServiceKind {
             processes: Running::new(),
             end: None,
             missing_since: None,
+            is_established: false,
         }
     }
 
@@ -116,7 +119,9 @@ impl Services {
     /// Returns the processes of the container runtimes, as the last check found them.
     #[must_use]
     pub fn runtime_processes(&self) -> BTreeSet<u32> {
-        let by_name = self.kinds.iter().take(1).flat_map(|kind| kind.processes.values());
+        let kinds = self.kinds.iter();
+        let runtimes = kinds.filter(|kind| kind.problem == Problem::ContainerRuntimeNotRunning);
+        let by_name = runtimes.flat_map(|kind| kind.processes.values());
         by_name.flatten().copied().collect()
     }
 
@@ -145,8 +150,10 @@ impl Services {
             *since = running.contains_key(name).then(|| since.unwrap_or(now));
             since.is_some_and(|since| now.since(since) >= ESTABLISHED)
         });
-        self.kinds
-            .extend(established.map(|(name, _)| ServiceKind::network(&[name])));
+        self.kinds.extend(established.map(|(name, _)| ServiceKind {
+            is_established: true,
+            ..ServiceKind::network(&[name])
+        }));
         for kind in &mut self.kinds {
             let found = running.iter().filter(|(name, _)| kind.names.contains(*name));
             let living = |processes: &BTreeSet<u32>| processes.difference(&self.ending).copied().collect();
@@ -194,11 +201,11 @@ impl Services {
     /// Returns the current problems.
     #[must_use]
     pub fn problems(&self) -> Vec<HostProblem> {
-        let gone = self.kinds.iter().enumerate().filter_map(|(place, kind)| {
+        let gone = self.kinds.iter().filter_map(|kind| {
             let how = kind.end.as_ref()?;
             let names: Vec<&str> = kind.processes.keys().map(String::as_str).collect();
             let (names, about) = (names.join(", "), kind.about);
-            let rest = (place < 2).then(|| format!(", and no other {about} runs"));
+            let rest = (!kind.is_established).then(|| format!(", and no other {about} runs"));
             Some(HostProblem {
                 problem: kind.problem,
                 about: about.to_owned(),

@@ -142,7 +142,10 @@ impl Work {
         if !(is_due || has_events && lock(&self.bypass).is_bypassed()) {
             return;
         }
-        self.network_due = now + PLUGIN_INTERVAL;
+        // Constant events must not put off the regular look.
+        if is_due {
+            self.network_due = now + PLUGIN_INTERVAL;
+        }
         match PodNetwork::read(&self.nodes) {
             Ok(network) => {
                 let pods = network.pods.clone();
