@@ -11,6 +11,7 @@
 
 use std::fmt;
 
+pub mod cpu_weight;
 pub mod disk_checks;
 pub mod hung_disk;
 pub mod interfaces;

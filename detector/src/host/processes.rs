@@ -25,7 +25,7 @@ const SHIM: &str = "containerd-shim";
 
 /// Part of a group's name. Both cgroup drivers of the kubelet create such a group around all pods. The option
 /// `--cgroup-root` puts another name in front of it.
-const PODS: &str = "kubepods";
+pub(super) const PODS: &str = "kubepods";
 
 /// Groups of container runtimes that run parts of the operating system, and no pods: those of Bottlerocket and of
 /// Talos. Their processes have the same name as the runtime of the pods.
@@ -138,7 +138,7 @@ pub fn log_reports_hung_tasks() -> bool {
 }
 
 /// Returns the first of [`GROUPS`] that the agent can read.
-fn groups() -> &'static Path {
+pub(super) fn groups() -> &'static Path {
     let [whole, own] = GROUPS.map(Path::new);
     if whole.exists() { whole } else { own }
 }

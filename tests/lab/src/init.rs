@@ -47,8 +47,9 @@ pub struct HostSpec {
     pub services: PathBuf,
     /// Whether the BPF file system is mounted. Some distributions do not mount it.
     pub has_bpffs: bool,
-    /// Whether the cpu cgroups are hidden. Otherwise an agent leaves a group that has no time for real-time threads.
-    pub hides_cpu_groups: bool,
+    /// Whether no thread can move to the root group of the cpu controller, as with cgroups of version 2. Otherwise an agent
+    /// leaves a group that has no time for real-time threads.
+    pub hides_root_cpu_group: bool,
     /// The container runtime, if the host has one.
     pub runtime: Option<Runtime>,
 }
@@ -148,8 +149,9 @@ fn set_up_host(spec: &HostSpec) -> Result<()> {
     fs::write("/run/unsafe-gate-in-container", "").context("allowing the gate")?;
     // The machine's file system has the pins of its own agent.
     while unmount("/sys/fs/bpf", UnmountFlags::DETACH).is_ok() {}
-    if spec.hides_cpu_groups {
-        mount("tmpfs", cgroup::CPU, "tmpfs", MountFlags::empty(), None).context("hiding the cpu cgroups")?;
+    if spec.hides_root_cpu_group {
+        let threads = Path::new(cgroup::CPU).join("tasks");
+        mount_bind("/dev/null", threads).context("hiding the root group's threads")?;
     }
     if spec.has_bpffs {
         mount("bpf", "/sys/fs/bpf", "bpf", MountFlags::empty(), None).context("mounting /sys/fs/bpf")?;

@@ -149,7 +149,7 @@ fn write_spec(context: &MachineContext<'_>, host: Host, boot_id: &str) -> Result
         services: services_file(layout, host),
         // On the third node, the agent mounts it.
         has_bpffs: host.0 != 3,
-        hides_cpu_groups: false,
+        hides_root_cpu_group: false,
         runtime: Some(runtime(layout, context.images, context.options, host)?),
     };
     let path = layout.config(&name).join("host.json");

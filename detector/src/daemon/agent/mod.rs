@@ -25,7 +25,7 @@ use detector::datapath::{Config, Datapath, HookEvents, find_or_mount_bpffs, upda
 use detector::disk::StateDir;
 use detector::gate::{GateWorker, may_be_virtual};
 use detector::host::systemd::{SYSTEMD_SOCKET, await_shutdown};
-use detector::host::{kernel_log, kubelet};
+use detector::host::{cpu_weight, kernel_log, kubelet};
 use detector::metrics::server::MetricsServer;
 use detector::netlink::monitor::CarrierMonitor;
 use detector::realtime::agent::{AgentLoop, FromAgent, HooksNotifier, ToAgent};
@@ -62,6 +62,9 @@ const MAILBOX: usize = 256;
 const LEAVE_PATIENCE: Duration = Duration::from_secs(15);
 /// Interval at which `detector cleanup` checks whether the agent still runs.
 const LEAVE_POLL: Duration = Duration::from_millis(20);
+
+/// Interval at which the CPU weights are raised again, because stewards come and go, and a reload of systemd resets them.
+const WEIGHT_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs the agent until a Unix signal arrives, or until `detector cleanup` stops it.
 pub(crate) fn run(mut config: AgentConfig) -> anyhow::Result<()> {
@@ -245,7 +248,9 @@ async fn start(config: &AgentConfig) -> anyhow::Result<Started> {
         refusals,
         is_leaving: false,
     };
-    service.set_health_bit(NO_REALTIME, has_realtime.await == Ok(false));
+    if has_realtime.await == Ok(false) {
+        service.set_health_bit(NO_REALTIME, !(common.realtime && keep_cpu_weight().await));
+    }
     service.update_key_health();
     service.log_echo();
     if let Some((roster, revision)) = node.stored_roster.take() {
@@ -261,6 +266,25 @@ async fn start(config: &AgentConfig) -> anyhow::Result<Started> {
         signals,
         service,
     })
+}
+
+/// Raises the CPU weight of our pods, now and from time to time. Returns whether that is possible.
+async fn keep_cpu_weight() -> bool {
+    let raise = async || tokio::task::spawn_blocking(cpu_weight::raise).await?;
+    if let Err(error) = raise().await {
+        tracing::warn!(%error, "cannot raise the CPU weight of this pod, so it gets only the share of its CPU request");
+        return false;
+    }
+    tracing::info!("real-time priority was refused, so our pods on this host have a higher CPU weight");
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(WEIGHT_INTERVAL).await;
+            if let Err(error) = raise().await {
+                tracing::debug!(%error, "cannot raise the CPU weight again");
+            }
+        }
+    });
+    true
 }
 
 /// Connects the parts until the goodbye is over.

@@ -63,7 +63,7 @@ impl Host {
             disk: files.disk(name),
             services,
             has_bpffs: true,
-            hides_cpu_groups: options.has_cpu_group,
+            hides_root_cpu_group: options.has_cpu_group,
             runtime: None,
         };
         let path = config.join("host.json");

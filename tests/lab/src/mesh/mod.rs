@@ -373,7 +373,8 @@ impl Mesh {
                 } else {
                     request.max(STEWARD_REQUEST)
                 };
-                Some(CpuGroup::of_request(&self.files.layout, &identity.name, request)?)
+                let pod = format!("kubepods-pod-{}", identity.name);
+                Some(CpuGroup::of_request(&self.files.layout, &pod, request)?)
             }
             None => self.agents.clone().filter(|_| is_agent),
         };

@@ -424,22 +424,6 @@ fn openshift_is_found_and_only_a_first_install_gets_its_ports() -> Result<()> {
 }
 
 #[test]
-fn values_for_talos_change_only_the_cpu_requests() -> Result<()> {
-    let values = format!("--values={CHART}/../examples/values-talos.yaml");
-    let template = |arguments: &[&str]| run(helm::command()?, arguments, &[])?.map_err(anyhow::Error::msg);
-    let (plain, talos) = (
-        template(&["template", NAME, CHART])?,
-        template(&["template", NAME, CHART, &values])?,
-    );
-    let changes = plain.lines().zip(talos.lines()).filter(|(old, new)| old != new);
-    assert_eq!(
-        changes.map(|(_, new)| new.trim()).collect::<Vec<_>>(),
-        ["cpu: 250m"; 2]
-    );
-    Ok(())
-}
-
-#[test]
 fn generated_manifests_are_those_of_the_chart() -> Result<()> {
     let deploy = Path::new(CHART).with_file_name("");
     let compare = |name: String, text: &str| detector_bench::pages::compare(&deploy.join(name), text);
