@@ -255,7 +255,7 @@ tests:
       - expr: ALERTS
         eval_time: 80m
 
-  # Short pauses fire nothing, also when their steward has ended. A longer one fires, and so does each of a steward of 0.3.0.
+  # Short pauses fire nothing, also when their steward has ended. A longer one fires.
   - interval: 1m
     input_series:
       - series: node_failure_detector_mistaken_verdicts_total{instance="ended"}
@@ -266,8 +266,6 @@ tests:
         values: 5+3x120
       - series: node_failure_detector_mistaken_moves_total{instance="new"}
         values: 2x30 3x89
-      - series: node_failure_detector_mistaken_verdicts_total{instance="old"}
-        values: 0x110 1x9
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertname=~".*Mistaken.*"}[30m])
         eval_time: 30m
@@ -276,9 +274,6 @@ tests:
         exp_samples: [{value: 1}]
       - expr: count(ALERTS{alertname=~".*Mistaken.*"})
         eval_time: 110m
-      - expr: count(ALERTS{alertname=~".*Mistaken.*"})
-        eval_time: 111m
-        exp_samples: [{value: 1}]
 
   # With a long move-after, two nodes pause for a minute. Later, they die.
   - interval: 1m

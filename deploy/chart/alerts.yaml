@@ -38,8 +38,7 @@ groups:
           runbook_url: deploy/alerts.md#nodefailuredetectorkeyalarm
 
       - alert: NodeFailureDetectorMistakenVerdict
-        # Stewards of 0.3.0 lack the first counter, and move pods at each verdict.
-        expr: max(increase(node_failure_detector_mistaken_moves_total[1h]) or increase(node_failure_detector_mistaken_verdicts_total[1h])) > 0
+        expr: max(increase(node_failure_detector_mistaken_moves_total[1h])) > 0
         labels:
           severity: warning
         annotations:

@@ -65,7 +65,7 @@ pub mod health {
     pub const RUNTIME_LASTS: u32 = 0x1000;
     /// The same for [`NETWORK_FAULT`].
     pub const NETWORK_LASTS: u32 = 0x2000;
-    /// The thread that sends the probes has no real-time priority. This is no problem of the host.
+    /// The thread that sends the probes has no real-time priority, and no higher CPU weight in its place. This is no problem of the host.
     pub const NO_REALTIME: u32 = 0x4000;
 
     /// Mask of the bits above. The upper half of the word holds a number, see [`stall_ms`].

@@ -38,7 +38,7 @@ rules:
 - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list, watch]}
 # The watch of a kubelet's Lease shows a restore of etcd.
 - {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [list, watch]}
-# To know whether control-plane Nodes may be tainted.
+# A steward of 0.5.0 that restarts during the upgrade needs this to taint control-plane Nodes.
 - {apiGroups: [admissionregistration.k8s.io], resources: [validatingadmissionpolicies], resourceNames: [node-failure-detector-steward-nodes], verbs: [list, watch]}
 # Old incidents are deleted when there are too many.
 - {apiGroups: [node-failure-detector.io], resources: [nodeincidents], verbs: [create, patch, list, delete]}

@@ -130,7 +130,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: steward, namespace: node-failure-detector{{ $labels }}}
 spec:
-  maxUnavailable: {{ .Values.steward.maxUnavailable | default "100%" }}
+  maxUnavailable: {{ .Values.steward.maxUnavailable }}
   # A steward that does not run must not block a drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:

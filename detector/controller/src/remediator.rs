@@ -333,10 +333,6 @@ impl Remediator {
                 self.remediations.touch_all();
             }
             ApiEvent::PriorityClass(name, value) => self.context.priorities.set_class(name, value),
-            ApiEvent::NodePolicy { allows_reserved } => {
-                self.context.watches.policy_allows_reserved = Some(allows_reserved);
-                self.remediations.touch_all();
-            }
             ApiEvent::Ledger(state) => {
                 let news = self.context.ledger.handle_object(&state);
                 self.handle_ledger_news(news);

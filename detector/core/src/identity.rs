@@ -84,16 +84,10 @@ hex_id! {
     IncidentId
 }
 
-/// The part of a steward's id that says what it can do, and its value for [`MemberId::keeps_fences`].
-const MARK_BITS: u64 = 0xffff_ffff;
-const KEEPS_FENCES: u64 = 0xfe9c_e001;
-
-/// The same for [`MemberId::finishes_failed_pods`]. Older stewards compare all of [`MARK_BITS`], so this mark needs other
-/// bits. It is short, because the 24 that remain must keep the ids of stewards apart.
-const SECOND_MARK_BITS: u64 = 0xff << 40;
-const FINISHES_FAILED_PODS: u64 = 0xfa << 40;
-/// Some builds of 0.2.0 have this value instead, and work on groups only among themselves.
-const ALSO_FINISHES_FAILED_PODS: u64 = 0xfb << 40;
+/// The bits of a steward's id that are fixed, and their value. Stewards of 0.5.0 neither fence nor evacuate while one in the roster
+/// has another value.
+const MARK_BITS: u64 = 0x0000_ff00_ffff_ffff;
+const MARKS: u64 = 0x0000_fa00_fe9c_e001;
 
 impl MemberId {
     /// The id of the member whose Node has this UID.
@@ -108,32 +102,10 @@ impl MemberId {
         Self(hash64("steward", instance).max(1))
     }
 
-    /// This id of a steward, with the marks of this version: [`Self::keeps_fences`] and [`Self::finishes_failed_pods`].
+    /// This id of a steward, with the fixed bits that other stewards expect.
     #[must_use]
     pub const fn with_marks(self) -> Self {
-        Self(self.0 & !(MARK_BITS | SECOND_MARK_BITS) | KEEPS_FENCES | FINISHES_FAILED_PODS)
-    }
-
-    /// Whether the steward with this id leaves the taint on a fenced host. A build without the forced move removes it.
-    ///
-    /// The mark is in the id because older stewards drop each other field when they write the list of stewards, and
-    /// because all versions must compute the same hash of a roster. One in 2³² of their random ids has it by chance.
-    #[must_use]
-    pub const fn keeps_fences(self) -> bool {
-        self.0 & MARK_BITS == KEEPS_FENCES
-    }
-
-    /// Whether the steward with this id deletes a pod that another one has set to `Failed`. Older ones skip it.
-    ///
-    /// One in 128 of their ids has this mark by chance. Such a pod then stays until its owner or a newer steward deletes
-    /// it, and no kubelet starts it meanwhile.
-    #[must_use]
-    pub const fn finishes_failed_pods(self) -> bool {
-        self.keeps_fences()
-            && matches!(
-                self.0 & SECOND_MARK_BITS,
-                FINISHES_FAILED_PODS | ALSO_FINISHES_FAILED_PODS
-            )
+        Self(self.0 & !MARK_BITS | MARKS)
     }
 }
 
@@ -166,11 +138,7 @@ mod tests {
 
     #[test]
     fn marks_of_stewards_keep_their_bits() {
-        let released = MemberId(0x1234_5678_fe9c_e001);
-        assert!(released.keeps_fences() && !released.finishes_failed_pods());
         let own = MemberId(0x1234_5678_9abc_def0).with_marks();
         assert_eq!(own, MemberId(0x1234_fa78_fe9c_e001));
-        assert!(own.keeps_fences() && own.finishes_failed_pods());
-        assert!(MemberId(0x1234_fb78_fe9c_e001).finishes_failed_pods());
     }
 }

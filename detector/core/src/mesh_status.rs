@@ -99,7 +99,7 @@ pub struct MeshStatus {
     /// Number of members that reject connections to dead pods only partly, because their network plugin can bypass nftables.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub refusing_partly: usize,
-    /// Number of members whose agent has no real-time priority. Agents before 0.3.0 do not tell.
+    /// Number of members whose agent has no real-time priority, and no higher CPU weight in its place.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub without_realtime: usize,
     /// The names of a few of them.

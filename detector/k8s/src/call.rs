@@ -69,8 +69,6 @@ pub enum Call {
         name: String,
         /// The name of the Node of each endpoint, by its position in the EndpointSlice. The API server compares them.
         endpoints: BTreeMap<usize, String>,
-        /// Whether `serving` becomes false too. The admission policy of a build that never writes it refuses that.
-        with_serving: bool,
     },
     /// Set `Ready=False` and `DisruptionTarget` on a pod in one write, if the pod still has this UID.
     Mark {
@@ -80,7 +78,7 @@ pub enum Call {
         at_ms: u64,
         /// The boot in which the pod was ready before any mark. Only in this boot may [`Self::Restore`] undo the mark.
         ready_in: Option<BootId>,
-        /// Whether `ContainersReady` becomes false too. The admission policy of a build that never writes it refuses that.
+        /// Whether `ContainersReady` becomes false too.
         with_containers: bool,
     },
     /// Undo our mark, if the pod still has this UID and version.
@@ -306,11 +304,10 @@ pub fn build_request(call: &Call, instance: &str) -> Http {
             namespace,
             name,
             endpoints,
-            with_serving,
         } => patch(
             namespaced("apis/discovery.k8s.io/v1", namespace, "endpointslices", name),
             JSON_PATCH,
-            slice_body(endpoints, *with_serving),
+            slice_body(endpoints),
         ),
         Call::Mark {
             pod,

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::http::{Http, MERGE, STRATEGIC, namespaced, node_path, patch, time, with_body};
 use crate::objects::fence::{Fence, FenceRequest};
-use crate::objects::{Handover, Owner, Pod, PodRef, Taint};
+use crate::objects::{Handover, Owner, Pod, PodRef, Taint, WorkloadKind};
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_core::verdict::Verdict;
@@ -81,7 +81,10 @@ impl PodChange {
         let handover = pod.handover.as_ref()?;
         // A ReplicaSet may have adopted the pod: its own if somebody deleted only the Deployment, or a new one after the restore
         // of a backup. The pod then only loses our label and annotation.
-        let adopter = pod.owner.as_ref().filter(|owner| owner.is_replica_set());
+        let adopter = pod
+            .owner
+            .as_ref()
+            .filter(|owner| owner.is(WorkloadKind::ReplicaSet));
         let owner = adopter.unwrap_or(&handover.owner);
         let controller = pod.owner.as_ref().filter(|present| present.uid != owner.uid);
         Some(Self::GiveBack {
@@ -137,16 +140,14 @@ fn label_body(uid: &str, resource_version: &str, is_withdrawn: bool, taints: Opt
 
 /// JSON patch of an EndpointSlice. It fails as a whole if one of the endpoints does not belong to this node any
 /// more.
-pub(crate) fn slice_body(endpoints: &BTreeMap<usize, String>, with_serving: bool) -> Value {
+pub(crate) fn slice_body(endpoints: &BTreeMap<usize, String>) -> Value {
     let each = endpoints.iter().flat_map(|(position, node)| {
         let endpoint = format!("/endpoints/{position}");
         // `add` also replaces an old value. A missing condition would count as true.
         let clear =
             |name| json!({"op": "add", "path": format!("{endpoint}/conditions/{name}"), "value": false});
         let test = json!({"op": "test", "path": format!("{endpoint}/nodeName"), "value": node});
-        [test, clear("ready")]
-            .into_iter()
-            .chain(with_serving.then(|| clear("serving")))
+        [test, clear("ready"), clear("serving")]
     });
     Value::Array(each.collect())
 }

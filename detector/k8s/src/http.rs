@@ -196,13 +196,6 @@ pub fn time(at_ms: u64) -> String {
     timestamp.unwrap_or(Timestamp::UNIX_EPOCH).to_string()
 }
 
-/// Milliseconds since the epoch, for a time in an API object. `None` if it is invalid or before the epoch.
-#[must_use]
-pub fn milliseconds(time: &str) -> Option<u64> {
-    let time: Timestamp = time.parse().ok()?;
-    u64::try_from(time.as_millisecond()).ok()
-}
-
 /// Converts a wall clock, in ms since the epoch, to the API's format `MicroTime`. It always has six digits.
 pub(crate) fn micro_time(at_ms: u64) -> String {
     let whole = time(at_ms);

@@ -187,7 +187,6 @@ mod tests {
             namespace: String::new(),
             name: String::new(),
             endpoints: [(0, String::new())].into(),
-            with_serving: true,
         }
     }
 

@@ -49,9 +49,10 @@ mod tests {
 
     const ADMISSION: &str = "admissionregistration.k8s.io";
 
+    /// Only stewards of 0.5.0 use it, during an upgrade.
     const fn node_policy(verb: &'static str) -> Permission {
         Permission {
-            names: Some(&[crate::view::NODE_POLICY]),
+            names: Some(&["node-failure-detector-steward-nodes"]),
             ..cluster(ADMISSION, "validatingadmissionpolicies", verb)
         }
     }

@@ -90,7 +90,7 @@ fn expand(word: u64) -> [u8; 32] {
 #[must_use]
 pub fn first_key(id: MemberId) -> PublicKey {
     let mut key = expand(id.0);
-    if let Some(start) = key.first_chunk_mut().filter(|_| id.keeps_fences()) {
+    if let Some(start) = key.first_chunk_mut().filter(|_| id == id.with_marks()) {
         // The id of a steward follows from its key.
         *start = id.0.to_be_bytes();
     }

@@ -232,7 +232,7 @@ pub(super) async fn older_stewards(api: &ClusterApi) -> anyhow::Result<Vec<Strin
         .into_iter()
         .flat_map(|text| shard::decode_stewards(text).unwrap_or_default());
     Ok(entries
-        .filter(|entry| !entry.id.keeps_fences())
+        .filter(|entry| entry.id != entry.id.with_marks())
         .map(|entry| entry.node)
         .collect())
 }

@@ -270,11 +270,8 @@ impl Context {
             let member = self.mesh.members.get(&subject)?;
             return member.control_plane.then_some(Hold::ControlPlane);
         };
-        if why_spared(node, self.config.settings.force.as_ref()).is_some() || self.is_left_out(subject) {
-            return Some(Hold::OptedOut);
-        }
-        (node.is_reserved() && self.watches.policy_allows_reserved != Some(true))
-            .then_some(Hold::ControlPlane)
+        let is_spared = why_spared(node, self.config.settings.force.as_ref()).is_some();
+        (is_spared || self.is_left_out(subject)).then_some(Hold::OptedOut)
     }
 
     /// Creates an incident. Its node is named as far as the name is known.

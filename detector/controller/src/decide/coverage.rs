@@ -14,7 +14,7 @@ use crate::model::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::fence::Proof;
 use detector_k8s::objects::{
-    AddressRequest, ForceConsent, HostContent, Owner, Pod, Volume, VolumeSource, placement,
+    AddressRequest, ForceConsent, HostContent, Owner, Pod, Volume, VolumeSource, WorkloadKind, placement,
 };
 
 /// Why a pod is not forced, or not covered. The texts follow the name of the pod.
@@ -198,21 +198,27 @@ impl Coverage {
 
 /// Whether its controller creates no second pod while this one exists: a StatefulSet, or an operator.
 fn is_unique(pod: &Pod) -> bool {
-    let is_anonymous = |owner: &Owner| policy::replaces_at_once(owner) || owner.is_job();
+    let is_anonymous = |owner: &Owner| policy::replaces_at_once(owner) || owner.is(WorkloadKind::Job);
     pod.own_controller().is_some_and(|owner| !is_anonymous(owner))
 }
 
 /// Whether a pod is bound to the host on behalf of another pod. KubeVirt gives a VM a hot-plugged disk in this way. The VM
 /// writes to it, even if the helper does not mount it, and gets it again on its next host.
 fn is_helper(pod: &Pod, candidates: Candidates<'_>) -> bool {
-    pod.owner.as_ref().is_some_and(Owner::is_pod) && candidates.is_bound(&pod.placement)
+    pod.owner
+        .as_ref()
+        .is_some_and(|owner| owner.is(WorkloadKind::Pod))
+        && candidates.is_bound(&pod.placement)
 }
 
 /// Whether the claims of a helper count for this pod. A pod of another pod may be a helper itself, and never move.
 fn helps(helper: &Pod, pod: &Pod) -> bool {
     helper.id.namespace == pod.id.namespace
         && helper.owner.as_ref().is_some_and(|owner| owner.uid == pod.id.uid)
-        && !pod.owner.as_ref().is_some_and(Owner::is_pod)
+        && !pod
+            .owner
+            .as_ref()
+            .is_some_and(|owner| owner.is(WorkloadKind::Pod))
 }
 
 /// Whether a pod has no volume, name or address that only a proof could move. No gate is worth its price for such a pod.
@@ -296,7 +302,10 @@ impl PodSurvey<'_> {
     fn would_start_empty(&self) -> bool {
         let pod = self.pod;
         let is_evicted = pod.terminating || !placement::tolerates_unreachable(pod);
-        let has_data = if pod.own_controller().is_some_and(Owner::is_stateful_set) {
+        let has_data = if pod
+            .own_controller()
+            .is_some_and(|owner| owner.is(WorkloadKind::StatefulSet))
+        {
             self.data_on_host().is_some()
         } else {
             is_unique(pod) && self.host_path_claim().is_some()
@@ -361,7 +370,7 @@ impl PodSurvey<'_> {
             Role::Waits
         } else if is_held || read_of_job(pod).is_some_and(|read| self.survey.is_refused(&read)) {
             Role::OnlyOff
-        } else if owner.is_job() {
+        } else if owner.is(WorkloadKind::Job) {
             let hangs = self.survey.job(pod).is_some_and(|job| job.awaits_pod_end);
             Role::Job { hangs }
         } else {

@@ -118,7 +118,9 @@ mod tests {
     use crate::know::nodes::Nodes;
     use crate::know::verdicts::Verdicts;
     use detector_core::identity::MemberId;
-    use detector_k8s::objects::{Deployment, Labels, Node, Owner, PodRef, Releases, ReplicaSet};
+    use detector_k8s::objects::{
+        Deployment, Labels, Node, Owner, PodRef, Releases, ReplicaSet, WorkloadKind,
+    };
     use detector_k8s::read::Answer;
     use detector_k8s::reply::Outcome;
 
@@ -244,7 +246,7 @@ mod tests {
     fn decision_waits_for_the_owner_of_a_pod() {
         assert_eq!(decide(&pod("a", "not read yet"), OPEN), None);
         let action = decide(&pod("a", "web"), OPEN);
-        assert!(matches!(action, Some(PodAction::HandOver(owner)) if owner.is_deployment()));
+        assert!(matches!(action, Some(PodAction::HandOver(owner)) if owner.is(WorkloadKind::Deployment)));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The ReplicaSet of a pod and its Deployment. They decide how the pod is moved, and if it may return.
 
-use detector_k8s::objects::{Deployment, Owner, Pod, ReplicaSet};
+use detector_k8s::objects::{Deployment, Owner, Pod, ReplicaSet, WorkloadKind};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -24,7 +24,11 @@ impl PodOwner {
     ) -> Option<Self> {
         let read = read_of(namespace, owner)?;
         let set = match outcome_of(&read)? {
-            Outcome::Done(Answer::ReplicaSet(set)) if set.uid == owner.uid || !owner.is_replica_set() => set,
+            Outcome::Done(Answer::ReplicaSet(set))
+                if set.uid == owner.uid || !owner.is(WorkloadKind::ReplicaSet) =>
+            {
+                set
+            }
             other => return Self::without_object(&other),
         };
         let Some(read) = read_of_deployment(&read, &set) else {
@@ -51,10 +55,10 @@ impl PodOwner {
 /// The read of a controller that replaces a pod as soon as it is terminating.
 pub(super) fn read_of(namespace: &str, owner: &Owner) -> Option<Read> {
     let (namespace, name) = (namespace.to_owned(), owner.name.clone());
-    if owner.is_replica_set() {
-        Some(Read::ReplicaSet { namespace, name })
-    } else {
-        (owner.is_replication_controller()).then_some(Read::ReplicationController { namespace, name })
+    match owner.kind() {
+        WorkloadKind::ReplicaSet => Some(Read::ReplicaSet { namespace, name }),
+        WorkloadKind::ReplicationController => Some(Read::ReplicationController { namespace, name }),
+        _ => None,
     }
 }
 
@@ -74,10 +78,10 @@ pub(super) fn read_of_deployment(read: &Read, set: &ReplicaSet) -> Option<Read> 
         return None;
     };
     let (namespace, name) = (namespace.clone(), owner.name.clone());
-    if owner.is_rollout() {
-        Some(Read::Rollout { namespace, name })
-    } else {
-        (owner.is_deployment()).then_some(Read::Deployment { namespace, name })
+    match owner.kind() {
+        WorkloadKind::Deployment => Some(Read::Deployment { namespace, name }),
+        WorkloadKind::Rollout => Some(Read::Rollout { namespace, name }),
+        _ => None,
     }
 }
 

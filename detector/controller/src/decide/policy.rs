@@ -9,7 +9,8 @@ use detector_core::names;
 use detector_core::profile::OBSERVERS;
 use detector_core::verdict::Hold;
 use detector_k8s::objects::{
-    Deployment, ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, placement,
+    Deployment, ForceConsent, HostContent, Node, OwnTaint, Owner, Pod, ReplicaSet, Toleration, WorkloadKind,
+    placement,
 };
 use detector_k8s::read::Answer;
 use detector_k8s::scope::{OFF_TAINTS, REMOVED_BY_OTHERS};
@@ -55,7 +56,10 @@ impl NamespacePolicy {
 /// Whether pods of this controller may be deleted. Both kinds create a new pod at once, and two of their pods
 /// may run at the same time.
 pub(crate) fn replaces_at_once(owner: &Owner) -> bool {
-    owner.is_replica_set() || owner.is_replication_controller()
+    matches!(
+        owner.kind(),
+        WorkloadKind::ReplicaSet | WorkloadKind::ReplicationController
+    )
 }
 
 /// Whether the replacement of this pod could be assigned to its dead node. Stewards tolerate our taint for a cold start, but the
@@ -81,12 +85,12 @@ pub(crate) fn tolerates(toleration: &Toleration, own: OwnTaint) -> bool {
 
 /// Why the pods of this owner are not deleted.
 fn spared_owner(owner: Option<&Owner>) -> StayReason {
-    match owner.map(|owner| owner.kind.as_str()) {
+    match owner.map(Owner::kind) {
         None => StayReason::NoController,
-        Some("StatefulSet") => StayReason::StatefulSet,
-        Some("Job") => StayReason::Job,
-        Some("DaemonSet") => StayReason::DaemonSet,
-        Some("Node") => StayReason::OwnedByNode,
+        Some(WorkloadKind::StatefulSet) => StayReason::StatefulSet,
+        Some(WorkloadKind::Job | WorkloadKind::ForeignJob) => StayReason::Job,
+        Some(WorkloadKind::DaemonSet) => StayReason::DaemonSet,
+        Some(WorkloadKind::Node) => StayReason::OwnedByNode,
         Some(_) => StayReason::OtherController,
     }
 }
@@ -219,7 +223,9 @@ pub(crate) fn how_to_move(
     if let Some(reason) = held_by_spec(pod, set, deployment) {
         return PodAction::Stay(reason);
     }
-    let heir = set.and_then(|set| set.owner.clone()).filter(Owner::is_deployment);
+    let heir = set
+        .and_then(|set| set.owner.clone())
+        .filter(|owner| owner.is(WorkloadKind::Deployment));
     let reason = match (owner, heir) {
         (_, Some(heir)) if deployment.is_some_and(|deployment| deployment.surges) => {
             if placement::has_hard_spread(pod) && fit() == Fit::OtherNode {
@@ -271,9 +277,7 @@ pub const fn describe_hold(hold: Hold) -> &'static str {
         Hold::TooFewObservers => "one observer alone cannot decide",
         Hold::Answered => "its address answers a TCP ping",
         Hold::Budget => "the maximum number of nodes is in remediation; the node waits for its turn",
-        Hold::ControlPlane => {
-            "a tainted node of the control plane gets only the taint dead, and only under the current admission policy"
-        }
+        Hold::ControlPlane => "a tainted node of the control plane gets only the taint dead",
         Hold::OptedOut => "it has opted out, an option leaves it out, or another controller removes it",
         Hold::OwnNode => "this steward runs on it, so the host is alive",
         Hold::Ledger => "the ledger cannot be read",

@@ -7,7 +7,7 @@ use crate::decide::candidates::Candidates;
 use crate::decide::policy;
 use crate::decide::release_request::Request;
 use crate::decide::survey::Survey;
-use detector_k8s::objects::{ForceConsent, HostContent, Owner, Pod, placement};
+use detector_k8s::objects::{ForceConsent, HostContent, Pod, WorkloadKind, placement};
 
 /// Why a pod is not released in spite of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -75,7 +75,10 @@ fn stay_reason(
     let namespace = survey.policy_of(&pod.id.namespace);
     let mut volumes = pod.claims.iter().filter_map(|claim| survey.volume(pod, claim));
     let has_data = pod.host_content == HostContent::Data
-        && pod.owner.as_ref().is_some_and(Owner::is_stateful_set)
+        && pod
+            .owner
+            .as_ref()
+            .is_some_and(|owner| owner.is(WorkloadKind::StatefulSet))
         && pod.force_consent < ForceConsent::True;
     let reasons = [
         (pod.finished, StayReason::Finished),

@@ -14,6 +14,7 @@ use detector_k8s::objects::job::Job;
 use detector_k8s::objects::lease::Lease;
 use detector_k8s::objects::{
     AddressRequest, Attachment, Deployment, ForceConsent, Labels, Pod, Releases, ReplicaSet, Volume,
+    WorkloadKind,
 };
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
@@ -414,7 +415,7 @@ pub(crate) fn read_of_job(pod: &Pod) -> Option<Read> {
     let job = pod
         .owner
         .as_ref()
-        .filter(|owner| owner.is_job() && !pod.finished)?;
+        .filter(|owner| owner.is(WorkloadKind::Job) && !pod.finished)?;
     Some(Read::Job {
         namespace: pod.id.namespace.clone(),
         name: job.name.clone(),

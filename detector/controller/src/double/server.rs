@@ -57,8 +57,8 @@ pub struct ApiServer {
     pub slices: BTreeMap<String, EndpointSlice>,
     /// The Services whose routing is not the default.
     pub services: BTreeMap<ServiceName, Routing>,
-    /// Whether the admission policies are those of the first release. They refuse `serving`, `ContainersReady`, and a restore.
-    pub has_old_policies: bool,
+    /// Whether admission refuses to take a mark back.
+    pub refuses_restores: bool,
     /// Whether the admission policy allows the phase `Failed` only for a pod that a finalizer keeps after its forced delete.
     pub refuses_early_failure: bool,
     /// ReplicaSets and ReplicationControllers by [`key`].
@@ -305,8 +305,7 @@ impl ApiServer {
                 namespace,
                 name,
                 endpoints,
-                with_serving,
-            } => self.patch_slice(&key(namespace, name), endpoints, *with_serving),
+            } => self.patch_slice(&key(namespace, name), endpoints),
             Call::Mark {
                 pod,
                 ready_in,
@@ -488,19 +487,13 @@ impl ApiServer {
         Ok(Answer::Nothing)
     }
 
-    fn patch_slice(
-        &mut self,
-        key: &str,
-        endpoints: &BTreeMap<usize, String>,
-        with_serving: bool,
-    ) -> Executed {
+    fn patch_slice(&mut self, key: &str, endpoints: &BTreeMap<usize, String>) -> Executed {
         let mut slice = get(&self.slices, key)?;
-        self.admit(with_serving)?;
         for (&position, node) in endpoints {
             match slice.endpoints.get_mut(position) {
                 Some(Some(endpoint)) if endpoint.node == *node => {
                     endpoint.ready = false;
-                    endpoint.serving &= !with_serving;
+                    endpoint.serving = false;
                 }
                 _ => return Err(Rejection::Conflict),
             }
@@ -509,17 +502,8 @@ impl ApiServer {
         Ok(Answer::Slice(slice))
     }
 
-    /// Refuses a write that the admission policies do not know.
-    fn admit(&self, needs_new_policies: bool) -> Executed<()> {
-        require(
-            !(needs_new_policies && self.has_old_policies),
-            Rejection::Invalid("admission: a field that is not a steward's"),
-        )
-    }
-
     fn mark(&mut self, id: &PodRef, ready_in: Option<BootId>, with_containers: bool) -> Executed {
         require(self.pod_named(id)?.id == *id, OTHER_UID)?;
-        self.admit(with_containers)?;
         self.patch_pod(id, |pod| {
             (pod.marked, pod.ready, pod.ready_in) = (true, false, ready_in);
             pod.containers_marked |= with_containers;
@@ -534,7 +518,10 @@ impl ApiServer {
         with_disruption: bool,
     ) -> Executed {
         self.require_version(id, version)?;
-        self.admit(true)?;
+        require(
+            !self.refuses_restores,
+            Rejection::Invalid("admission: a policy of the user"),
+        )?;
         require(
             !self.pod_named(id)?.has_unready_part,
             Rejection::Invalid("admission: a container or a readiness gate is not ready"),

@@ -138,26 +138,9 @@ impl Mesh {
         schedule::takeover_rank(self.own, &self.stewards, &last)
     }
 
-    /// Whether each steward in the roster lets nodes lose their traffic and their pods without a place in the budget, and knows
-    /// evacuations.
-    pub(crate) fn are_all_stewards_current(&self) -> bool {
-        !self.stewards.is_empty() && self.stewards.iter().all(StewardEntry::is_current)
-    }
-
-    /// Whether no steward in the roster would remove our taint from a fenced host.
-    pub(crate) fn do_all_stewards_keep_fences(&self) -> bool {
-        !self.stewards.is_empty() && self.stewards.iter().all(|steward| steward.id.keeps_fences())
-    }
-
-    /// Whether each steward in the roster would delete a pod that another one has set to `Failed`.
-    pub(crate) fn do_all_stewards_finish_failed_pods(&self) -> bool {
-        let mut stewards = self.stewards.iter();
-        stewards.all(|steward| steward.id.finishes_failed_pods())
-    }
-
     /// Whether each steward in the roster runs on one of these nodes.
     pub(crate) fn are_all_stewards_on(&self, nodes: &BTreeSet<&str>) -> bool {
-        !self.stewards.is_empty()
+        self.has_stewards()
             && self
                 .stewards
                 .iter()
@@ -166,5 +149,10 @@ impl Mesh {
 
     pub(crate) fn has_other_stewards(&self) -> bool {
         self.stewards.iter().any(|steward| steward.id != self.own)
+    }
+
+    /// Whether the roster lists a steward. Until then, none knows its rank.
+    pub(crate) fn has_stewards(&self) -> bool {
+        !self.stewards.is_empty()
     }
 }

@@ -18,8 +18,6 @@ pub(crate) struct Watches {
     running_since: BTreeMap<Watch, Instant>,
     valid_until: BTreeMap<Watch, Instant>,
     open_namespaces: BTreeSet<String>,
-    /// Whether our admission policy allows the taint `dead` on a reserved Node. None: the watch has not shown it.
-    pub(crate) policy_allows_reserved: Option<bool>,
 }
 
 impl Watches {

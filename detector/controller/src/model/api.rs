@@ -168,11 +168,6 @@ pub enum ApiEvent {
     },
     /// The watch shows the name and the value of a PriorityClass. None: it was deleted.
     PriorityClass(String, Option<i32>),
-    /// The watch shows our admission policy for Nodes, or that there is none.
-    NodePolicy {
-        /// Whether a [reserved](Node::is_reserved) Node may get the taint `dead`.
-        allows_reserved: bool,
-    },
     /// The watch shows the ledger.
     Ledger(LedgerObject),
     /// The watch shows the pauses that the nodes have survived.

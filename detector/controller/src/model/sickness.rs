@@ -93,7 +93,7 @@ pub enum Stop {
     Spreading,
     /// More than a third of the members are silent.
     Outage,
-    /// An older steward would undo the evacuation.
+    /// Only in records that were stored before 0.6.0: an older steward would have undone the evacuation.
     OlderSteward,
     /// Another node is being evacuated.
     Turn,

@@ -76,7 +76,7 @@ pub(crate) fn is_needed(member: MemberId, context: &Context) -> bool {
 pub(crate) struct Waiver {
     /// The write that is missing, and since when.
     missing: Option<((OwnTaint, TaintChange), Instant)>,
-    /// Number of writes that were missing before. Their pauses grow, because an older steward may undo each one.
+    /// Number of writes that were missing before. Their pauses grow, because somebody else may undo each one.
     rounds: u32,
 }
 

@@ -199,8 +199,7 @@ impl Remediations {
         };
         let recent = self.by_member.values().filter(is_recent);
         let mut group_wait = GroupWait::default();
-        // With an older steward, a node without a place in the budget gets no taint.
-        if recent.clone().nth(1).is_some() && context.mesh.are_all_stewards_current() {
+        if recent.clone().nth(1).is_some() && context.mesh.has_stewards() {
             for until in recent.map(|remediation| remediation.awaited_until(context)) {
                 group_wait.patches = group_wait.patches.max(until.patches);
                 group_wait.handovers = group_wait.handovers.max(until.handovers);

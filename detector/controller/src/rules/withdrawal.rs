@@ -49,7 +49,7 @@ enum Reason {
     Evacuated,
     /// The node lives, and another one is in trouble or could not announce its addresses.
     Needed,
-    /// An operator or an older steward has removed the taint alone.
+    /// An operator has removed the taint alone.
     Untainted,
 }
 
@@ -193,6 +193,6 @@ fn may_bring_taint(node: &Node, failure: &FailedNode, context: &Context) -> bool
         && (context.ledger.is_busy(subject) || context.ledger.get(subject).is_some())
         && failure.is_dead()
         && failure.tainted_at().is_none()
-        && context.mesh.are_all_stewards_current()
+        && context.mesh.has_stewards()
         && context.reached((failure.failed_at() + ELECTION_PACE).max(context.mesh.stale_until))
 }

@@ -93,11 +93,10 @@ fn drill_and_large_outage_reset_nothing() {
 
 #[test]
 fn last_server_and_protected_nodes_are_never_listed() {
-    let stops: [Change; 5] = [
+    let stops: [Change; 4] = [
         |harness| harness.show_servers(&[0]),
         |harness| harness.show(&ApiEvent::Paused(Some("true".into()))),
         |harness| harness.change_node("n0", |node| node.spared = Some("protected")),
-        |harness| harness.show_policy(false),
         |harness| harness.judge(&JudgeEvent::CutOff(true)),
     ];
     for (case, stop) in stops.into_iter().enumerate() {

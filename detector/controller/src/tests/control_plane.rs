@@ -1,8 +1,7 @@
 //! Tests of a node that a taint reserves for the control plane.
 
 use super::limits::held;
-use super::world::{Post, RemediationHarness, ms, uid};
-use crate::model::api::ApiEvent;
+use super::world::{RemediationHarness, ms, uid};
 use detector_core::judge::JudgeRequest;
 use detector_core::mode::Mode;
 use detector_core::verdict::{Hold, Verdict};
@@ -10,15 +9,10 @@ use detector_k8s::objects::OwnTaint;
 use detector_k8s::reply::Outcome;
 
 impl RemediationHarness {
-    pub(super) fn show_policy(&mut self, allows_reserved: bool) {
-        self.show(&ApiEvent::NodePolicy { allows_reserved });
-        self.run(ms(10));
-    }
-
-    /// Makes `n0` a tainted control-plane node under the current policy. The stewards must run already.
+    /// Makes `n0` a tainted control-plane node. The stewards must run already.
     pub(super) fn reserve_n0(&mut self) {
         self.change_node("n0", |node| node.control_plane = true);
-        self.show_policy(true);
+        self.run(ms(10));
     }
 }
 
@@ -70,51 +64,15 @@ fn redraws_need_no_api_server() {
 }
 
 #[test]
-fn old_policy_and_protection_leave_only_the_report() {
-    let (mut old, mut protected) = (cluster(), cluster());
-    old.show_policy(false);
-    protected.change_node("n0", |node| node.spared = Some("protected"));
-    for (harness, hold) in [(&mut old, Hold::ControlPlane), (&mut protected, Hold::OptedOut)] {
-        harness.run(ms(10));
-        harness.kill_node("n0");
-        harness.run(ms(60_000));
-        assert_eq!(harness.kinds(), [""; 0]);
-        assert_eq!(held(harness), [hold]);
-        assert!(!has_alarm(harness));
-        let mut asks = harness.stewards.iter().flat_map(|steward| &steward.asks);
-        assert!(!asks.any(|ask| matches!(ask, JudgeRequest::SendRefusalList { .. })));
-    }
-    old.show_policy(true);
-    old.run(ms(5_000));
-    assert_eq!(old.count("hand over"), 2);
-}
-
-/// A steward that sees an old policy does what one of 0.3.0 does: it holds the node, and ends its entry.
-#[test]
-fn older_steward_causes_no_fight() {
-    for (older, surges) in [(0, true), (1, true), (2, true), (0, false), (1, false)] {
-        let mut harness = cluster();
-        harness.deployment().surges = surges;
-        let policy = ApiEvent::NodePolicy {
-            allows_reserved: false,
-        };
-        harness.post(older, ms(0), Post::Api(policy));
-        harness.run(ms(10));
-        harness.kill_node("n0");
-        harness.run(ms(60_000));
-        let counts = ["taint", "untaint", "hand over"].map(|kind| harness.count(kind));
-        // The taint is written twice: soft, and then hard.
-        assert_eq!(counts, [2, 0, if surges { 2 } else { 0 }], "{older}");
-        assert!(harness.api.pods[&uid("n0-web-a")].marked && !has_alarm(&harness));
-        let (writes, tries) = (harness.writes.len(), harness.tries.len());
-        harness.run(ms(60_000));
-        assert_eq!(harness.writes.len(), writes, "{older}");
-        // Compared with a mesh of new stewards, only the lists that count the remaining pods are added.
-        let mut alone = cluster();
-        alone.kill_node("n0");
-        alone.run(ms(60_000));
-        alone.tries.clear();
-        alone.run(ms(60_000));
-        assert!(harness.tries.len() - tries <= alone.tries.len() + 3, "{older}");
-    }
+fn protection_leaves_only_the_report() {
+    let mut harness = cluster();
+    harness.change_node("n0", |node| node.spared = Some("protected"));
+    harness.run(ms(10));
+    harness.kill_node("n0");
+    harness.run(ms(60_000));
+    assert_eq!(harness.kinds(), [""; 0]);
+    assert_eq!(held(&harness), [Hold::OptedOut]);
+    assert!(!has_alarm(&harness));
+    let mut asks = harness.stewards.iter().flat_map(|steward| &steward.asks);
+    assert!(!asks.any(|ask| matches!(ask, JudgeRequest::SendRefusalList { .. })));
 }

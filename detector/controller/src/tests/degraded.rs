@@ -359,7 +359,6 @@ fn control_plane_and_opted_out_nodes_get_no_taint() {
         let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
         change(&mut harness);
         harness.add_steward();
-        harness.show_policy(true);
         harness.run(ms(100));
         harness.degrade("n0", DOWN);
         harness.run(ms(60_000));

@@ -567,20 +567,17 @@ fn pod_that_froze_one_host_is_not_moved_from_the_next() {
 }
 
 #[test]
-fn older_steward_and_opt_out_stop_the_evacuation() {
-    let mut old = Cluster::with(Mode::Enforce, |harness| harness.is_released = true);
-    let mut spared = Cluster::with(Mode::Enforce, |harness| {
+fn opt_out_stops_the_evacuation() {
+    let mut cluster = Cluster::with(Mode::Enforce, |harness| {
         harness
             .api
             .update_node("n0", |node| node.spared = Some("opted out"));
     });
-    for (cluster, stop) in [(&mut old, Stop::OlderSteward), (&mut spared, Stop::LeftAlone)] {
-        cluster.sicken("n0", Cause::Storage, 30_000);
-        assert_eq!(
-            (cluster.harness.kinds(), cluster.stops("n0")),
-            (vec![], vec![Some(stop)])
-        );
-    }
+    cluster.sicken("n0", Cause::Storage, 30_000);
+    assert_eq!(
+        (cluster.harness.kinds(), cluster.stops("n0")),
+        (vec![], vec![Some(Stop::LeftAlone)])
+    );
 }
 
 #[test]

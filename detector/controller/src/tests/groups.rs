@@ -214,34 +214,6 @@ fn node_that_dies_soon_after_another_loses_its_traffic_at_once_and_its_pods_late
 }
 
 #[test]
-fn nodes_take_turns_for_everything_while_an_older_steward_runs() {
-    let mut harness = cluster();
-    harness.is_released = true;
-    harness.add_steward();
-    harness.kill_together(&GROUP);
-    harness.run(ms(4_000));
-    assert_eq!(
-        (harness.tainted(OwnTaint::Dead), harness.count("hand over")),
-        (vec!["n0"], 2)
-    );
-    assert!(harness.entries().iter().all(|entry| !entry.awaits_turn));
-    harness.run(ms(15_000));
-    assert_eq!(harness.count("hand over"), 6);
-}
-
-#[test]
-fn turn_also_counts_after_an_older_steward_has_joined() {
-    let mut harness = RemediationHarness::new(9, 3, Mode::Enforce);
-    harness.kill_together(&GROUP);
-    harness.run(ms(200));
-    harness.is_released = true;
-    harness.add_steward();
-    harness.run(ms(30_000));
-    assert_eq!(harness.count("delete"), 6);
-    assert!(harness.entries().iter().all(|entry| !entry.awaits_turn));
-}
-
-#[test]
 fn handed_over_pods_of_a_group_are_deleted_within_the_budget() {
     let mut harness = cluster();
     harness.kill_together(&GROUP);

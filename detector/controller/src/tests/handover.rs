@@ -142,7 +142,7 @@ fn pods_of_a_node_that_is_not_healthy_stay_handed_over() {
     let mut harness = dead_node(1);
     harness.run(ms(3_000));
     // Only the kubelet makes the pods ready.
-    harness.api.has_old_policies = true;
+    harness.api.refuses_restores = true;
     bring_back(&mut harness);
     harness.verdict("n0", Verdict::Partial, None);
     harness.run(ms(60_000));

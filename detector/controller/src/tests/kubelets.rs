@@ -155,14 +155,10 @@ fn wait_starts_again_and_doubles_after_an_outage_of_the_api_server() {
 }
 
 #[test]
-fn nothing_is_listed_beyond_half_with_the_option_or_beside_an_older_steward() {
-    for (extent, holds_storms, is_released) in [
-        (Extent::Most, false, false),
-        (Extent::UpToHalf, true, false),
-        (Extent::UpToHalf, false, true),
-    ] {
+fn nothing_is_listed_beyond_half_or_with_the_option() {
+    for (extent, holds_storms) in [(Extent::Most, false), (Extent::UpToHalf, true)] {
         let mut harness = RemediationHarness::new(5, 0, Mode::Enforce);
-        (harness.holds_storms, harness.is_released) = (holds_storms, is_released);
+        harness.holds_storms = holds_storms;
         harness.add_steward();
         let mut outage = Outage::of(harness, extent);
         assert_eq!((outage.gone_at(30_000), outage.lists()), (0, 0));

@@ -13,7 +13,7 @@ use detector_core::names::KEEP_COST;
 use detector_core::verdict::{Causes, Verdict};
 use detector_k8s::call::Call;
 use detector_k8s::change::PodChange;
-use detector_k8s::objects::{Owner, Pod, TEMPLATE_HASH};
+use detector_k8s::objects::{Pod, TEMPLATE_HASH, WorkloadKind};
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
 
@@ -23,7 +23,11 @@ pub(super) type Change = fn(&mut RemediationHarness);
 pub(super) fn cluster(pods: &[&str]) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
     harness.set_deployment();
-    let is_of_set = |pod: &Pod| pod.owner.as_ref().is_some_and(Owner::is_replica_set);
+    let is_of_set = |pod: &Pod| {
+        pod.owner
+            .as_ref()
+            .is_some_and(|owner| owner.is(WorkloadKind::ReplicaSet))
+    };
     harness.api.pods.retain(|_, pod| !is_of_set(pod));
     harness.api.slices.clear();
     harness.replica_set().replicas = pods.len().try_into().unwrap();

@@ -5,8 +5,10 @@ use crate::double::{ApiFault, Effect, Resource, Verb};
 use crate::model::api::ApiEvent;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
+use detector_k8s::call::Call;
 use detector_k8s::objects::Routing;
 use detector_k8s::objects::webhook::ServiceName;
+use detector_k8s::reply::Outcome;
 
 const POD: &str = "uid-n0-web-a";
 
@@ -102,24 +104,37 @@ fn pod_behind_a_cloud_load_balancer_is_deleted_after_ten_seconds() {
     assert_eq!(harness.terminating("n0"), ["n0-web-a"]);
 }
 
+/// A refusal, as by a webhook of the user, must not weaken the later patches.
 #[test]
-fn old_policies_get_the_writes_that_they_know() {
+fn patch_after_a_refused_one_also_ends_serving() {
     let mut harness = cluster();
-    harness.api.has_old_policies = true;
+    harness.fault = |call, _| matches!(call, Call::Slice { .. }).then(|| Outcome::Refused("403".into()));
     harness.kill_node("n0");
     harness.run(ms(20));
-    assert_eq!(harness.endpoint("web-n0"), (false, true));
+    assert_eq!(harness.endpoint("web-n0"), (true, true));
+    harness.fault = |call, _| matches!(call, Call::Mark { .. }).then(|| Outcome::GaveUp("timeout".into()));
+    harness.run(ms(5_000));
+    assert_eq!(harness.endpoint("web-n0"), (false, false));
+}
+
+#[test]
+fn pod_whose_mark_is_refused_gets_a_plain_one() {
+    let mut harness = cluster();
+    harness.fault = |call, _| {
+        matches!(
+            call,
+            Call::Mark {
+                ready_in: Some(_),
+                ..
+            }
+        )
+        .then(|| Outcome::Refused("422".into()))
+    };
+    harness.kill_node("n0");
     harness.run(ms(30_000));
     let pods = harness.api.pods.values().filter(|pod| pod.node == "n0");
     assert_eq!(pods.filter(|pod| pod.marked && !pod.ready).count(), 3);
-    // One refusal for the slice and for each pod, and no stall.
-    assert_eq!((harness.count("slice"), harness.count("mark")), (2, 6));
-    assert_eq!(
-        harness.stewards[0].alarms.len(),
-        4,
-        "{:?}",
-        harness.stewards[0].alarms
-    );
+    assert_eq!(harness.count("mark"), 6, "one refusal for each pod");
 }
 
 #[test]

@@ -22,7 +22,7 @@ use detector_k8s::objects::lease::LeaseName;
 use detector_k8s::objects::ledger::{self, Ledger};
 use detector_k8s::objects::{
     Deployment, Endpoint, EndpointSlice, Node, OwnTaint, Owner, Pod, PodRef, ReplicaSet, TEMPLATE_HASH,
-    Taint, Toleration,
+    Taint, Toleration, WorkloadKind,
 };
 use detector_k8s::read::Answer;
 use detector_k8s::reply::{Outcome, TryResult};
@@ -95,8 +95,6 @@ pub(super) struct RemediationHarness {
     pub(super) rebalances: bool,
     /// The Leases that the next stewards may release.
     pub(super) release_leases: Vec<LeaseName>,
-    /// Whether the next stewards are of an older version.
-    pub(super) is_released: bool,
     /// The option `hold-storms` of the next stewards.
     pub(super) holds_storms: bool,
     /// The option `pod-ranges` of the next stewards.
@@ -168,7 +166,6 @@ impl RemediationHarness {
             delays_early_ends: false,
             rebalances: false,
             release_leases: Vec::new(),
-            is_released: false,
             holds_storms: false,
             pod_ranges: PodRanges::default(),
             release_after: None,
@@ -231,7 +228,11 @@ impl RemediationHarness {
     pub(super) fn set_deployment(&mut self) {
         self.add_deployment("shop", "web");
         for pod in self.api.pods.values_mut() {
-            if pod.owner.as_ref().is_some_and(Owner::is_replica_set) {
+            if pod
+                .owner
+                .as_ref()
+                .is_some_and(|owner| owner.is(WorkloadKind::ReplicaSet))
+            {
                 pod.labels.insert(TEMPLATE_HASH.into(), HASH.into());
             }
         }
@@ -372,11 +373,7 @@ impl RemediationHarness {
     /// Starts a new steward. Its watches show the current objects.
     pub(super) fn add_steward(&mut self) -> usize {
         let n = self.stewards.len();
-        let id = if self.is_released {
-            MemberId(n as u64 + 1)
-        } else {
-            StewardEntry::id_of(&steward_key(n))
-        };
+        let id = StewardEntry::id_of(&steward_key(n));
         let config = Config {
             own: id,
             own_node: format!("n{}", self.api.nodes.len().saturating_sub(1 + n)),

@@ -429,13 +429,7 @@ impl Agent {
         }
         if self.observer.loss_counts().any(|(_, count)| count.is_lossy()) {
             let losses = Message::Losses(self.observer.loss_counts().collect());
-            self.send_to_current_stewards(&losses, now);
-        }
-    }
-
-    fn send_to_current_stewards(&mut self, message: &Message, now: Instant) {
-        for steward in self.stewards.iter().filter(|steward| steward.is_current) {
-            self.control.send(steward.id, message, Delivery::Once, now);
+            self.send_to_stewards(&losses, now);
         }
     }
 

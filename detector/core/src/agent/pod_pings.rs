@@ -109,7 +109,7 @@ impl Agent {
     pub fn handle_pod_ping(&mut self, subject: MemberId, to: SocketAddr, is_answered: bool, now: Instant) {
         match self.pod_pings.advance(subject, to, is_answered, now) {
             Some(Next::Ping(to)) => self.commands.push_back(AgentCommand::PingPod { subject, to }),
-            Some(Next::Report(result)) => self.send_to_current_stewards(&Message::PodPingResult(result), now),
+            Some(Next::Report(result)) => self.send_to_stewards(&Message::PodPingResult(result), now),
             None => {}
         }
     }

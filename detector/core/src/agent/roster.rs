@@ -22,8 +22,6 @@ pub(super) struct StewardHost {
     /// steward's own id. None if it may be this host. Then the messages do not prove that the own receive
     /// path works.
     pub(super) host: Option<MemberId>,
-    /// See [`StewardEntry::is_current`]. An older steward would count the messages about sick nodes as malformed.
-    pub(super) is_current: bool,
 }
 
 /// The members and stewards with which one agent exchanges packets.
@@ -133,6 +131,5 @@ fn host_of(steward: &StewardEntry, roster: &Roster, own: MemberId) -> StewardHos
     StewardHost {
         id: steward.id,
         host: host.filter(|host| *host != own),
-        is_current: steward.is_current(),
     }
 }

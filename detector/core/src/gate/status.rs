@@ -228,8 +228,8 @@ impl Obstacle {
                 "`kubectl detector plan NODE` names each pod that blocks the proof; without one, no fix is needed",
             ),
             Self::FewGuards => (
-                "fewer than two observers can guard it: they are down, or of an older version",
-                "finish the upgrade, and run agents on at least three nodes",
+                "fewer than two observers can guard it: they are down",
+                "run agents on at least three nodes",
             ),
             Self::Withdrawn => ("the agent is about to end, or to be silent", "none is needed"),
             Self::NodeUnwritten => (
@@ -238,8 +238,8 @@ impl Obstacle {
             ),
             Self::Fenced => ("this boot is fenced", "reset the host"),
             Self::NoAnswer => (
-                "the agent says nothing of a gate: it is down, or of an older version",
-                "finish the upgrade",
+                "the agent says nothing of a gate: it is down",
+                "see why its pod does not run",
             ),
             Self::Unknown => (
                 "of a reason that this version does not know",

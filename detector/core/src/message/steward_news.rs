@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use super::codec::steward_news::{decode_author, decode_text, encode_text};
 use crate::identity::MemberId;
-use crate::keys::{HostKey, SIGNATURE};
-use crate::roster::{PublicKey, RosterVersion};
+use crate::keys::SIGNATURE;
+use crate::roster::RosterVersion;
 use crate::verdict::Verdict;
 
 /// Maximum number of verdicts in the news of a steward. So they fit into one datagram.
@@ -50,32 +49,4 @@ pub struct SignedNews {
     pub text: Vec<u8>,
     /// The steward's signature of the text.
     pub signature: [u8; SIGNATURE],
-}
-
-impl StewardNews {
-    /// Signs these news with the key of their steward.
-    #[must_use]
-    pub fn sign(&self, key: &HostKey) -> SignedNews {
-        let text = encode_text(self);
-        SignedNews {
-            age: Duration::ZERO,
-            signature: key.sign(&text),
-            text,
-        }
-    }
-}
-
-impl SignedNews {
-    /// Reads the steward and the version, without a check of the signature. `None`: the text is too short.
-    #[must_use]
-    pub fn author(&self) -> Option<(MemberId, u64)> {
-        decode_author(&self.text).ok()
-    }
-
-    /// Reads the news. `None`: the owner of this key has not signed them, or the text is invalid.
-    #[must_use]
-    pub fn open(&self, key: &PublicKey) -> Option<StewardNews> {
-        let is_signed = key.has_signed(&self.text, &self.signature);
-        is_signed.then(|| decode_text(&self.text).ok()).flatten()
-    }
 }

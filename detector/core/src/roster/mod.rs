@@ -121,20 +121,12 @@ impl Member {
 }
 
 impl StewardEntry {
-    /// The id of the steward with this key: the first bytes of the key, with the marks of this version.
+    /// The id of the steward with this key: the first bytes of the key, with the fixed bits. Stewards and agents of 0.5.0 take a steward with
+    /// another id for an older one.
     #[must_use]
     pub const fn id_of(key: &PublicKey) -> MemberId {
         let [a, b, c, d, e, f, g, h, ..] = key.0;
         MemberId(u64::from_be_bytes([a, b, c, d, e, f, g, h])).with_marks()
-    }
-
-    /// Whether this steward knows the work on groups of nodes, and evacuations. An older one would force the pods of a whole
-    /// group at once, revoke its ledger entries in a storm, and give pods back to a sick node.
-    ///
-    /// An older steward draws its id apart from its key. One in 2³² of the last release has this id by chance.
-    #[must_use]
-    pub fn is_current(&self) -> bool {
-        self.id == Self::id_of(&self.key)
     }
 }
 
@@ -218,19 +210,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_steward_whose_id_follows_from_its_key_is_current() {
-        let key = PublicKey([0x12; 32]);
-        let is_current = |id| {
-            let entry = StewardEntry {
-                id: MemberId(id),
-                node: String::new(),
-                address: ([127, 0, 0, 1], 1).into(),
-                key,
-            };
-            entry.is_current()
-        };
-        assert!(is_current(0x1212_fa12_fe9c_e001));
-        // Random ids of older stewards, which have the marks by chance.
-        assert!(!is_current(0x1213_fa12_fe9c_e001) && !is_current(0x1212_fb12_fe9c_e001));
+    fn id_of_a_steward_follows_from_its_key() {
+        let id = StewardEntry::id_of(&PublicKey([0x12; 32]));
+        assert_eq!(id, MemberId(0x1212_fa12_fe9c_e001));
     }
 }

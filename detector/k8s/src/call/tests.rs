@@ -226,20 +226,16 @@ fn taint_of_an_earlier_version_is_replaced_and_removed() {
 #[test]
 fn patch_tests_each_endpoint_before_the_change() {
     assert_eq!(
-        slice_body(&[0, 2].map(|position| (position, "n".to_owned())).into(), false),
+        slice_body(&[0, 2].map(|position| (position, "n".to_owned())).into()),
         json!([
             {"op": "test", "path": "/endpoints/0/nodeName", "value": "n"},
             {"op": "add", "path": "/endpoints/0/conditions/ready", "value": false},
+            {"op": "add", "path": "/endpoints/0/conditions/serving", "value": false},
             {"op": "test", "path": "/endpoints/2/nodeName", "value": "n"},
             {"op": "add", "path": "/endpoints/2/conditions/ready", "value": false},
+            {"op": "add", "path": "/endpoints/2/conditions/serving", "value": false},
         ])
     );
-}
-
-#[test]
-fn patch_ends_serving_too() {
-    let serving = json!({"op": "add", "path": "/endpoints/1/conditions/serving", "value": false});
-    assert_eq!(slice_body(&[(1, "n".to_owned())].into(), true)[2], serving);
 }
 
 #[test]

@@ -1,10 +1,14 @@
 //! What a pod demands of a Node and of the pods around it. Stewards and `plan` look for room with that.
 
+use std::collections::BTreeMap;
+
 use serde::Deserialize;
 
 use crate::objects::selector::Selector;
 use crate::objects::{Labels, Pod};
-use crate::view::Amounts;
+
+/// Amounts by the name of their resource, such as `cpu` or `nvidia.com/gpu`. CPU is in cores, and memory in bytes.
+pub type Amounts = BTreeMap<String, f64>;
 
 /// What a Node offers to pods. It is empty if a saved Node does not say that.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -84,7 +84,8 @@ pub struct LedgerEntry {
     /// The node has had no place in the budget yet, whatever its progress is. So its pods are not forced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_turn: bool,
-    /// Time of the verdict: wall clock in ms since the epoch. It is for humans. [`Self::renew`] changes its last bit.
+    /// Time of the verdict: wall clock in ms since the epoch. No decision reads the time, so its last bit also serves as the
+    /// heartbeat of [`Self::renew`].
     pub verdict_ms: u64,
     /// Fields of a later version. A step of a later version is among them, and counts as [`Progress::Done`].
     #[serde(flatten)]
@@ -95,10 +96,13 @@ pub struct LedgerEntry {
 const PROGRESS: &str = "progress";
 
 impl LedgerEntry {
-    /// Shows that the steward still works. Others take over if an entry does not change, and stewards of all versions
-    /// compare this field.
+    /// Shows that the steward still works, because others take over if an entry does not change.
+    ///
+    /// The stored format has no field for a heartbeat, so this flips the least significant bit of the verdict's time. That
+    /// makes the entry differ from its last state, and the time never drifts by more than a millisecond.
     pub const fn renew(&mut self) {
-        self.verdict_ms ^= 1;
+        const HEARTBEAT_BIT: u64 = 1;
+        self.verdict_ms ^= HEARTBEAT_BIT;
     }
 
     fn from_json(mut fields: Map<String, Value>) -> serde_json::Result<Self> {

@@ -1,7 +1,8 @@
 //! The parts of Kubernetes objects that the remediation needs. They are few, as the Nodes and EndpointSlices of
-//! the whole cluster are held in memory.
+//! the whole cluster are held in memory. This file has the Node and the pod.
 
 pub mod demands;
+mod event;
 pub mod fence;
 pub mod gate_webhooks;
 pub mod job;
@@ -11,26 +12,28 @@ pub mod ledger;
 pub mod placement;
 pub mod selector;
 mod service;
+mod taint;
+mod volume;
 pub mod webhook;
+mod workload;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use crate::http::milliseconds;
 use crate::objects::demands::{Allocatable, Demands};
 use crate::objects::fence::{Fence, FenceRequest};
 use crate::objects::labels::NodeLabels;
 use crate::objects::placement::Placement;
-use crate::objects::selector::NodeSelector;
-use crate::objects::webhook::ServiceName;
 use detector_core::gate::{Label, NodeState, Record};
-use detector_core::identity::{BootId, IncidentId, MemberId};
+use detector_core::identity::{BootId, MemberId};
 use detector_core::move_after::Floor;
 use detector_core::names;
-pub use service::{Port, Routing, Tie};
+pub use event::EventObject;
+pub use service::{Endpoint, EndpointSlice, Port, Routing, Tie};
+pub use taint::{OwnTaint, Taint, TaintEffect, Toleration};
+pub use volume::{Attachment, Volume, VolumeSource};
+pub use workload::{Deployment, Handover, Owner, ReplicaSet, WorkloadKind};
 
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
@@ -45,150 +48,11 @@ pub fn is_older(version: &str, other: &str) -> bool {
     }
 }
 
-/// A taint of a Node, in the API's format.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Taint {
-    /// Key of the taint.
-    pub key: String,
-    /// Value of the taint. Ours holds the number of the incident.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-    /// `NoSchedule`, `PreferNoSchedule` or `NoExecute`.
-    pub effect: String,
-    /// Kept as it was, because our merge patch replaces the whole list of taints.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub time_added: Option<String>,
-}
-
-/// The taints that stewards write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnTaint {
-    /// For a node that is `Dead`, `Leaving` or `Deaf`.
-    Dead,
-    /// For a degraded node that can start no pod.
-    Degraded,
-    /// For a sick node whose pods are moved. It is the taint [`Self::Degraded`] with another value, so all that knows or
-    /// removes that one does the same with this.
-    Evacuation,
-}
-
-/// The end of the value of [`OwnTaint::Evacuation`], after the number of the incident.
-const EVACUATION: &str = ".evacuation";
-
-/// The same for a soft taint. Stewards of 0.5.0 ignore the effect, but find no incident in such a value. They therefore replace
-/// the taint by their own before they move a pod.
-const SOFT: &str = ".soft";
-
-/// How strictly one of our taints keeps new pods away.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TaintEffect {
-    /// [`names::PREFER_NO_SCHEDULE`].
-    Soft,
-    /// [`names::NO_SCHEDULE`].
-    Hard,
-}
-
-impl OwnTaint {
-    /// Key of this taint.
-    #[must_use]
-    pub const fn key(self) -> &'static str {
-        match self {
-            Self::Dead => names::DEAD_TAINT,
-            Self::Degraded | Self::Evacuation => names::DEGRADED_TAINT,
-        }
-    }
-
-    /// Whether this is the key of this taint, or the one of an earlier version.
-    #[must_use]
-    pub fn has_key(self, key: &str) -> bool {
-        let old = match self {
-            Self::Dead => names::OLD_DEAD_TAINT,
-            Self::Degraded | Self::Evacuation => names::OLD_DEGRADED_TAINT,
-        };
-        [self.key(), old].contains(&key)
-    }
-
-    /// Whether `taint` is this taint.
-    #[must_use]
-    pub fn is(self, taint: &Taint) -> bool {
-        self.has_key(&taint.key)
-            && taint
-                .value
-                .as_deref()
-                .unwrap_or_default()
-                .ends_with(self.suffix())
-    }
-
-    const fn suffix(self) -> &'static str {
-        match self {
-            Self::Dead | Self::Degraded => "",
-            Self::Evacuation => EVACUATION,
-        }
-    }
-
-    /// The effect of this taint, if the list has it.
-    #[must_use]
-    pub fn effect_in(self, taints: &[Taint]) -> Option<TaintEffect> {
-        Some(
-            match taints.iter().find(|taint| self.is(taint))?.effect.as_str() {
-                names::PREFER_NO_SCHEDULE => TaintEffect::Soft,
-                _ => TaintEffect::Hard,
-            },
-        )
-    }
-
-    /// The list of taints, with this taint in it exactly once, and hard.
-    #[must_use]
-    pub fn add_to(self, taints: &[Taint], incident: IncidentId) -> Vec<Taint> {
-        let mut all = self.remove_from(taints);
-        all.push(Taint {
-            key: self.key().into(),
-            value: Some(format!("{incident}{}", self.suffix())),
-            effect: names::NO_SCHEDULE.into(),
-            time_added: None,
-        });
-        all
-    }
-
-    /// The list of taints, without those that have the key of this taint.
-    #[must_use]
-    pub fn remove_from(self, taints: &[Taint]) -> Vec<Taint> {
-        let others = taints.iter().filter(|taint| !self.has_key(&taint.key));
-        others.cloned().collect()
-    }
-}
-
-impl Taint {
-    /// Whether stewards write this taint.
-    #[must_use]
-    pub fn is_ours(&self) -> bool {
-        OwnTaint::Dead.is(self) || OwnTaint::Degraded.is(self)
-    }
-
-    /// Whether a Node with this taint may have the label [`names::WITHDRAWN`].
-    #[must_use]
-    pub fn allows_withdrawal(&self) -> bool {
-        OwnTaint::Dead.is(self) || OwnTaint::Evacuation.is(self)
-    }
-
-    /// The incident whose number is in this taint, if it is one of ours.
-    #[must_use]
-    pub fn incident(&self) -> Option<IncidentId> {
-        self.value.as_deref()?.split('.').next()?.parse().ok()
-    }
-
-    /// Makes this taint of ours soft.
-    pub fn soften(&mut self) {
-        self.value = Some(format!("{}{SOFT}", self.incident().unwrap_or_default()));
-        self.effect = names::PREFER_NO_SCHEDULE.into();
-    }
-
-    /// When it was added, if it says so: wall clock in ms since the epoch, rounded down to seconds.
-    #[must_use]
-    pub fn added_ms(&self) -> Option<u64> {
-        milliseconds(self.time_added.as_deref()?)
-    }
+/// Milliseconds since the epoch, for a time in an API object. `None` if it is invalid or before the epoch.
+#[must_use]
+pub fn milliseconds(time: &str) -> Option<u64> {
+    let time: jiff::Timestamp = time.parse().ok()?;
+    u64::try_from(time.as_millisecond()).ok()
 }
 
 /// A Kubernetes Node.
@@ -338,253 +202,6 @@ impl std::fmt::Display for PodRef {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}/{}", self.namespace, self.name)
     }
-}
-
-/// The controller of an object: its owner reference with `controller: true`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Owner {
-    /// `apps/v1`, `v1`, …
-    pub api_version: String,
-    /// `ReplicaSet`, …
-    pub kind: String,
-    /// Name of the controller.
-    pub name: String,
-    /// UID of the controller.
-    pub uid: String,
-}
-
-impl Owner {
-    /// Whether the controller is a Kubernetes ReplicaSet.
-    #[must_use]
-    pub fn is_replica_set(&self) -> bool {
-        (self.api_version.as_str(), self.kind.as_str()) == ("apps/v1", "ReplicaSet")
-    }
-
-    /// Whether the controller is a custom resource, so that an operator watches its pods.
-    #[must_use]
-    pub fn is_custom(&self) -> bool {
-        !matches!(self.api_version.as_str(), "v1" | "apps/v1" | "batch/v1")
-    }
-
-    /// Whether the controller is a Kubernetes ReplicationController.
-    #[must_use]
-    pub fn is_replication_controller(&self) -> bool {
-        (self.api_version.as_str(), self.kind.as_str()) == ("v1", "ReplicationController")
-    }
-
-    /// Whether the controller is an Argo Rollout.
-    #[must_use]
-    pub fn is_rollout(&self) -> bool {
-        (self.api_version.as_str(), self.kind.as_str()) == ("argoproj.io/v1alpha1", "Rollout")
-    }
-
-    /// Whether the controller is a Kubernetes Job.
-    #[must_use]
-    pub fn is_job(&self) -> bool {
-        (self.api_version.as_str(), self.kind.as_str()) == ("batch/v1", "Job")
-    }
-
-    /// Whether the controller is a StatefulSet: that of Kubernetes, or a variant such as OpenKruise's.
-    #[must_use]
-    pub fn is_stateful_set(&self) -> bool {
-        self.kind == "StatefulSet"
-    }
-
-    /// Whether the controller is another pod.
-    #[must_use]
-    pub fn is_pod(&self) -> bool {
-        self.kind == "Pod"
-    }
-
-    /// Whether the controller is a Kubernetes Deployment.
-    #[must_use]
-    pub fn is_deployment(&self) -> bool {
-        (self.api_version.as_str(), self.kind.as_str()) == ("apps/v1", "Deployment")
-    }
-}
-
-/// The object of an Event.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EventObject {
-    /// `v1`, …
-    pub api_version: String,
-    /// `Node`, …
-    pub kind: String,
-    /// Namespace of the object. Empty: it has none.
-    pub namespace: String,
-    /// Name of the object.
-    pub name: String,
-    /// UID of the object.
-    pub uid: String,
-}
-
-impl EventObject {
-    /// A Node.
-    #[must_use]
-    pub fn node(name: &str, uid: &str) -> Self {
-        Self {
-            api_version: "v1".into(),
-            kind: "Node".into(),
-            namespace: String::new(),
-            name: name.into(),
-            uid: uid.into(),
-        }
-    }
-
-    /// A pod.
-    #[must_use]
-    pub fn pod(pod: PodRef) -> Self {
-        Self {
-            api_version: "v1".into(),
-            kind: "Pod".into(),
-            namespace: pod.namespace,
-            name: pod.name,
-            uid: pod.uid,
-        }
-    }
-
-    /// A controller of pods in this namespace.
-    #[must_use]
-    pub fn controller(namespace: String, controller: Owner) -> Self {
-        Self {
-            api_version: controller.api_version,
-            kind: controller.kind,
-            namespace,
-            name: controller.name,
-            uid: controller.uid,
-        }
-    }
-}
-
-/// How to give a pod back that was handed over: the content of the annotation [`names::HANDED_OVER`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Handover {
-    /// The ReplicaSet that the pod belongs to.
-    pub owner: Owner,
-    /// The boot of its node that was dead.
-    pub boot: BootId,
-    /// The incident of this death.
-    pub incident: IncidentId,
-    /// Whether the node had only just come back from an earlier death. The replacement then stays, and this pod goes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub flaps: bool,
-}
-
-/// The wishes of a ReplicaSet for its pods.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ReplicaSet {
-    /// UID of the ReplicaSet.
-    pub uid: String,
-    /// Its controller, usually a Deployment.
-    pub owner: Option<Owner>,
-    /// Number of wanted pods.
-    pub replicas: u32,
-    /// Number of its ready pods.
-    pub ready: u32,
-    /// Why it cannot create a pod, in the words of the API server.
-    pub create_failure: Option<String>,
-    /// The revision of the Deployment that it belongs to.
-    pub revision: String,
-    /// Value of the annotation [`names::MOVE_WITH_VOLUMES`]. The Deployment controller copies it from the Deployment.
-    pub moves_with_volumes: Option<bool>,
-    /// Whether it belongs to a DeploymentConfig of OpenShift that allows no new pod beside an old one.
-    pub forbids_surge: bool,
-    /// The Nodes that its template allows.
-    pub template: Box<Placement>,
-    /// The annotation by which its template asks for a fixed IP or MAC address.
-    pub fixed_address: Option<Box<str>>,
-}
-
-/// The wishes of a Deployment or an Argo Rollout for its pods.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Deployment {
-    /// UID of the Deployment.
-    pub uid: String,
-    /// Its own controller, which writes it.
-    pub operator: Option<Owner>,
-    /// Whether a new pod may run beside an old one. `Recreate` and `maxSurge: 0` forbid it.
-    pub surges: bool,
-    /// Whether the annotation [`names::MOVE_EARLY`] is `true`.
-    pub moves_early: bool,
-    /// The newest revision.
-    pub revision: String,
-    /// Whether all its pods have this revision.
-    pub is_complete: bool,
-    /// Whether its rollout is paused, or its new pods are refused, as by a full quota.
-    pub is_halted: bool,
-    /// Time for which a pod must be ready before it counts.
-    pub min_ready: Duration,
-}
-
-/// A PersistentVolume.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Volume {
-    /// Namespace and name of its claim. None: it is not bound.
-    pub claim: Option<(String, String)>,
-    /// The Nodes that can use it.
-    pub nodes: NodeSelector,
-    /// Where its data is.
-    pub source: VolumeSource,
-    /// Whether each of its access modes allows only one node.
-    pub is_for_one_node: bool,
-    /// Whether pods get it as a raw block device.
-    pub is_block: bool,
-}
-
-impl Volume {
-    /// Name of its CSI driver.
-    #[must_use]
-    pub fn driver(&self) -> Option<&str> {
-        match &self.source {
-            VolumeSource::Csi(driver) => Some(driver),
-            VolumeSource::Local | VolumeSource::HostPath | VolumeSource::Other => None,
-        }
-    }
-}
-
-/// Where the data of a PersistentVolume is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum VolumeSource {
-    /// The CSI driver with this name knows it.
-    Csi(String),
-    /// On a disk of one host.
-    Local,
-    /// In a folder of whichever host mounts it.
-    HostPath,
-    /// In the network, without a CSI driver.
-    #[default]
-    Other,
-}
-
-/// A VolumeAttachment of one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Attachment {
-    /// Name of its PersistentVolume.
-    pub volume: String,
-    /// Whether its detach is under way.
-    pub is_ending: bool,
-}
-
-/// A toleration, in the API's format.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Toleration {
-    /// Key of the tolerated taint. None means each key, with the operator `Exists`.
-    #[serde(default)]
-    pub key: Option<String>,
-    /// `Exists` or `Equal`. None means `Equal`.
-    #[serde(default)]
-    pub operator: Option<String>,
-    /// Value that `Equal` requires.
-    #[serde(default)]
-    pub value: Option<String>,
-    /// Tolerated effect. None means each effect.
-    #[serde(default)]
-    pub effect: Option<String>,
-    /// How long the pod stays on a Node with this `NoExecute` taint. None means for ever.
-    #[serde(default)]
-    pub toleration_seconds: Option<i64>,
 }
 
 /// What a pod keeps in the `hostPath` volumes that it can write to, as far as their paths and types show it.
@@ -833,7 +450,9 @@ impl Pod {
     /// The name of its Deployment, as the name of its ReplicaSet suggests.
     #[must_use]
     pub fn deployment_name(&self) -> Option<&str> {
-        let set = self.own_controller().filter(|owner| owner.is_replica_set())?;
+        let set = self
+            .own_controller()
+            .filter(|owner| owner.is(WorkloadKind::ReplicaSet))?;
         set.name.strip_suffix(self.template_hash()?)?.strip_suffix('-')
     }
 
@@ -892,58 +511,5 @@ impl Pod {
     #[must_use]
     pub fn is_restorable_in(&self, boot: BootId) -> bool {
         self.ready_in == Some(boot) && !self.has_unready_part && !self.terminating && !self.finished
-    }
-}
-
-/// One endpoint of an EndpointSlice.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// Name of the endpoint's node.
-    pub node: String,
-    /// UID of the pod, if the endpoint is a pod.
-    pub pod: Option<String>,
-    /// Addresses of the endpoint.
-    pub addresses: Vec<IpAddr>,
-    /// Whether the condition `ready` is true. A missing condition counts as true.
-    pub ready: bool,
-    /// Whether the condition `serving` is true. Unlike `ready`, it stays true while the pod terminates.
-    pub serving: bool,
-    /// Whether the condition `terminating` is true: the pod is being deleted.
-    pub ending: bool,
-}
-
-/// An EndpointSlice of the EndpointSlice controller. Stewards do not watch the EndpointSlices of others.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EndpointSlice {
-    /// Namespace of the EndpointSlice.
-    pub namespace: String,
-    /// Name of the EndpointSlice.
-    pub name: String,
-    /// Name of its Service.
-    pub service: String,
-    /// The first port of its endpoints.
-    pub port: Option<u16>,
-    /// All their TCP ports.
-    pub tcp_ports: Vec<Port>,
-    /// Whether an endpoint has a `hostname`, and so a DNS name of its own.
-    pub has_hostnames: bool,
-    /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
-    pub endpoints: Vec<Option<Endpoint>>,
-}
-
-impl EndpointSlice {
-    /// Its Service.
-    #[must_use]
-    pub fn service_name(&self) -> ServiceName {
-        ServiceName {
-            namespace: self.namespace.clone(),
-            name: self.service.clone(),
-        }
-    }
-
-    /// Whether it has endpoints of this Service.
-    #[must_use]
-    pub fn belongs_to(&self, service: &ServiceName) -> bool {
-        self.namespace == service.namespace && self.service == service.name
     }
 }

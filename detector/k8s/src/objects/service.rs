@@ -1,8 +1,10 @@
-//! How a Service uses its endpoints, and what its clients lose if one of them is removed.
+//! The endpoints of a Service, how it uses them, and what its clients lose if one of them is removed.
+
+use std::net::IpAddr;
 
 use serde::Serialize;
 
-use crate::objects::EndpointSlice;
+use crate::objects::webhook::ServiceName;
 
 /// State elsewhere that depends on an endpoint. The endpoint's removal destroys it, and its return does not bring it back.
 ///
@@ -58,5 +60,58 @@ impl Routing {
         let name = &self.tcp_ports.iter().find(|own| own.number == port)?.name;
         let target = slice.tcp_ports.iter().find(|target| target.name == *name)?;
         Some(target.number)
+    }
+}
+
+/// One endpoint of an EndpointSlice.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Name of the endpoint's node.
+    pub node: String,
+    /// UID of the pod, if the endpoint is a pod.
+    pub pod: Option<String>,
+    /// Addresses of the endpoint.
+    pub addresses: Vec<IpAddr>,
+    /// Whether the condition `ready` is true. A missing condition counts as true.
+    pub ready: bool,
+    /// Whether the condition `serving` is true. Unlike `ready`, it stays true while the pod terminates.
+    pub serving: bool,
+    /// Whether the condition `terminating` is true: the pod is being deleted.
+    pub ending: bool,
+}
+
+/// An EndpointSlice of the EndpointSlice controller. Stewards do not watch the EndpointSlices of others.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EndpointSlice {
+    /// Namespace of the EndpointSlice.
+    pub namespace: String,
+    /// Name of the EndpointSlice.
+    pub name: String,
+    /// Name of its Service.
+    pub service: String,
+    /// The first port of its endpoints.
+    pub port: Option<u16>,
+    /// All their TCP ports.
+    pub tcp_ports: Vec<Port>,
+    /// Whether an endpoint has a `hostname`, and so a DNS name of its own.
+    pub has_hostnames: bool,
+    /// Endpoints in the order of the object, as patches refer to positions. None: the endpoint has no node.
+    pub endpoints: Vec<Option<Endpoint>>,
+}
+
+impl EndpointSlice {
+    /// Its Service.
+    #[must_use]
+    pub fn service_name(&self) -> ServiceName {
+        ServiceName {
+            namespace: self.namespace.clone(),
+            name: self.service.clone(),
+        }
+    }
+
+    /// Whether it has endpoints of this Service.
+    #[must_use]
+    pub fn belongs_to(&self, service: &ServiceName) -> bool {
+        self.namespace == service.namespace && self.service == service.name
     }
 }

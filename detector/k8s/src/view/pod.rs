@@ -5,15 +5,17 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
+use super::Amounts;
 use super::host_path::HostPath;
-use super::resources::{Amounts, Requirements, ResourceList, combine};
+use super::resources::{Requirements, ResourceList, combine};
 use super::{ConditionView, Meta, Object, address};
 use crate::change;
-use crate::http::milliseconds;
 use crate::objects::demands::{Demands, PodTerm, Port};
+use crate::objects::milliseconds;
 use crate::objects::placement::{Affinity, Placement, Spread};
 use crate::objects::{
-    AddressRequest, ConnectionsEnd, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration, seconds,
+    AddressRequest, ConnectionsEnd, ForceConsent, Handover, HostContent, Pod, PodRef, Toleration,
+    WorkloadKind, seconds,
 };
 use detector_core::names;
 
@@ -246,7 +248,7 @@ impl PodView {
     fn handover(&self) -> Option<Handover> {
         let text = self.metadata.annotations.get(names::HANDED_OVER)?;
         let handover: Handover = serde_json::from_str(text).ok()?;
-        handover.owner.is_replica_set().then_some(handover)
+        handover.owner.is(WorkloadKind::ReplicaSet).then_some(handover)
     }
 
     /// The mounts and devices by which a container can write to this volume.

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::Value;
 
-/// Amounts by the name of their resource, such as `cpu` or `nvidia.com/gpu`. CPU is in cores, and memory in bytes.
-pub type Amounts = BTreeMap<String, f64>;
+use crate::objects::demands::Amounts;
 
 /// The suffixes of a quantity, with their factors.
 const SUFFIXES: [(&str, f64); 15] = [

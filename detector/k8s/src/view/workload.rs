@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::address::TemplateMeta;
 use super::{ConditionView, Meta};
 use crate::objects::placement::Placement;
-use crate::objects::{Deployment, ReplicaSet};
+use crate::objects::{Deployment, ReplicaSet, WorkloadKind};
 use detector_core::names;
 
 /// Annotation with the revision of a Deployment, also on its ReplicaSets.
@@ -163,7 +163,7 @@ impl ReplicaSetView {
     fn forbids_surge(&self) -> bool {
         let allows = |text: &String| serde_json::from_str(text).is_ok_and(DeploymentConfig::surges);
         let owner = self.metadata.controller();
-        owner.is_some_and(|owner| owner.kind == "DeploymentConfig")
+        owner.is_some_and(|owner| owner.is(WorkloadKind::DeploymentConfig))
             && !self.metadata.annotations.get(ENCODED_CONFIG).is_some_and(allows)
     }
 }

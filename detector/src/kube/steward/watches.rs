@@ -20,8 +20,8 @@ use detector_k8s::objects::Routing;
 use detector_k8s::objects::lease::NODE_LEASES;
 use detector_k8s::objects::webhook::{Phase, ServiceName};
 use detector_k8s::view::{
-    ConfigMapView, MANAGED_BY, NODE_POLICY, NamespaceView, NodeView, Object, PodView, PolicyView,
-    PriorityClassView, SLICE_CONTROLLER, ServiceView, SliceView, WebhooksView,
+    ConfigMapView, MANAGED_BY, NamespaceView, NodeView, Object, PodView, PriorityClassView, SLICE_CONTROLLER,
+    ServiceView, SliceView, WebhooksView,
 };
 
 /// News for the steward's loop: a change that a watch has shown, or the end of a write.
@@ -118,16 +118,6 @@ impl Watches<'_> {
         self.start(target, move |change| updates::<T>(kind, change, &mut known));
     }
 
-    /// Starts the watch of one object, which `event` gets in each state. None: it does not exist.
-    fn one<T: Object + DeserializeOwned + Send + 'static>(
-        &mut self,
-        (path, name): (&str, &str),
-        event: fn(Option<T>) -> ApiEvent,
-    ) {
-        let updates = move |change| Vec::from_iter(state(change).map(event).map(WatchUpdate::Api));
-        self.start(WatchTarget::named(path.to_owned(), name), updates);
-    }
-
     fn config_map(&mut self, name: &'static str) {
         let shard = names::ROSTER_SHARDS.iter().position(|shard| *shard == name);
         let part = shard
@@ -171,11 +161,10 @@ pub(super) fn watch_all(
         let path = format!("/apis/admissionregistration.k8s.io/v1/{}", phase.resource());
         watches.mirror::<WebhooksView>(phase, &path, None);
     }
-    // The roles that come with an old policy forbid this watch, so it then shows nothing.
-    let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
-    watches.one((policies, NODE_POLICY), node_policy);
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
-    watches.one((slices, "kubernetes"), api_servers);
+    watches.start(WatchTarget::named(slices.to_owned(), "kubernetes"), |change| {
+        Vec::from_iter(state(change).map(api_servers).map(WatchUpdate::Api))
+    });
     let maps = [names::LEDGER, names::SETTINGS, names::SILENCES, names::STEWARDS];
     for name in maps.into_iter().chain(names::ROSTER_SHARDS) {
         watches.config_map(name);
@@ -201,11 +190,6 @@ fn state<T>(change: WatchEvent<T>) -> Option<Option<T>> {
         WatchEvent::Gone(_) => Some(None),
         WatchEvent::Restored | WatchEvent::Running(_) | WatchEvent::Complete(_) => None,
     }
-}
-
-fn node_policy(policy: Option<PolicyView>) -> ApiEvent {
-    let allows_reserved = policy.is_none_or(|policy| policy.allows_reserved());
-    ApiEvent::NodePolicy { allows_reserved }
 }
 
 fn api_servers(slice: Option<SliceView>) -> ApiEvent {

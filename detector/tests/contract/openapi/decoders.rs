@@ -5,7 +5,7 @@ use detector_k8s::view;
 use detector_test_support::shape::{Shape, decoder_faults, shape};
 use k8s_openapi::List;
 use k8s_openapi::api::admissionregistration::v1::{
-    MutatingWebhookConfiguration, ValidatingAdmissionPolicy, ValidatingWebhookConfiguration,
+    MutatingWebhookConfiguration, ValidatingWebhookConfiguration,
 };
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::batch::v1::Job;
@@ -38,7 +38,6 @@ fn decoders_read_only_fields_of_kubernetes() {
     check::<view::NamespaceView, Namespace>(&[]);
     check::<view::NodeView, Node>(&[]);
     check::<view::Page<view::NodeView>, List<Node>>(&[]);
-    check::<view::PolicyView, ValidatingAdmissionPolicy>(&[]);
     check::<view::PriorityClassView, PriorityClass>(&[]);
     check::<view::ResourceClaimView, ResourceClaim>(&[]);
     check::<view::ServiceView, Service>(&[]);

@@ -107,7 +107,7 @@ fn calls() -> Vec<Call> {
                 Ledger { resource_version: text(), ledger: Ledger::default(), history: Some(text()) },
                 Taints { node: text(), uid: text(), resource_version: text(), taints: taints() },
                 ChangeNode { node: text(), uid: text(), resource_version: text(), change: of_node.clone() },
-                Slice { namespace: text(), name: text(), endpoints: [(0, text())].into(), with_serving: true },
+                Slice { namespace: text(), name: text(), endpoints: [(0, text())].into() },
                 Mark { pod: pod(), at_ms, ready_in: Some(boot), with_containers: true },
                 Restore { pod: pod(), resource_version: text(), at_ms, with_containers: true, with_disruption: true },
                 ChangePod { pod: pod(), resource_version: text(), change: of_pod.clone() },

@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use detector_core::names::{HANDED_OVER, REASON};
-use detector_k8s::http::STRATEGIC;
+use detector_core::names::HANDED_OVER;
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
-use detector_lab::failover::round::heal;
 use detector_lab::lab::Lab;
 use detector_lab::options::Options;
 use detector_lab::workload::while_cordoned;
@@ -32,11 +30,6 @@ const DAEMON: &str = "daemon";
 
 /// Time from the verdict until stewards delete pods with the readiness gate of a load balancer.
 const DELETE_AFTER: Duration = Duration::from_secs(10);
-
-const OLD_POLICIES: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/cluster/admission/policies-0.1.0.yaml"
-);
 
 /// The conditions of an endpoint. The EndpointSlice controller sets all three.
 #[derive(Clone, Copy, Debug, serde::Deserialize)]
@@ -323,63 +316,14 @@ fn budget_does_not_keep_the_dead_steward(lab: &Lab) -> Result<()> {
     })
 }
 
-/// These policies refuse a write with one of the newer fields as a whole.
-fn old_policies_get_the_old_writes(lab: &Lab) -> Result<()> {
-    lab.kubectl(&["apply", "-f", OLD_POLICIES])?;
-    let service = Service::deploy(lab, "old")?;
-    let pods = pods_on_victim(lab, service.namespace)?;
-    let name = pods
-        .first()
-        .and_then(|pod| pod["metadata"]["name"].as_str())
-        .context("no pod")?;
-    let status = format!(
-        "/api/v1/namespaces/{}/pods/{name}/status?dryRun=All",
-        service.namespace
-    );
-    let patch =
-        json!({"status": {"conditions": [{"type": "ContainersReady", "status": "False", "reason": REASON}]}});
-    let token = lab.with_cluster(|admin| admin.token(NAMESPACE, "steward", None))?;
-    eventually(|| {
-        let answer = lab.with_token(&token, |steward| {
-            steward.request("PATCH", &status, STRATEGIC, &patch)
-        });
-        let answer = format!("{answer:?}");
-        ensure!(
-            answer.contains("conditions that are not ours to write"),
-            "these policies are not in effect: {answer}"
-        );
-        Ok(())
-    })?;
-    lab.cut(VICTIM)?;
-
-    service.await_workloads("marked in the old form", &ALL, |target| {
-        let is_ours = |kind| condition(&target.pod, kind)["reason"] == REASON;
-        is_ours("Ready")
-            && is_ours("DisruptionTarget")
-            && is_true(&target.pod, "ContainersReady")
-            && !target.endpoint.ready
-    })?;
-    // The controller never writes this state.
-    let states = service.unready_states()?;
-    let is_patched = |endpoint: &Endpoint| endpoint.serving && !endpoint.terminating;
-    ensure!(
-        states.iter().any(is_patched),
-        "no steward has patched the slice: {states:?}"
-    );
-    Ok(())
-}
-
 #[test]
 #[ignore = "slow: cargo xtask test --all"]
-fn death_stops_the_traffic_under_current_and_old_policies() -> Result<()> {
+fn death_stops_the_traffic() -> Result<()> {
     let lab = up(&Options::unique("balancers").with_detector(agents_and_stewards("enforce")))?;
     await_alive(&lab, LIMIT)?;
     let strictest = r#"--patch={"spec":{"maxUnavailable":1}}"#;
     lab.kubectl(&["-n", NAMESPACE, "patch", "pdb/steward", strictest])?;
     balancers_drop_dead_pods(&lab)?;
     budget_does_not_keep_the_dead_steward(&lab)?;
-    heal(&lab, VICTIM, LIMIT)?;
-    await_alive(&lab, LIMIT)?;
-    old_policies_get_the_old_writes(&lab).context("with the old policies")?;
     lab.down()
 }

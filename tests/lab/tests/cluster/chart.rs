@@ -297,27 +297,6 @@ fn every_object_has_the_common_labels() -> Result<()> {
     Ok(())
 }
 
-/// `helm upgrade --reuse-values` also keeps the defaults of the old chart. Those of 0.1.0 lack all these values, and later
-/// ones lack some.
-#[test]
-fn values_of_released_charts_are_enough() -> Result<()> {
-    let mut values = ["commonLabels", "namespace", "crds", "steward.maxUnavailable"]
-        .map(|name| format!("{name}=null"))
-        .to_vec();
-    for prefix in ["", "agent.", "steward."] {
-        values.extend(
-            ["podLabels", "podAnnotations", "priorityClassName"].map(|name| format!("{prefix}{name}=null")),
-        );
-    }
-    for role in ["agent", "steward"] {
-        values.extend(["updateStrategy", "serviceAccount"].map(|name| format!("{role}.{name}=null")));
-    }
-    values.push("image=node-failure-detector:dev".to_owned());
-    let changed = changed_files(&values.iter().map(String::as_str).collect::<Vec<_>>())?;
-    ensure!(changed.is_empty(), "{changed:?}");
-    Ok(())
-}
-
 #[test]
 fn each_alert_links_to_its_steps() -> Result<()> {
     for (base, page) in [

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use detector_controller::double::{Access, Effect, Resource, Verb, key};
 use detector_core::time::nanos;
-use detector_k8s::objects::{Owner, Pod, PodRef};
+use detector_k8s::objects::{Pod, PodRef, WorkloadKind};
 
 use super::controllers::{BIND, Work};
 use super::workload::number_of;
@@ -52,7 +52,9 @@ impl ReplicaSetState {
 
 /// Whether a ReplicaSet is the controller of this pod. It ignores pods with another controller.
 fn is_owned(pod: &Pod) -> bool {
-    pod.owner.as_ref().is_some_and(Owner::is_replica_set)
+    pod.owner
+        .as_ref()
+        .is_some_and(|owner| owner.is(WorkloadKind::ReplicaSet))
 }
 
 impl Api {

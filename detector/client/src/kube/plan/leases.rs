@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::inventory::Inventory;
-use detector_k8s::objects::Pod;
 use detector_k8s::objects::lease::Lease;
+use detector_k8s::objects::{Pod, WorkloadKind};
 use detector_k8s::view::LeaseView;
 
 /// client-go's usual duration, for a Lease that has none.
@@ -78,6 +78,6 @@ fn bearers<'a, 'b>(
     let (bearers, suffix) = splits.find_map(|(name, suffix)| Some((names.get(name)?, suffix)))?;
     let is_uuid = suffix.split('-').map(str::len).eq([0, 8, 4, 4, 4, 12]);
     let mut owners = bearers.iter().filter_map(|(_, pod)| pod.as_ref()?.owner.as_ref());
-    let is_generated = owners.any(|owner| owner.is_replica_set() || owner.kind == "DaemonSet");
+    let is_generated = owners.any(|owner| owner.is(WorkloadKind::ReplicaSet) || owner.kind == "DaemonSet");
     (is_uuid || is_generated || lease.id.name == CILIUM_OPERATOR).then_some(bearers)
 }

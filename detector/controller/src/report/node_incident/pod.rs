@@ -1,7 +1,7 @@
 //! The workload and the phase of a pod, as the incident report sees them.
 
 use detector_core::names;
-use detector_k8s::objects::{Owner, Pod};
+use detector_k8s::objects::{Owner, Pod, WorkloadKind};
 
 /// The label by which a Deployment tells the pods of its ReplicaSets apart. Argo Rollouts put a prefix before it.
 const TEMPLATE_HASH: &str = "pod-template-hash";
@@ -43,9 +43,9 @@ impl WorkloadRef {
         let own_name = labels.clone().find(|(key, _)| *key == POD_NAME);
         // Other labels of an operator may change with the role of the pod.
         let owner_name = labels.clone().find(|(_, value)| *value == name);
-        let (key, value) = match owner.kind.as_str() {
-            "DaemonSet" | "Node" => return None,
-            "ReplicaSet" | "ReplicationController" => hash,
+        let (key, value) = match owner.kind() {
+            kind if kind.is_per_node() => return None,
+            WorkloadKind::ReplicaSet | WorkloadKind::ReplicationController => hash,
             _ => own_name.or(owner_name),
         }
         .or_else(|| labels.next())?;
@@ -132,7 +132,12 @@ mod tests {
     #[test]
     fn other_owners_are_found_by_a_label_that_is_safe_in_a_path() {
         let label = |kind: &str, labels: Value| {
-            let owners = json!([{"kind": kind, "name": "a", "controller": true}]);
+            let version = if kind == "ReplicationController" {
+                "v1"
+            } else {
+                "apps/v1"
+            };
+            let owners = json!([{"apiVersion": version, "kind": kind, "name": "a", "controller": true}]);
             let workload = WorkloadRef::of(&pod(
                 &json!({"metadata": {"labels": labels, "ownerReferences": owners}}),
             ));

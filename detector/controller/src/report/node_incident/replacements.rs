@@ -11,7 +11,7 @@ use super::{
 };
 use crate::decide::owner::PodOwner;
 use crate::know::cache::Cache;
-use detector_k8s::objects::{Pod, ReplicaSet};
+use detector_k8s::objects::{Pod, ReplicaSet, WorkloadKind};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -204,7 +204,7 @@ impl Replacements {
         let reports = report.workloads.iter();
         let reports = reports.filter(|(_, workload)| workload.state == ReplacementState::NotCreated);
         let workloads = reports.filter_map(|(name, _)| self.workloads.get(name));
-        workloads.filter(|workload| workload.id.owner.is_replica_set())
+        workloads.filter(|workload| workload.id.owner.is(WorkloadKind::ReplicaSet))
     }
 
     /// Whether a ReplicaSet may say why a replacement is missing.

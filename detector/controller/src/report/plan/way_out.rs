@@ -20,7 +20,7 @@ use crate::know::cache::Cache;
 use crate::model::settings::Force;
 use detector_core::names;
 use detector_k8s::objects::placement::Placement;
-use detector_k8s::objects::{AddressRequest, ForceConsent, HostContent, Owner, Pod, Releases};
+use detector_k8s::objects::{AddressRequest, ForceConsent, HostContent, Owner, Pod, Releases, WorkloadKind};
 use detector_k8s::read::Answer;
 use detector_k8s::read::Read;
 use detector_k8s::reply::Outcome;
@@ -537,7 +537,8 @@ const fn is_needless(reason: StayReason) -> bool {
 
 fn against_reason(reason: StayReason, pod: &Pod) -> Next {
     let never = |why: &str| Next::End(End::Never(why.to_owned()));
-    let has_template = (pod.owner.as_ref()).is_some_and(|owner| !owner.is_custom() && !owner.is_pod());
+    let has_template =
+        (pod.owner.as_ref()).is_some_and(|owner| !owner.is_custom() && !owner.is(WorkloadKind::Pod));
     match reason {
         _ if is_needless(reason) => Next::End(End::Needless),
         StayReason::OptedOut => Next::Try(Change::OptIn),

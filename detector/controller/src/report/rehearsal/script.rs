@@ -150,7 +150,6 @@ fn slice_patch(slice: &EndpointSlice, node: &str, pods: &BTreeSet<&str>) -> Opti
             namespace: slice.namespace.clone(),
             name: slice.name.clone(),
             endpoints,
-            with_serving: true,
         },
     })
 }

@@ -17,7 +17,7 @@ use crate::rules::shared::planned;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
-use detector_k8s::objects::{Node, Owner, Pod};
+use detector_k8s::objects::{Node, Pod, WorkloadKind};
 use detector_k8s::read::Read;
 
 /// The shortest time from a failure to the first list of its node, and the time between its further ones.
@@ -97,7 +97,9 @@ impl UnreplacedPods {
             let survey = survey.as_ref().filter(|survey| !survey.has_failed());
             // A Job that upgrades its own host could run nowhere else.
             let is_host_job = |pod: &Pod| {
-                pod.owner.as_ref().is_some_and(Owner::is_job)
+                pod.owner
+                    .as_ref()
+                    .is_some_and(|owner| owner.is(WorkloadKind::Job))
                     && context
                         .candidates(*member)
                         .is_some_and(|candidates| candidates.is_bound(&pod.placement))
@@ -156,7 +158,7 @@ fn is_unreplaced(pod: &Pod, survey: &Survey) -> bool {
     else {
         return false;
     };
-    let awaits_end = if owner.is_job() {
+    let awaits_end = if owner.is(WorkloadKind::Job) {
         survey.job(pod).is_some_and(|job| job.awaits_pod_end)
     } else {
         !policy::replaces_at_once(owner)

@@ -8,7 +8,7 @@ use crate::decide::survey::Survey;
 use crate::decide::{moves, policy, release};
 use crate::rules::shared::ending;
 use detector_core::names;
-use detector_k8s::objects::{HostContent, OwnTaint, Owner, Pod};
+use detector_k8s::objects::{HostContent, OwnTaint, Owner, Pod, WorkloadKind};
 
 /// The next step of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,10 @@ pub(super) fn of(pod: &Pod, host: PodEnding, survey: &Survey, candidates: Candid
     if tolerates {
         return Some(Fate::Stay(Stay::Reason(StayReason::ToleratesTaint)));
     }
-    let is_stateful = pod.owner.as_ref().is_some_and(Owner::is_stateful_set);
+    let is_stateful = pod
+        .owner
+        .as_ref()
+        .is_some_and(|owner| owner.is(WorkloadKind::StatefulSet));
     let may_release = match host {
         // The pods of a StatefulSet go one at a time.
         PodEnding::Works => !is_stateful,

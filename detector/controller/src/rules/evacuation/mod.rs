@@ -134,7 +134,7 @@ impl Evacuation {
         }
     }
 
-    /// Removes the taint from a cordoned node. The pause limits the writes if an older steward sets it again.
+    /// Removes the taint from a cordoned node. The pause limits the writes if somebody sets it again.
     fn leave_to_cordon(&mut self, incident: &Incident, context: &mut Context) {
         let has_both = context.nodes.has_taint(incident.subject, OWN)
             && planned::of(incident.subject, context) == Planned::Cordoned;
@@ -182,6 +182,9 @@ impl Evacuation {
     fn treat(&mut self, cause: Sickness, incident: &Incident, context: &mut Context) {
         // Other nodes decide about the stops, and no change of theirs runs this rule.
         context.wake_at(context.now + RETRY);
+        if !context.mesh.has_stewards() {
+            return;
+        }
         let member = incident.subject;
         let has_work = self.drain.as_ref().is_none_or(Drain::has_work);
         let has_begun = self.drain.is_some() || context.sick.get(member).is_some_and(|node| node.has_turn);

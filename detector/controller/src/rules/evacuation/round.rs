@@ -19,7 +19,7 @@ use crate::rules::shared::planned::{self, Planned};
 use crate::rules::shared::suspects;
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
-use detector_k8s::objects::{Owner, Pod, PodRef};
+use detector_k8s::objects::{Owner, Pod, PodRef, WorkloadKind};
 use detector_k8s::read::Read;
 
 /// Rounds look for the successor of a released pod for this time. Each look lists its whole namespace.
@@ -190,7 +190,13 @@ impl Round {
         decisions.evict_stateful(&evictable, &last.stateful, context)?;
         decisions.follow_released(&last.released, context)?;
         // A steward that has just started does not know which pod was evicted last.
-        let is_ending = |pod: &Pod| pod.terminating && pod.owner.as_ref().is_some_and(Owner::is_stateful_set);
+        let is_ending = |pod: &Pod| {
+            pod.terminating
+                && pod
+                    .owner
+                    .as_ref()
+                    .is_some_and(|owner| owner.is(WorkloadKind::StatefulSet))
+        };
         if survey.all_pods().iter().any(is_ending) {
             let writes = &mut decisions.findings.writes;
             writes.retain(|(_, action)| *action != Action::EvictStateful);

@@ -62,8 +62,6 @@ pub(super) fn find(member: MemberId, node: &SickNode, context: &Context) -> Opti
             Stop::Spreading
         } else if !context.outage.is_small() {
             Stop::Outage
-        } else if !context.mesh.are_all_stewards_current() {
-            Stop::OlderSteward
         } else if others().any(goes_first) {
             Stop::Turn
         } else if !has_place(member, context) {

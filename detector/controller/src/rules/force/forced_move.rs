@@ -48,10 +48,8 @@ const MAX_RECORDED: usize = 32;
 /// Why no pod of a node is forced, whatever the pods are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 enum Obstacle {
-    #[error(
-        "a steward of an older version runs, which would give a fenced host new pods: finish the upgrade"
-    )]
-    OlderSteward,
+    #[error("the roster lists no steward yet")]
+    NoStewards,
     #[error("the Node shows another boot than the one that is dead")]
     OtherBoot,
     #[error("its kubelet has renewed its Lease since the verdict")]
@@ -216,10 +214,7 @@ impl ForcedMove {
         let off_since = off.proves_since();
         let grace_end = planned::of(incident.subject, context).grace_end(context);
         let obstacles = [
-            (
-                !context.mesh.do_all_stewards_keep_fences(),
-                Obstacle::OlderSteward,
-            ),
+            (!context.mesh.has_stewards(), Obstacle::NoStewards),
             (boot != Some(incident.boot), Obstacle::OtherBoot),
             (self.kubelet.renewed_after().is_some(), Obstacle::KubeletRuns),
             (
@@ -532,8 +527,7 @@ impl ForcedMove {
                 }
                 writes.extend(pods.filter_map(|assessed| {
                     // A pod with a replacement has no volume to itself.
-                    let may_fail =
-                        assessed.moves_by_force() && context.mesh.do_all_stewards_finish_failed_pods();
+                    let may_fail = assessed.moves_by_force();
                     self.ending
                         .begin(&assessed.pod, may_fail, not_after, incident, context)
                 }));

@@ -181,7 +181,7 @@ impl GateNotices {
 /// A gate drops packets only if a commit could follow. Otherwise, it would be a risk without gain.
 fn mode_for(subject: MemberId, context: &Context) -> Mode {
     let could_commit = context.config.settings.force.is_some()
-        && context.mesh.do_all_stewards_keep_fences()
+        && context.mesh.has_stewards()
         && !context.nodes.is_reserved(subject)
         && context.hold_of_node(subject).is_none();
     let could_stay_shut = |node| context.webhooks.could_keep_gate_shut(node);

@@ -256,7 +256,7 @@ fn shortest_pause(context: &Context) -> Duration {
 /// Whether the silence of their kubelets ends the hold on the silent members.
 pub(crate) fn may_end_hold(context: &Context) -> bool {
     context.outage.extent == Extent::UpToHalf
-        && context.mesh.are_all_stewards_current()
+        && context.mesh.has_stewards()
         && !context.config.settings.holds_storms
 }
 

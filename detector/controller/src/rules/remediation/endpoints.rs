@@ -16,7 +16,6 @@ use crate::model::task::Incident;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::pods::facts::PodFacts;
 use crate::write::queue::Write;
-use crate::write::queue::retry::End;
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::Endpoint;
@@ -31,7 +30,6 @@ const LIST_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct Patch {
     slice: SliceKey,
-    with_serving: bool,
     positions: Vec<usize>,
 }
 
@@ -49,11 +47,7 @@ impl Patches {
     pub(crate) fn send(self, context: &mut Context) {
         let mut merged: BTreeMap<_, (BTreeMap<usize, String>, Vec<Incident>)> = BTreeMap::new();
         for (patch, incident) in self.0 {
-            let key = (
-                patch.slice,
-                patch.with_serving,
-                context.batch_of(incident.subject),
-            );
+            let key = (patch.slice, context.batch_of(incident.subject));
             let (endpoints, incidents) = merged.entry(key).or_default();
             endpoints.extend(
                 patch
@@ -65,7 +59,7 @@ impl Patches {
                 incidents.push(incident);
             }
         }
-        for ((slice, with_serving, _), (endpoints, mut others)) in merged {
+        for ((slice, _), (endpoints, mut others)) in merged {
             let Some(incident) = others.pop() else {
                 continue;
             };
@@ -75,7 +69,6 @@ impl Patches {
                 namespace,
                 name,
                 endpoints,
-                with_serving,
             };
             let precondition = incident.requires(RequiredVerdict::NeedsRemediation, Instant::NEVER);
             context.ensure(
@@ -92,8 +85,6 @@ impl Patches {
 #[derive(Clone, Debug)]
 pub(crate) struct EndpointPatches {
     until: Instant,
-    /// The EndpointSlices for which the API server has refused a patch with `serving`.
-    without_serving: BTreeSet<SliceKey>,
     /// UIDs of the pods that were found to allow remediation. They stay here while the facts are read anew.
     open_pods: BTreeSet<String>,
     /// While the opt-outs are unknown: when the next list is due, and the number of such lists so far.
@@ -105,7 +96,6 @@ impl EndpointPatches {
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             until: now + AFTER_MARKS,
-            without_serving: BTreeSet::new(),
             open_pods: BTreeSet::new(),
             next_list: Some((now + LIST_PAUSE, 0)),
         }
@@ -142,7 +132,7 @@ impl EndpointPatches {
     /// A patch for each EndpointSlice in which the node still serves. It leaves out the EndpointSlices in `spared`, and the
     /// pods that may have opted out. Without `may_repeat`, it only has first patches.
     pub(crate) fn due(
-        &mut self,
+        &self,
         spared: &BTreeSet<SliceKey>,
         pods: &NodePods,
         may_repeat: bool,
@@ -159,28 +149,23 @@ impl EndpointPatches {
             let last = context
                 .queue
                 .last(context.task(incident), WriteKind::Slice, &name);
-            if last.is_some_and(|last| last.end == End::Refused) {
-                self.without_serving.insert(key.clone());
-            }
             if !context.is_due(incident, WriteKind::Slice, &name)
                 || spared.contains(&key)
                 || (last.is_some() && !may_repeat)
             {
                 continue;
             }
-            let with_serving = !self.without_serving.contains(&key);
             let serves = |endpoint: &Endpoint| {
                 let is_open = endpoint.pod.as_ref().map_or_else(
                     || pods.facts.survey.is_open(&slice.namespace),
                     |uid| self.open_pods.contains(uid) && !pods.opted_out().contains(uid),
                 );
-                is_open && (endpoint.ready || (with_serving && endpoint.serving))
+                is_open && (endpoint.ready || endpoint.serving)
             };
             let positions = context.slices.positions(slice, &incident.node, serves);
             if !positions.is_empty() {
                 patches.push(Patch {
                     slice: key,
-                    with_serving,
                     positions,
                 });
             }

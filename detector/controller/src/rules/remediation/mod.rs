@@ -315,9 +315,8 @@ impl NodeRemediation {
         }
         let hold = context.hold_of(self.node.subject());
         self.ownership.set_hold(hold, &self.node, context);
-        // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the policy yet.
-        let is_refused = self.ownership.is_own || context.watches.policy_allows_reserved == Some(false);
-        if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && is_refused) {
+        // These reasons apply to all stewards, not only to this one. But a new one may just not have seen the Node yet.
+        if hold == Some(Hold::OptedOut) || (hold == Some(Hold::ControlPlane) && self.ownership.is_own) {
             self.ownership.give_up_place(&self.node, context);
         }
     }
@@ -381,7 +380,7 @@ impl NodeRemediation {
         if is_first_entry
             && is_sure
             && context.mesh.rank == 0
-            && context.mesh.are_all_stewards_current()
+            && context.mesh.has_stewards()
             && cold_start::lacks_taint(subject, context)
         {
             let change = effect::due_change(node, context);

@@ -64,7 +64,7 @@ fn within_budget(mut entry: LedgerEntry, is_new: bool, node: &FailedNode, contex
     if !budget::needs_death_budget(&entry) || !node.is_dead() {
         return entry;
     }
-    let has_groups = context.mesh.are_all_stewards_current();
+    let has_groups = context.mesh.has_stewards();
     entry.waits = has_groups && !context.has_budget_for(&entry);
     // No move is forced beyond a third, so a place in that time is no turn for it.
     let misses_turn = entry.waits || (has_groups && !context.outage.is_small());
@@ -232,8 +232,6 @@ impl Ownership {
         if context.ledger.is_busy(entry.subject) {
             return false;
         }
-        // An older steward may only be waiting for the budget, which is the same for all. So this steward then takes over
-        // together with a place in the budget, or not at all.
         let next = updated_entry(entry, entry.progress, node, entry.waits);
         let mut next = within_budget(next, entry.progress == Progress::Leaving, node, context);
         next.steward = context.config.own;

@@ -37,7 +37,7 @@ use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::PodChange;
-use detector_k8s::objects::{EventObject, Owner, Pod};
+use detector_k8s::objects::{EventObject, Owner, Pod, WorkloadKind};
 
 /// Interval at which all these pods are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -477,7 +477,7 @@ impl NodeHandovers {
         };
         let mut write = Write::new(WriteKind::GiveBack, call).undoing(true);
         if is_return {
-            if let Some(deployment) = pod.owner.filter(Owner::is_deployment) {
+            if let Some(deployment) = pod.owner.filter(|owner| owner.is(WorkloadKind::Deployment)) {
                 let deployment = EventObject::controller(pod.id.namespace.clone(), deployment);
                 let returns = self.returns.entry(deployment).or_default();
                 returns.retain(|(uid, _)| *uid != pod.id.uid);

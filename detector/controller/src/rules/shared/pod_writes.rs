@@ -13,7 +13,7 @@ use detector_k8s::objects::{Handover, Owner, Pod};
 /// What a mark writes beside `Ready=False` and `DisruptionTarget`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MarkForm {
-    /// Nothing, as in the first release. Each admission policy of ours accepts it.
+    /// Nothing. Our admission policy refuses the other forms if somebody else has set the pod to not ready since it was read.
     Plain,
     /// The boot in which it may be undone.
     Undoable,

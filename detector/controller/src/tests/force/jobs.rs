@@ -80,7 +80,7 @@ fn job_blocks_no_proof_and_keeps_its_promise_of_no_overlap() {
 }
 
 #[test]
-fn job_that_cannot_be_read_stalls_nothing_and_only_off_forces_its_pod() {
+fn job_that_cannot_be_read_raises_an_alarm_and_only_off_forces_its_pod() {
     let kill = |driver| {
         let mut harness = objects(driver, Mode::Enforce);
         harness.add_job(true);
@@ -96,7 +96,7 @@ fn job_that_cannot_be_read_stalls_nothing_and_only_off_forces_its_pod() {
 
     let mut harness = kill(SHARES);
     let mut records = harness.stewards.iter().flat_map(|steward| &steward.records);
-    assert!(!records.any(|record| matches!(record.step, crate::model::incident::Step::Stalled { .. })));
+    assert!(records.any(|record| matches!(record.step, crate::model::incident::Step::Stalled { .. })));
     harness.change_n0(|node| node.taints.push(out_of_service("NoSchedule")));
     harness.run(ms(10_000));
     assert_eq!(harness.endings_of("train"), ["fail", "force"]);

@@ -130,15 +130,15 @@ fn failed_read_is_repeated_and_never_taken_for_an_answer() {
 }
 
 #[test]
-fn older_steward_stops_the_commit_until_it_is_gone() {
+fn no_commit_comes_until_the_roster_lists_a_steward() {
     let mut harness = cluster(DISKS);
-    (harness.force, harness.is_released) = (None, true);
-    harness.add_steward();
+    let mut roster = harness.roster();
+    roster.stewards.clear();
+    harness.stewards[0].remediator.set_roster(&roster, harness.now);
     harness.kill_for(ms(20_000));
     assert_eq!(harness.forcing(), [""; 0]);
-    assert!(harness.missing().contains("older version"));
-    let mut roster = harness.roster();
-    roster.stewards.pop();
+    assert!(harness.missing().contains("lists no steward"));
+    let roster = harness.roster();
     harness.stewards[0].remediator.set_roster(&roster, harness.now);
     harness.good("n1", 1);
     harness.run(ms(500));

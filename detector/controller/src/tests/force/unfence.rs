@@ -67,7 +67,7 @@ fn delete_that_lands_late_is_finished_while_the_host_reboots() {
 #[test]
 fn steward_without_the_option_keeps_the_taint_of_a_fenced_boot() {
     let mut harness = fenced();
-    (harness.force, harness.is_released) = (None, true);
+    harness.force = None;
     harness.add_steward();
     harness.run(ms(100));
     harness.hear();

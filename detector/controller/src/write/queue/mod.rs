@@ -396,10 +396,6 @@ impl Queue {
         let end = match outcome {
             Outcome::Done(_) | Outcome::Missing => Some(CallEnd::Over),
             _ if call.is_cancelled => None,
-            // Roles of earlier versions lack this permission, and each decision can do without the Job.
-            Outcome::Refused(_) if matches!(call.purpose, Purpose::Read(Read::Job { .. }, _)) => {
-                Some(CallEnd::Over)
-            }
             Outcome::Conflict => Some(CallEnd::Conflict),
             Outcome::Refused(reason) | Outcome::GaveUp(reason) => Some(CallEnd::Failed(reason.clone())),
             Outcome::Stale => (tries > 0).then(|| CallEnd::Failed(NO_ANSWER.to_owned())),

@@ -91,8 +91,6 @@ impl Counts {
             (Kind::Taint | Kind::DegradedTaint, Refused) if self.failures == 1 => Duration::ZERO,
             (Kind::Taint | Kind::Untaint, _) => retry_pause(self.failures).max(RETRY),
             (Kind::Slice, Done | Conflict) => PATCHES.pause(self.all),
-            // The first refusal is followed by a patch without `serving`.
-            (Kind::Slice, Refused) => retry_pause(self.failures),
             (Kind::Slice, _) => retry_pause(self.failures).max(WRITE_TIMEOUT),
             // Each success counts too, as a mutating webhook may undo it.
             (Kind::FenceWanted | Kind::Unfence, _) | (Kind::Withdraw | Kind::Reinstate, Done) => {

@@ -1,14 +1,45 @@
 //! The encoding of a steward's news, and of the copies of a roster.
 
+use std::time::Duration;
+
 use super::{DecodeError, ROSTER_PART, ROSTER_REQUEST, Reader, STEWARD_NEWS, put, put_milliseconds};
 use crate::identity::MemberId;
+use crate::keys::HostKey;
 use crate::message::roster_copy::{MAX_PART, RosterPart, RosterRequest};
 use crate::message::steward_news::{MAX_TEXT, MAX_VERDICTS, NewsVerdict, SignedNews, StewardNews};
-use crate::roster::{RosterRevision, RosterVersion};
+use crate::roster::{PublicKey, RosterRevision, RosterVersion};
 use crate::verdict::Verdict;
 
+impl StewardNews {
+    /// Signs these news with the key of their steward.
+    #[must_use]
+    pub fn sign(&self, key: &HostKey) -> SignedNews {
+        let text = encode_text(self);
+        SignedNews {
+            age: Duration::ZERO,
+            signature: key.sign(&text),
+            text,
+        }
+    }
+}
+
+impl SignedNews {
+    /// Reads the steward and the version, without a check of the signature. `None`: the text is too short.
+    #[must_use]
+    pub fn author(&self) -> Option<(MemberId, u64)> {
+        decode_author(&self.text).ok()
+    }
+
+    /// Reads the news. `None`: the owner of this key has not signed them, or the text is invalid.
+    #[must_use]
+    pub fn open(&self, key: &PublicKey) -> Option<StewardNews> {
+        let is_signed = key.has_signed(&self.text, &self.signature);
+        is_signed.then(|| decode_text(&self.text).ok()).flatten()
+    }
+}
+
 /// The text that a steward signs.
-pub(in crate::message) fn encode_text(news: &StewardNews) -> Vec<u8> {
+fn encode_text(news: &StewardNews) -> Vec<u8> {
     let mut out = Vec::with_capacity(MAX_TEXT);
     put(&mut out, news.steward.0);
     put(&mut out, news.version);
@@ -27,13 +58,13 @@ pub(in crate::message) fn encode_text(news: &StewardNews) -> Vec<u8> {
 }
 
 /// Steward and version come first, in the texts of all versions.
-pub(in crate::message) fn decode_author(text: &[u8]) -> Result<(MemberId, u64), DecodeError> {
+fn decode_author(text: &[u8]) -> Result<(MemberId, u64), DecodeError> {
     let mut reader = Reader(text);
     Ok((reader.member()?, reader.u64()?))
 }
 
 /// Later versions may have further verdicts, and may add something at the end. Both are ignored.
-pub(in crate::message) fn decode_text(text: &[u8]) -> Result<StewardNews, DecodeError> {
+fn decode_text(text: &[u8]) -> Result<StewardNews, DecodeError> {
     let mut reader = Reader(text);
     let mut news = StewardNews {
         steward: reader.member()?,

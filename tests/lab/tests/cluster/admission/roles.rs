@@ -4,7 +4,6 @@
 use anyhow::Result;
 use detector_controller::node_incident;
 use detector_core::names::{LEDGER, ROSTER, SETTINGS, STATUS};
-use detector_k8s::view::NODE_POLICY;
 use detector_lab::api::Cluster;
 use detector_lab::detector::NAMESPACE;
 use serde_json::{Value, json};
@@ -75,7 +74,7 @@ pub(super) fn tries_of_a_steward(account: &mut Account<'_>) {
         account.forbidden("PATCH", &format!("{path}/any"));
     }
     let policies = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies";
-    let own_policy = format!("{policies}?fieldSelector=metadata.name%3D{NODE_POLICY}");
+    let own_policy = format!("{policies}?fieldSelector=metadata.name%3Dnode-failure-detector-steward-nodes");
     account.allowed("GET", &own_policy, JSON, &Value::Null);
     account.forbidden("GET", policies);
     account.forbidden("PATCH", "/api/v1/namespaces/default/endpoints/kubernetes");

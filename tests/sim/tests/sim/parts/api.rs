@@ -99,7 +99,6 @@ fn endpoints_stay_not_ready_only_when_pods_are_marked() {
             namespace: slice.namespace,
             name: slice.name,
             endpoints,
-            with_serving: true,
         };
         assert!(matches!(api.call(&patch, 0), Outcome::Done(Answer::Slice(_))));
         assert_eq!(api.endpoints("web"), (4, 0));

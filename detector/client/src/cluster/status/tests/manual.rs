@@ -107,7 +107,7 @@ fn upgrade() {
     let mut cluster = Cluster::new(3);
     cluster.node("node-2").verdict = Verdict::Away;
     for name in ["node-2", "node-3"] {
-        "0.1.0".clone_into(&mut cluster.node(name).version);
+        "0.5.0".clone_into(&mut cluster.node(name).version);
     }
     cluster.assert_shown_as("status during an upgrade");
 }

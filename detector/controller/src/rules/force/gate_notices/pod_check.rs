@@ -8,7 +8,7 @@ use crate::decide::survey::Survey;
 use crate::know::cache::{Fresh, LONGEST_AGE};
 use crate::model::settings::Force;
 use crate::model::task::{Incident, Moment};
-use detector_k8s::objects::Pod;
+use detector_k8s::objects::{Pod, WorkloadKind};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
 
@@ -79,7 +79,7 @@ fn deciding_pods(pods: &[Pod]) -> Vec<Pod> {
         .filter(|pod| is_stateless(pod) && !pod.host_network)
     {
         pod.owner
-            .take_if(|owner| policy::replaces_at_once(owner) || owner.is_job());
+            .take_if(|owner| policy::replaces_at_once(owner) || owner.is(WorkloadKind::Job));
     }
     pods
 }

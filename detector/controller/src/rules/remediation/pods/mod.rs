@@ -484,9 +484,7 @@ impl NodePods {
             |work: &PodWork| work.needs_mark_first(node, context.now) || self.is_awaited(work.mark, context);
         due.retain(|position| !self.pods.get(*position).is_some_and(follows_mark));
         let has_place = context.ledger.has_death_budget(subject);
-        if due.is_empty()
-            || !(has_place || (context.mesh.are_all_stewards_current() && !is_rolling(node, context)))
-        {
+        if due.is_empty() || !(has_place || (context.mesh.has_stewards() && !is_rolling(node, context))) {
             return;
         }
         let required = if node.is_leaving() {
