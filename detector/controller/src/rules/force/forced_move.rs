@@ -1,8 +1,5 @@
-//! The writes of a forced move. They come in rounds: each begins with a new survey, and does what is still missing. A call
-//! that fails ends its round.
+//! The forced move in [rounds](super::rounds): the proof that holds, the request for a fence, the commit and the deletes.
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -12,35 +9,29 @@ use crate::decide::action::StayReason;
 use crate::decide::coverage::{AssessedPod, Blocker, Cover, Coverage, Role};
 use crate::decide::survey::Survey;
 use crate::decide::volumes::LeftVolumes;
-use crate::know::cache::Fresh;
 use crate::model::api::RequiredVerdict;
 use crate::model::incident::Step;
-use crate::model::schedule::{self, SLOW_TURN};
-use crate::model::task::{Incident, Moment};
+use crate::model::schedule::SLOW_TURN;
+use crate::model::task::Incident;
 use crate::rules::force::gate_proof::{GateProof, Poll};
-use crate::rules::force::{SURVEY_LEAD, SURVEY_VALID, WAITING_LOOK, vacate_lease, write_due};
+use crate::rules::force::rounds::{Plan, Reads, Rounds, is_writing};
+use crate::rules::force::{WAITING_LOOK, vacate_lease, write_due};
 use crate::rules::rule::{Rule, Subject};
-use crate::rules::shared::confirmation::Confirmation;
 use crate::rules::shared::deletes::is_quorum_reduced;
-use crate::rules::shared::ending::{self, Ending};
+use crate::rules::shared::ending::{self, Grounds};
 use crate::rules::shared::failure::off::{self, OffTaint};
 use crate::rules::shared::failure::{FailedNode, Notice};
-use crate::rules::shared::kubelet_lease::fresh::FreshLease;
 use crate::rules::shared::planned;
 use crate::rules::shared::suspects;
-use crate::write::queue::retry::End;
-use crate::write::queue::{Ended, Event, Write};
+use crate::write::queue::{Event, Write};
 use detector_core::names;
 use detector_core::time::Instant;
 use detector_k8s::call::WriteKind;
 use detector_k8s::change::NodeChange;
 use detector_k8s::objects::fence::{BootTaint, Fence, FenceRequest, Proof};
 use detector_k8s::objects::lease::Lease;
-use detector_k8s::objects::{Node, Pod, PodRef};
+use detector_k8s::objects::{Node, Pod};
 use detector_k8s::read::Read;
-
-/// Shortest pause between two rounds. The second one checks the result of the first.
-const NEXT_LOOK: Duration = Duration::from_millis(100);
 
 /// Maximum number of pods, and of reasons, in a record.
 const MAX_RECORDED: usize = 32;
@@ -79,33 +70,24 @@ enum Goal {
     Force(Proof),
 }
 
-/// A round whose survey is over.
+/// What a round has chosen.
 #[derive(Clone, Debug)]
-struct Round {
+struct MovePlan {
     goal: Goal,
     pods: Coverage,
     volumes: LeftVolumes,
     /// The Leases that the host or its pods hold, in the namespaces of the option.
     leases: Vec<Lease>,
-    valid_until: Instant,
-    confirmation: Confirmation,
 }
 
-#[derive(Clone, Debug)]
-enum Stage {
-    /// The next round starts at this time.
-    Resting(Instant),
-    /// The survey takes only answers that were requested after this moment, at which it was started.
-    Surveying(Survey, Moment),
-    /// The round waits for its marks, its confirmation and its commit.
-    Writing(Round),
-    /// The round waits for its last answers.
-    Ending,
-}
+impl Plan for MovePlan {
+    const GROUNDS: Grounds = Grounds::Fence;
+    const BLOCKS: WriteKind = WriteKind::Fence;
 
-impl Default for Stage {
-    fn default() -> Self {
-        Self::Resting(Instant(0))
+    fn unmarked(&mut self) -> impl Iterator<Item = &mut Pod> {
+        let (goal, pods) = (self.goal, self.pods.0.iter_mut());
+        pods.filter(move |assessed| matches!(goal, Goal::Force(proof) if needs_mark(assessed, proof)))
+            .map(|assessed| &mut assessed.pod)
     }
 }
 
@@ -123,91 +105,59 @@ struct Situation {
 /// The rule for the forced move of one dead boot.
 #[derive(Debug, Default)]
 pub(crate) struct ForcedMove {
-    stage: Stage,
+    rounds: Rounds<MovePlan>,
     situation: Situation,
-    kubelet: FreshLease,
     gate: GateProof,
-    /// When this steward may write first.
-    due: Instant,
-    /// Number of rounds since the last one that found nothing to do.
-    rounds: u32,
-    /// The writes that the API server has accepted, each with its pod.
-    written: BTreeSet<(WriteKind, Option<PodRef>)>,
-    ending: Ending,
     recorded: Option<Step>,
 }
 
 impl Rule for ForcedMove {
     fn step(&mut self, subject: &mut Subject<'_>, context: &mut Context) -> bool {
-        if let Some(node) = &mut subject.failure {
-            self.observe(node, context);
-            self.advance(node, context);
+        let Some(node) = subject.failure.as_deref_mut() else {
+            return false;
+        };
+        let incident = &node.incident().clone();
+        self.observe(node, incident, context);
+        let after = context.config.settings.force.as_ref().map(|force| force.after);
+        let due = write_due(after.unwrap_or_default(), self.situation.off_since, node, context);
+        if self.rounds.is_next_due(due, context) {
+            self.start_round(incident, context);
+        }
+        // A choice may call for further reads, whose answers may be there already.
+        while let Some(survey) = self.rounds.survey(due, incident, context) {
+            self.choose(survey, node, context);
+        }
+        self.write(node, context);
+        if self.situation.obstacle == Some(Obstacle::KubeletRuns) && !is_writing(incident, context) {
+            self.rounds.kubelet.check(incident, context);
         }
         false
     }
 }
 
-/// Whether a write of a forced move is in flight.
-fn is_writing(incident: &Incident, context: &Context) -> bool {
-    context.queue.is_writing(context.task(incident), &WriteKind::ALL)
-}
-
 impl ForcedMove {
     /// Takes in what has ended. A change of the situation ends the round.
-    fn observe(&mut self, node: &mut FailedNode, context: &mut Context) {
-        let incident = &node.incident().clone();
-        for write in context.queue.take_ended(context.task(incident), &WriteKind::ALL) {
-            match write.kind {
-                WriteKind::Mark => self.observe_mark(&write, incident, context),
-                _ => self.observe_write(write, incident, context),
-            }
-        }
-        for uid in self.ending.ended() {
+    fn observe(&mut self, node: &mut FailedNode, incident: &Incident, context: &mut Context) {
+        let has_failed = self.rounds.observe(incident, context);
+        for uid in self.rounds.ending.ended() {
             if node.handle_forced(uid) {
                 // The remediation ends its connections, and has run before this rule.
                 context.wake_at(context.now + Duration::from_millis(1));
             }
         }
-        if let Stage::Writing(round) = &mut self.stage {
-            round.confirmation.observe(incident, context);
-        }
-        self.kubelet.observe(incident, context);
-        if let Some(at) = self.kubelet.renewed_after() {
+        if let Some(at) = self.rounds.kubelet.renewed_after() {
             node.handle_life_after(at);
         }
         self.gate.note(node, context);
         let situation = self.situation_now(node.off_taint(), incident, context);
-        if std::mem::replace(&mut self.situation, situation) != situation {
-            self.rounds = 0;
-            self.end_round(incident, context);
+        let has_changed = std::mem::replace(&mut self.situation, situation) != situation;
+        if has_changed {
+            self.rounds.start_again(incident, context);
         }
-        let after = context.config.settings.force.as_ref().map(|force| force.after);
-        self.due = write_due(after.unwrap_or_default(), situation.off_since, node, context);
-        self.read(incident, context);
-    }
-
-    /// Goes to the next stage, if that is due and no write is in flight.
-    fn advance(&mut self, node: &mut FailedNode, context: &mut Context) {
-        if is_writing(node.incident(), context) {
-            return;
-        }
-        if matches!(self.stage, Stage::Ending) {
-            self.rest(context);
-        }
-        match &self.stage {
-            Stage::Resting(at) if context.reached(self.due.before(SURVEY_LEAD).max(*at)) => {
-                self.start_round(node.incident(), context);
-            }
-            Stage::Surveying(survey, _) if survey.is_over() && context.reached(self.due) => {
-                self.decide(node, context);
-            }
-            Stage::Resting(_) | Stage::Surveying(..) | Stage::Writing(_) | Stage::Ending => {}
-        }
-        if !is_writing(node.incident(), context) {
-            self.write(node, context);
-        }
-        if self.situation.obstacle == Some(Obstacle::KubeletRuns) {
-            self.kubelet.check(node.incident(), context);
+        // A round that ends early needs neither its votes nor its reads any more.
+        if has_failed || has_changed || self.rounds.has_expired(incident, context) {
+            self.gate.stop();
+            context.stop_reading(incident, |read, _| !matches!(read, Read::KubeletLease { .. }));
         }
     }
 
@@ -221,7 +171,10 @@ impl ForcedMove {
                 Obstacle::OlderSteward,
             ),
             (boot != Some(incident.boot), Obstacle::OtherBoot),
-            (self.kubelet.renewed_after().is_some(), Obstacle::KubeletRuns),
+            (
+                self.rounds.kubelet.renewed_after().is_some(),
+                Obstacle::KubeletRuns,
+            ),
             (
                 off_since.is_none() && is_quorum_reduced(incident.subject, context),
                 Obstacle::ReducedQuorum,
@@ -238,48 +191,14 @@ impl ForcedMove {
         }
     }
 
-    fn start_round(&mut self, incident: &Incident, context: &mut Context) {
+    fn start_round(&mut self, incident: &Incident, context: &Context) {
         let force = context.config.settings.force.as_ref();
         let has_namespaces = force.is_some_and(|force| !force.lease_namespaces.is_empty());
         let has_gate = self.gate.available_at() != Instant::NEVER;
         let with_leases = has_namespaces && (self.situation.off_since.is_some() || has_gate);
         let drivers = force.map_or(&[][..], |force| &force.drivers);
         let survey = Survey::for_proof(&incident.node, drivers, with_leases);
-        self.stage = Stage::Surveying(survey, context.moment());
-        self.rounds = self.rounds.saturating_add(1);
-        self.read(incident, context);
-    }
-
-    /// Continues the survey. A forced delete never rests on an answer that was requested before its round began.
-    fn read(&mut self, incident: &Incident, context: &mut Context) {
-        if let Stage::Surveying(survey, started) = &mut self.stage {
-            let fresh = Fresh::After(*started);
-            survey.advance(|read| {
-                Some(
-                    context
-                        .read(read, fresh, Some(WriteKind::Fence), incident)?
-                        .outcome
-                        .clone(),
-                )
-            });
-        }
-    }
-
-    /// Pauses until the next round. The first one after a change of the situation follows at once.
-    fn rest(&mut self, context: &Context) {
-        let pause = match self.rounds {
-            0 => Duration::ZERO,
-            rounds => schedule::retry_pause(rounds).max(NEXT_LOOK),
-        };
-        self.stage = Stage::Resting(context.now + pause);
-        context.wake_at(context.now + pause);
-    }
-
-    /// Cancels the reads of this round. Its writes go on, and their answers count.
-    fn end_round(&mut self, incident: &Incident, context: &mut Context) {
-        self.stage = Stage::Ending;
-        self.gate.stop();
-        context.stop_reading(incident, |read, _| !matches!(read, Read::KubeletLease { .. }));
+        self.rounds.start(Reads::Survey(survey), context);
     }
 
     /// The proof that holds now. A record of Off is not enough, as the host may have been heard since. Gate comes before
@@ -305,20 +224,15 @@ impl ForcedMove {
         }
     }
 
-    /// Chooses the goal of a round whose survey is over, and sends its marks.
-    fn decide(&mut self, node: &mut FailedNode, context: &mut Context) {
+    /// Chooses the plan of a round whose survey is over.
+    fn choose(&mut self, mut survey: Survey, node: &mut FailedNode, context: &mut Context) {
         let incident = &node.incident().clone();
-        let Stage::Surveying(mut survey, started) = std::mem::replace(&mut self.stage, Stage::Ending) else {
-            return;
-        };
-        let valid_until = started.at + SURVEY_VALID;
         let candidates = context.candidates(incident.subject);
         let (Some(candidates), Some(force)) = (candidates, &context.config.settings.force) else {
             return;
         };
-        if survey.has_failed() || context.now > valid_until {
-            self.rest(context);
-            return;
+        if context.now > self.rounds.valid_until() {
+            return self.rounds.end(incident, context);
         }
         if (survey.all_pods().iter()).any(|pod| pod.finished && ending::has_begun(pod)) {
             node.post(Notice::HalfEndedPod);
@@ -332,13 +246,7 @@ impl ForcedMove {
         let volumes_decide =
             fenced_by.is_none() && (pods.waiting().next().is_none() || pods.proves_storage());
         if volumes_decide && survey.need_left_volumes() {
-            self.stage = Stage::Surveying(survey, started);
-            self.read(incident, context);
-            // Another round may have read all that was missing.
-            if matches!(&self.stage, Stage::Surveying(survey, ..) if survey.is_over()) {
-                self.decide(node, context);
-            }
-            return;
+            return self.rounds.read_more(survey);
         }
         let proof = self.proof(&pods, &volumes, fenced_by, context.now);
         let leases = held_leases(&survey, proof, incident, context);
@@ -354,28 +262,20 @@ impl ForcedMove {
             } else {
                 Instant::NEVER
             };
-            (self.stage, self.rounds) = (Stage::Resting(at), 0);
-            context.wake_at(at);
-            return;
+            return self.rounds.rest_until(at, context);
         };
-        if let Goal::Force(proof) = goal {
-            for assessed in pods.0.iter().filter(|assessed| needs_mark(assessed, proof)) {
-                self.ending.mark(&assessed.pod, incident, context);
-            }
-        }
-        self.stage = Stage::Writing(Round {
+        let plan = MovePlan {
             goal,
             pods,
             volumes,
             leases,
-            valid_until,
-            confirmation: Confirmation::new(WriteKind::Fence),
-        });
+        };
+        self.rounds.adopt(plan, incident, context);
     }
 
     /// Whether this pod is the successor of a forced one, or has failed and is left to [`super::half_ended`].
     fn is_done_with(&self, pod: &Pod) -> bool {
-        let forced = self.ending.ended_as(pod);
+        let forced = self.rounds.ending.ended_as(pod);
         forced.is_some_and(|uid| *uid != pod.id.uid || !pod.is_forced)
     }
 
@@ -461,27 +361,18 @@ impl ForcedMove {
         }
     }
 
-    /// Runs the confirmation of a round, and then sends its next writes.
+    /// After the confirmation, it sends the next writes of the plan.
     fn write(&mut self, failed: &FailedNode, context: &mut Context) {
         let incident = failed.incident();
-        let Stage::Writing(round) = &mut self.stage else {
+        // The confirmation starts without waiting for the kubelet's Lease.
+        let confirmed = self.rounds.confirm(|_, _| true, incident, context);
+        let Some(((plan, not_after), node)) = confirmed.zip(context.node_of(incident)) else {
             return;
         };
-        if context.reached(round.valid_until) {
-            self.end_round(incident, context);
-            self.rest(context);
-            return;
-        }
-        let is_kubelet_silent = self.kubelet.check(incident, context);
-        let confirmed = round.confirmation.step(true, incident, context);
-        let node = context.node_of(incident).map(Cow::into_owned);
-        let (Some(not_after), Some(node)) = (confirmed.filter(|_| is_kubelet_silent), node) else {
-            return;
-        };
-        let round = round.clone();
+        let node = node.into_owned();
         let at_ms = context.wall_ms(context.now);
         let mut writes = Vec::new();
-        match (round.goal, fenced_by(incident, context)) {
+        match (plan.goal, fenced_by(incident, context)) {
             (Goal::Ask, _) => {
                 let request = request(incident, context);
                 let write = Write::new(
@@ -492,11 +383,10 @@ impl ForcedMove {
                     "FenceWanted",
                     "pods wait for a proof that this host is off",
                 )));
-                self.stage = Stage::Ending;
             }
             (Goal::Force(proof), None)
-                if round.volumes.wait()
-                    || round.pods.0.iter().any(|assessed| {
+                if plan.volumes.wait()
+                    || plan.pods.0.iter().any(|assessed| {
                         assessed.moves_by_force()
                             && is_forcible(assessed, proof)
                             && (assessed.role == Role::Waits || proof == Proof::Off)
@@ -505,28 +395,24 @@ impl ForcedMove {
                 if proof == Proof::Gate {
                     match self.gate.poll(&node, incident, context) {
                         Poll::Proven => {
-                            self.record(Some(proof), &round.pods, &round.volumes, incident, context);
+                            self.record(Some(proof), &plan.pods, &plan.volumes, incident, context);
                         }
                         Poll::Pending => return,
-                        Poll::Failed => return self.rest(context),
+                        Poll::Failed => return self.rounds.end(incident, context),
                     }
                 }
                 writes.push(commit(&node, incident, proof));
             }
             // The API server has refused the marks, and so would refuse the deletes.
-            (Goal::Force(_), None) => self.stage = Stage::Ending,
+            (Goal::Force(_), None) => {}
             (Goal::Force(proof), Some(_)) => {
-                if may_set_ready_unknown(&node, &round.pods) {
+                if may_set_ready_unknown(&node, &plan.pods) {
                     writes.push(Write::new(
                         WriteKind::NodeLost,
                         node.change(NodeChange::SetReadyUnknown { at_ms }),
                     ));
                 }
-                let pods = round
-                    .pods
-                    .0
-                    .iter()
-                    .filter(|assessed| is_forcible(assessed, proof));
+                let pods = plan.pods.0.iter().filter(|assessed| is_forcible(assessed, proof));
                 for assessed in pods.clone().filter(|assessed| assessed.moves_by_force()) {
                     suspects::note_move(&assessed.pod, failed, context);
                 }
@@ -534,37 +420,23 @@ impl ForcedMove {
                     // A pod with a replacement has no volume to itself.
                     let may_fail =
                         assessed.moves_by_force() && context.mesh.do_all_stewards_finish_failed_pods();
-                    self.ending
+                    self.rounds
+                        .ending
                         .begin(&assessed.pod, may_fail, not_after, incident, context)
                 }));
-                writes.extend(round.leases.iter().map(vacate_lease));
-                self.stage = Stage::Ending;
+                writes.extend(plan.leases.iter().map(vacate_lease));
             }
         }
-        if writes.is_empty() {
-            self.rest(context);
-        }
+        // After a commit, the same round goes on to the deletes.
+        let is_last = !writes.iter().any(|write| write.kind == WriteKind::Fence);
         for write in writes {
             context.ensure(
                 incident,
                 write.only_if(incident.requires(RequiredVerdict::Dead, not_after)),
             );
         }
-    }
-
-    fn observe_mark(&mut self, mark: &Ended, incident: &Incident, context: &mut Context) {
-        if let Stage::Writing(round) = &mut self.stage
-            && !ending::note_mark(mark, round.pods.0.iter_mut().map(|assessed| &mut assessed.pod))
-        {
-            self.end_round(incident, context);
-        }
-    }
-
-    fn observe_write(&mut self, write: Ended, incident: &Incident, context: &mut Context) {
-        self.ending.observe(&write, incident, context);
-        // If the same write succeeds twice, a mutating webhook has undone the first.
-        if write.end != End::Done || !self.written.insert((write.kind, write.pod)) {
-            self.end_round(incident, context);
+        if is_last {
+            self.rounds.end(incident, context);
         }
     }
 }

@@ -13,13 +13,15 @@
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
 //! who works: the stewards act in turn, each does what those before it have not done, and two at once do no harm.
 //!
-//! The [`pod_release`] ends pods in the same way without a proof, if their owners ask for it.
+//! The [`pod_release`] ends pods in the same way without a proof, if their owners ask for it. Both rules work in
+//! [`rounds`].
 
 mod forced_move;
 pub(crate) mod gate_notices;
 mod gate_proof;
 mod half_ended;
 mod pod_release;
+mod rounds;
 mod unfence;
 
 use std::time::Duration;
@@ -38,12 +40,6 @@ use detector_k8s::objects::{Node, OwnTaint};
 pub(crate) use forced_move::ForcedMove;
 pub(crate) use pod_release::{PodRelease, may_release};
 pub(crate) use unfence::{Unfence, has_records, keeps_taint};
-
-/// The first survey starts this long before the first write may follow.
-const SURVEY_LEAD: Duration = Duration::from_millis(400);
-
-/// No write follows from an older survey.
-const SURVEY_VALID: Duration = Duration::from_secs(10);
 
 /// While pods wait, the first steward looks at this interval whether their owners have changed something.
 const WAITING_LOOK: Duration = Duration::from_secs(30);
