@@ -47,12 +47,6 @@ pub(crate) struct FreshLease {
     next_read: Instant,
 }
 
-impl Default for FreshLease {
-    fn default() -> Self {
-        Self::before(WriteKind::Fence)
-    }
-}
-
 impl FreshLease {
     /// Creates the reads that this kind of write waits for.
     pub(crate) fn before(blocks: WriteKind) -> Self {
