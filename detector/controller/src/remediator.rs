@@ -295,6 +295,8 @@ impl Remediator {
             ApiEvent::NodeGone { uid } => self.handle_deleted_node(MemberId::of_node(&uid)),
             ApiEvent::Slice(slice) => {
                 self.context.learn_pod_ranges(&slice);
+                self.context
+                    .forget_patches(&(slice.namespace.clone(), slice.name.clone()));
                 self.cluster_rules.note(Change::Slice(&slice), &self.context);
                 self.remediations.handle_slice(slice, &mut self.context);
             }
@@ -516,7 +518,7 @@ impl Remediator {
 
     /// Drops the results of a dry run about this node, and starts its remediation again from the beginning.
     fn start_again(&mut self, subject: MemberId) {
-        self.context.forget_dry_run_on(subject);
+        self.context.forget_dry_run(|member| member == subject);
         self.remediations.start_again(subject, &mut self.context);
     }
 
@@ -541,7 +543,7 @@ impl Remediator {
         if !self.context.is_dry_run() {
             // No label says any more that the node was only observed. An entry that is only in a dry run would then be
             // removed from the real ledger, again and again.
-            self.context.forget_dry_run_on(subject);
+            self.context.forget_dry_run(|member| member == subject);
         }
         self.cluster_rules.note(Change::NodeGone(subject), &self.context);
         self.remediations.touch(subject);
@@ -576,7 +578,7 @@ impl Remediator {
         }
         // The pause has ended. All writes that were only recorded are now done, from the beginning and with
         // new timers.
-        self.context.forget_dry_run();
+        self.context.forget_dry_run(|_| true);
         self.remediations.start_all_again(&mut self.context);
         for subject in self.context.nodes.members() {
             self.check_node(subject);
@@ -651,7 +653,7 @@ impl Remediator {
     fn write_ledger(&mut self) {
         self.observe_entries();
         let context = &mut self.context;
-        let undoes = context.is_dry_run() && context.ledger.keep_only_undoing();
+        let undoes = context.is_dry_run() && context.keep_only_undoing();
         let is_dry_run = context.is_dry_run() && !undoes;
         let (call, refused) = context
             .ledger
@@ -681,7 +683,8 @@ impl Remediator {
         for subject in self.context.ledger.members_queued() {
             if self.context.is_dry_run_on(subject) {
                 self.record_entry(subject, false);
-                let news = self.context.ledger.observe(subject);
+                let changes = self.context.ledger.take_queued(|member| member == subject);
+                let news = self.context.withhold_entries(changes);
                 self.handle_ledger_news(news);
             }
         }
@@ -714,6 +717,7 @@ impl Remediator {
             self.context.queue.record(&incident, step, now);
         }
         if news.is_new {
+            self.context.show_ledger();
             for subject in self.context.ended_dry_runs() {
                 self.start_again(subject);
             }
@@ -747,7 +751,8 @@ impl Remediator {
                 continue;
             };
             if let Purpose::Ledger(_) = pending.purpose {
-                let news = self.context.ledger.handle_dry_run();
+                let changes = self.context.ledger.end_writing();
+                let news = self.context.withhold_entries(changes);
                 self.handle_ledger_news(news);
             } else {
                 self.store_answer(id, pending, 1, outcome);

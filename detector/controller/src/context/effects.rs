@@ -3,13 +3,16 @@
 //!
 //! | Effect | In a dry run |
 //! |---|---|
-//! | A write | It is recorded and answered at once. The stores or a [shadow](crate::write::shadows) show its result. |
+//! | A write | It is recorded and answered at once. The [overlay](crate::know::overlay) of its member shows the result. |
 //! | A list for the agents | It is not sent, and one that they have is taken back. |
 //! | The arming of a gate | The gate only counts, and its guards are not asked for votes. |
 //! | A replacement | None comes, so nothing waits for it, and it leaves no history. |
 //!
 //! **Undoing never stops.** A write that [takes back](Write::undoing) a real one is sent in a dry run too, and so is the list of
 //! surplus pods that goes with it.
+//!
+//! **No withheld write causes a real one.** `nodes` and `ledger` show each member with its overlay, so a rule that looks at other
+//! members filters them, for example with [`Context::has_taint_for`].
 //!
 //! When a dry run ends, its results are dropped, and the rules about its nodes start again.
 
@@ -18,8 +21,10 @@ use std::collections::BTreeSet;
 
 use crate::context::Context;
 use crate::know::ledger::history::Visit;
-use crate::know::ledger::store::{LedgerCall, LedgerChange};
+use crate::know::ledger::store::{LedgerCall, LedgerChange, LedgerNews};
+use crate::know::overlay::Shadow;
 use crate::know::sick::SickNode;
+use crate::know::slices::SliceKey;
 use crate::model::api::{Command, RequestId};
 use crate::model::task::{Incident, RuleId};
 use crate::write::agent_lists::AgentList;
@@ -85,7 +90,9 @@ impl Context {
     pub(crate) fn node_of(&self, incident: &Incident) -> Option<Cow<'_, Node>> {
         let mut node = Cow::Borrowed(self.nodes.get(incident.subject)?);
         if self.is_dry_run_on(incident.subject) {
-            self.shadows.show_on(self.task(incident), node.to_mut());
+            if let Some(shadow) = self.shadow(incident) {
+                shadow.show_on(node.to_mut());
+            }
             if let Some(gate) = &mut node.to_mut().gate {
                 gate.terms.mode = Mode::Enforce;
             }
@@ -115,9 +122,30 @@ impl Context {
         self.lists.forget_death(member);
     }
 
-    /// Forgets the endpoint patches of a node's earlier silence. Kubernetes undoes them, but no watch shows that for withheld ones.
-    pub(crate) fn forget_patches(&mut self, node: &str) {
-        self.slices.forget_dry_run_on(node);
+    /// Whether the present rule has patched this endpoint in a dry run, so that the EndpointSlice does not show it.
+    pub(crate) fn is_patched(&self, incident: &Incident, slice: &SliceKey, position: usize) -> bool {
+        let patched = self.shadow(incident).and_then(|shadow| shadow.patched.get(slice));
+        patched.is_some_and(|positions| positions.contains(&position))
+    }
+
+    fn shadow(&self, incident: &Incident) -> Option<&Shadow> {
+        let overlay = self.nodes.overlays.get(&incident.subject)?;
+        overlay.shadows.get(&self.turn.rule)
+    }
+
+    /// Whether the rules about this member see the overlays of others. They do not if that could cause a real write: the member
+    /// is in no dry run, or it has a real label `withdrawn`, which is removed when others are in trouble.
+    pub(super) fn sees_overlays(&self, viewer: MemberId) -> bool {
+        self.is_dry_run_on(viewer) && !self.nodes.get(viewer).is_some_and(|node| node.is_withdrawn)
+    }
+
+    /// Whether another member has this taint, as the rules about `viewer` may see it.
+    pub(crate) fn has_taint_for(&self, viewer: MemberId, other: MemberId, own: OwnTaint) -> bool {
+        if self.sees_overlays(viewer) {
+            return self.nodes.has_taint(other, own);
+        }
+        let real = self.nodes.get(other);
+        real.is_some_and(|node| own.effect_in(&node.taints).is_some())
     }
 
     /// Sends a request to the judge. Lists and votes have methods of their own.
@@ -154,7 +182,7 @@ impl Context {
             .allows(&self.mesh.size, entry, self.is_dry_run_on(entry.subject))
     }
 
-    /// Whether the taint `degraded` of this member takes a place from others. A withheld one takes none from real ones.
+    /// Whether the taints of this member count for the limit on the taint `degraded`. Withheld ones do not count for real ones.
     pub(crate) fn is_taint_counted(&self, member: MemberId) -> bool {
         self.is_dry_run() || !self.is_dry_run_on(member)
     }
@@ -255,16 +283,17 @@ impl Context {
 
     /// Notes the result of a rule's withheld write, and returns its answer.
     pub(crate) fn apply_dry_run(&mut self, id: RequestId, call: &Call) -> Answer {
-        let Some(&Pending {
-            purpose: Purpose::Write { task, kind, .. },
-            ref incident,
+        let Some(Pending {
+            purpose: Purpose::Write {
+                task, kind, others, ..
+            },
+            incident,
             is_cancelled,
             ..
         }) = self.queue.pending(id)
         else {
             return Answer::Nothing;
         };
-        let (subject, node) = (task.subject, incident.node.clone());
         match call {
             Call::Taints { taints, .. } => {
                 let written: &[OwnTaint] = match kind {
@@ -273,56 +302,97 @@ impl Context {
                     }
                     _ => &[OwnTaint::Dead],
                 };
-                for &own in written {
-                    self.nodes.note_dry_run_taint(subject, own, own.effect_in(taints));
-                }
+                self.nodes.note_withheld_taints(task.subject, written, taints);
             }
             Call::Condition { verdict, .. } => {
                 let (reason, _) = reachable_condition(*verdict);
-                self.nodes.note_dry_run_condition(subject, reason);
+                self.nodes.overlays.entry(task.subject).or_default().reachable = Some(reason);
             }
+            _ if *is_cancelled => {}
             Call::Slice {
                 namespace,
                 name,
                 endpoints,
                 ..
             } => {
-                self.slices
-                    .note_dry_run(&(namespace.clone(), name.clone()), endpoints.keys().copied());
+                for task in task.and_for(others) {
+                    let patched = self
+                        .nodes
+                        .shadow_mut(task)
+                        .patched
+                        .entry((namespace.clone(), name.clone()));
+                    patched.or_default().extend(endpoints.keys());
+                }
             }
             // A remediation keeps the result for each pod itself. The other rules about a node look again in each round.
-            _ if matches!(task.rule, RuleId::Node(_)) && !is_cancelled => {
-                let listed = match self.cache.last(&Read::pods_on(&node)) {
+            _ if matches!(task.rule, RuleId::Node(_)) => {
+                let listed = match self.cache.last(&Read::pods_on(&incident.node)) {
                     Some(Outcome::Done(Answer::Pods(pods))) => &pods[..],
                     _ => &[],
                 };
-                return self.shadows.apply(task, call, listed);
+                return self.nodes.shadow_mut(*task).apply(call, listed);
             }
             _ => {}
         }
         Answer::Nothing
     }
 
+    /// Notes withheld changes of the ledger, as if they had been written.
+    pub(crate) fn withhold_entries(
+        &mut self,
+        changes: impl IntoIterator<Item = (MemberId, LedgerChange)>,
+    ) -> LedgerNews {
+        let mut news = LedgerNews {
+            is_new: true,
+            ..LedgerNews::default()
+        };
+        for (subject, change) in changes {
+            self.nodes.overlays.entry(subject).or_default().entry = change.entry().cloned();
+            news.written.extend(change.entry().cloned());
+        }
+        news
+    }
+
+    /// Brings the ledger that the rules see up to date. The budget of a dry run needs the entries of all overlays.
+    pub(crate) fn show_ledger(&mut self) {
+        let overlays = self.nodes.overlays.values();
+        self.ledger
+            .show(overlays.filter_map(|overlay| overlay.entry.as_ref()));
+    }
+
+    /// Prepares a real write of the ledger during a dry run, if a queued change undoes a real entry. Returns whether one does.
+    /// The other changes are decided again after that write.
+    pub(crate) fn keep_only_undoing(&mut self) -> bool {
+        let mut undoing = self.ledger.members_queued();
+        undoing.retain(|&subject| self.ledger.is_undoing(subject));
+        if undoing.is_empty() {
+            return false;
+        }
+        self.ledger.take_queued(|subject| !undoing.contains(&subject));
+        // A withheld entry would hide the result.
+        self.withhold_entries(undoing.into_iter().map(|subject| (subject, LedgerChange::Remove)));
+        self.show_ledger();
+        true
+    }
+
+    /// Drops the withheld patches of an EndpointSlice that has changed.
+    pub(crate) fn forget_patches(&mut self, slice: &SliceKey) {
+        let overlays = self.nodes.overlays.values_mut();
+        for shadow in overlays.flat_map(|overlay| overlay.shadows.values_mut()) {
+            shadow.patched.remove(slice);
+        }
+    }
+
     /// The members with results of a dry run whose writes are real by now, as another steward has written about them.
-    pub(crate) fn ended_dry_runs(&self) -> BTreeSet<MemberId> {
-        let members = self.nodes.members_in_dry_run().chain(self.shadows.members());
-        let members = members.chain(self.ledger.members_in_dry_run());
+    pub(crate) fn ended_dry_runs(&self) -> Vec<MemberId> {
+        let members = self.nodes.overlays.keys().copied();
         members.filter(|&subject| !self.is_dry_run_on(subject)).collect()
     }
 
-    /// Drops the results of a dry run about one node. The labels of the node, or the options, have changed.
-    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
-        self.shadows.forget(|task| task.subject == subject);
-        self.nodes.forget_dry_run_on(subject);
-        self.slices.forget_dry_run();
-        self.ledger.forget_dry_run_on(subject);
-    }
-
-    /// Drops all results of a dry run.
-    pub(crate) fn forget_dry_run(&mut self) {
-        self.shadows.forget(|_| true);
-        self.nodes.forget_dry_run();
-        self.slices.forget_dry_run();
-        self.ledger.forget_dry_run();
+    /// Drops the results of a dry run about these members, and the changes of the ledger that rest on them.
+    pub(crate) fn forget_dry_run(&mut self, selects: impl Fn(MemberId) -> bool) {
+        self.nodes.overlays.retain(|&subject, _| !selects(subject));
+        self.ledger.take_queued(selects);
+        self.show_ledger();
     }
 }

@@ -32,7 +32,6 @@ use crate::model::settings::Config;
 use crate::model::task::{Incident, Moment, RuleId, Task};
 use crate::write::agent_lists::AgentLists;
 use crate::write::queue::{Delivery, Event, Purpose, Queue};
-use crate::write::shadows::Shadows;
 use detector_core::agent::alive::Announcement;
 use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
@@ -73,7 +72,6 @@ pub(crate) struct Context {
     pub(crate) pace: Pace,
     pub(crate) counts: Counts,
     lists: AgentLists,
-    shadows: Shadows,
 }
 
 /// What the rules and their loop tell each other.
@@ -128,7 +126,6 @@ impl Context {
             pace: Pace::default(),
             counts: Counts::default(),
             lists: AgentLists::default(),
-            shadows: Shadows::default(),
         }
     }
 
@@ -143,11 +140,12 @@ impl Context {
         !self.reached(self.mesh.cut_off_until(&self.config.own_node))
     }
 
-    /// The nodes that are suspected or still in the ledger. A pod there is no substitute for another, as a write may be about
-    /// to take it away too.
-    pub(crate) fn doubtful_nodes(&self) -> BTreeSet<&str> {
+    /// The nodes that are suspected or still in the ledger, as the rules about `viewer` may see it. A pod there is no substitute
+    /// for another, as a write may be about to take it away too.
+    pub(crate) fn doubtful_nodes(&self, viewer: MemberId) -> BTreeSet<&str> {
         let mut doubtful = self.mesh.suspected_nodes();
-        doubtful.extend(self.ledger.entries().iter().map(|entry| entry.node.as_str()));
+        let entries = &self.ledger.basis(self.sees_overlays(viewer)).entries;
+        doubtful.extend(entries.iter().map(|entry| entry.node.as_str()));
         doubtful
     }
 
@@ -169,9 +167,10 @@ impl Context {
         self.config.settings.pod_ranges.covers(address) && !self.mesh.node_addresses.contains(&address)
     }
 
-    /// The endpoints of this node that are the last ones of their Services.
-    pub(crate) fn last_endpoints(&self, node: &str) -> LastEndpoints {
-        self.slices.last_on(node, &self.doubtful_nodes())
+    /// The endpoints of this incident's node that are the last ones of their Services.
+    pub(crate) fn last_endpoints(&self, incident: &Incident) -> LastEndpoints {
+        self.slices
+            .last_on(&incident.node, &self.doubtful_nodes(incident.subject))
     }
 
     /// Until when the verdict on the newest suspicion of this member is to be expected, unless it waits for a report.
@@ -334,7 +333,9 @@ impl Context {
         incident: &Incident,
     ) -> Option<Arc<Reading>> {
         if let Some(reading) = self.cache.get(read, fresh) {
-            return Some(self.shadows.show_in(self.task(incident), read, reading));
+            let overlay = self.nodes.overlays.get_mut(&incident.subject);
+            let shadow = overlay.and_then(|overlay| overlay.shadows.get_mut(&self.turn.rule));
+            return Some(shadow.map_or_else(|| Arc::clone(reading), |shadow| shadow.show_in(read, reading)));
         }
         let reader = (self.task(incident), write);
         let is_early = matches!(fresh, Fresh::After(moment) if !self.reached(moment.at));
@@ -393,7 +394,9 @@ impl Context {
     pub(crate) fn stop(&mut self, incident: &Incident) {
         let task = self.task(incident);
         self.queue.cancel(task, |_, _| true);
-        self.shadows.forget(|of| of == task);
+        if let Some(overlay) = self.nodes.overlays.get_mut(&task.subject) {
+            overlay.shadows.remove(&task.rule);
+        }
         self.stop_reading(incident, |_, _| true);
     }
 

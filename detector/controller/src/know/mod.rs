@@ -6,6 +6,7 @@ pub mod ledger;
 pub(crate) mod mesh;
 pub(crate) mod nodes;
 pub(crate) mod outage;
+pub(crate) mod overlay;
 pub(crate) mod pace;
 pub(crate) mod priorities;
 pub(crate) mod sick;

@@ -3,22 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use crate::know::overlay::{Overlay, Shadow};
+use crate::model::task::Task;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::time::Instant;
 use detector_k8s::objects::labels::LabelPool;
-use detector_k8s::objects::{Node, OwnTaint, TaintEffect, is_older};
-
-/// The effect of a taint. None: the Node does not have it.
-type Tainted = Option<TaintEffect>;
-
-/// Writes to one Node that a dry run only recorded. None: there was no such write.
-#[derive(Clone, Copy, Debug, Default)]
-struct DryRun {
-    dead: Option<Tainted>,
-    degraded: Option<Tainted>,
-    evacuation: Option<Tainted>,
-    reachable: Option<&'static str>,
-}
+use detector_k8s::objects::{Node, OwnTaint, Taint, TaintEffect, is_older};
 
 /// All Nodes.
 #[derive(Debug, Default)]
@@ -29,7 +19,8 @@ pub(crate) struct Nodes {
     ready: BTreeMap<MemberId, (BootId, Instant)>,
     /// The members whose condition `Ready` is `False` or `Unknown`.
     unready: BTreeSet<MemberId>,
-    dry_run: BTreeMap<MemberId, DryRun>,
+    /// The results of the withheld writes about each member.
+    pub(crate) overlays: BTreeMap<MemberId, Overlay>,
     /// Members whose Node is being read. If a new state arrives before the answer, the member is removed.
     reading: BTreeSet<MemberId>,
     /// Members whose next state is accepted, whatever its version is.
@@ -139,7 +130,9 @@ impl Nodes {
         self.seen.remove(&subject);
         self.ready.remove(&subject);
         self.unready.remove(&subject);
-        self.dry_run.remove(&subject);
+        // A withheld entry outlives its Node, as a real one does.
+        self.overlays
+            .retain(|member, overlay| overlay.entry.is_some() || self.seen.contains_key(member));
         self.reading.remove(&subject);
         self.any_version.remove(&subject);
     }
@@ -150,52 +143,34 @@ impl Nodes {
     }
 
     /// The same with the effect of that taint.
-    pub(crate) fn effect(&self, subject: MemberId, own: OwnTaint) -> Tainted {
-        let dry_run = self.dry_run.get(&subject).and_then(|written| match own {
-            OwnTaint::Dead => written.dead,
-            OwnTaint::Degraded => written.degraded,
-            OwnTaint::Evacuation => written.evacuation,
-        });
-        dry_run.unwrap_or_else(|| own.effect_in(&self.get(subject)?.taints))
+    pub(crate) fn effect(&self, subject: MemberId, own: OwnTaint) -> Option<TaintEffect> {
+        let real = own.effect_in(&self.get(subject)?.taints);
+        let overlay = self.overlays.get(&subject);
+        let withheld = overlay.and_then(|overlay| overlay.taints.iter().find(|(taint, _)| *taint == own));
+        withheld.map_or(real, |(_, effect)| *effect)
     }
 
     /// Reason of the Node's condition `Reachable`. In a dry run: the reason that it would have.
     pub(crate) fn reachable(&self, subject: MemberId) -> Option<&str> {
-        let dry_run = self.dry_run.get(&subject).and_then(|written| written.reachable);
-        dry_run.or_else(|| self.get(subject)?.reachable.as_deref())
+        let real = self.get(subject)?.reachable.as_deref();
+        let withheld = self.overlays.get(&subject).and_then(|overlay| overlay.reachable);
+        withheld.or(real)
     }
 
-    /// Notes that a dry run has added, changed or removed this taint of ours.
-    pub(crate) fn note_dry_run_taint(&mut self, subject: MemberId, own: OwnTaint, effect: Tainted) {
-        // Nothing must hide a later change of the real taint.
-        let real = self.get(subject).and_then(|node| own.effect_in(&node.taints));
-        let effect = (effect != real).then_some(effect);
-        let written = self.dry_run.entry(subject).or_default();
-        match own {
-            OwnTaint::Dead => written.dead = effect,
-            OwnTaint::Degraded => written.degraded = effect,
-            OwnTaint::Evacuation => written.evacuation = effect,
-        }
+    /// The shadow of a task, which is created if it has none.
+    pub(crate) fn shadow_mut(&mut self, task: Task) -> &mut Shadow {
+        let overlay = self.overlays.entry(task.subject).or_default();
+        overlay.shadows.entry(task.rule).or_default()
     }
 
-    /// Notes that a dry run has written the condition `Reachable` with this reason.
-    pub(crate) fn note_dry_run_condition(&mut self, subject: MemberId, reason: &'static str) {
-        self.dry_run.entry(subject).or_default().reachable = Some(reason);
-    }
-
-    /// The members to whose Nodes a dry run would have written.
-    pub(crate) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
-        self.dry_run.keys().copied()
-    }
-
-    /// Drops the writes of a dry run to this Node.
-    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
-        self.dry_run.remove(&subject);
-    }
-
-    /// Drops the writes of a dry run.
-    pub(crate) fn forget_dry_run(&mut self) {
-        self.dry_run.clear();
+    /// Notes that a withheld write would have given the Node these taints. It decides only about those in `written`.
+    pub(crate) fn note_withheld_taints(&mut self, subject: MemberId, written: &[OwnTaint], taints: &[Taint]) {
+        let real = self.seen.get(&subject).map_or(&[][..], |node| &node.taints);
+        let withheld = &mut self.overlays.entry(subject).or_default().taints;
+        withheld.retain(|(own, _)| !written.contains(own));
+        // Only differences are kept, because nothing must hide a later change of the real taint.
+        let effects = written.iter().map(|&own| (own, own.effect_in(taints)));
+        withheld.extend(effects.filter(|(own, effect)| *effect != own.effect_in(real)));
     }
 }
 

@@ -22,8 +22,6 @@ pub(crate) struct SliceIndex {
     default_routing: Routing,
     /// The EndpointSlices that were patched, and that the watch has not shown since.
     patched: BTreeSet<SliceKey>,
-    /// Positions that a dry run has set to not ready. They count until the EndpointSlice changes.
-    dry_run_positions: BTreeMap<SliceKey, BTreeSet<usize>>,
     /// The endpoints of the Service `kubernetes`. They are in none of these EndpointSlices, so nothing patches them.
     pub(crate) api_servers: Vec<SocketAddr>,
 }
@@ -101,36 +99,12 @@ impl SliceIndex {
         self.routing_of(slice).tie_of(slice)
     }
 
-    /// Notes that a dry run has set these positions to not ready.
-    pub(crate) fn note_dry_run(&mut self, slice: &SliceKey, positions: impl IntoIterator<Item = usize>) {
-        self.dry_run_positions
-            .entry(slice.clone())
-            .or_default()
-            .extend(positions);
-    }
-
-    /// Drops the results of a dry run.
-    pub(crate) fn forget_dry_run(&mut self) {
-        self.dry_run_positions.clear();
-    }
-
-    /// The same for the endpoints of one node.
-    pub(crate) fn forget_dry_run_on(&mut self, node: &str) {
-        for key in self.nodes.get(node).into_iter().flatten() {
-            if let Some((positions, slice)) = self.dry_run_positions.get_mut(key).zip(self.slices.get(key)) {
-                let endpoint = |position| slice.endpoints.get(position).and_then(Option::as_ref);
-                positions.retain(|&position| endpoint(position).is_some_and(|other| other.node != node));
-            }
-        }
-    }
-
     /// Removes an EndpointSlice that was deleted.
     pub(crate) fn remove(&mut self, namespace: &str, name: &str) {
         self.forget(&(namespace.to_owned(), name.to_owned()));
     }
 
     fn forget(&mut self, key: &SliceKey) {
-        self.dry_run_positions.remove(key);
         self.patched.remove(key);
         let Some(old) = self.slices.remove(key) else {
             return;
@@ -225,9 +199,6 @@ impl SliceIndex {
         if self.routing_of(slice).publishes_unready {
             return Vec::new();
         }
-        let in_dry_run = self
-            .dry_run_positions
-            .get(&(slice.namespace.clone(), slice.name.clone()));
         let endpoints = slice.endpoints.iter().enumerate();
         endpoints
             .filter(|(_, endpoint)| {
@@ -236,7 +207,6 @@ impl SliceIndex {
                     .is_some_and(|endpoint| endpoint.node == node && selects(endpoint))
             })
             .map(|(position, _)| position)
-            .filter(|position| in_dry_run.is_none_or(|done| !done.contains(position)))
             .collect()
     }
 
@@ -361,16 +331,6 @@ mod tests {
         assert_eq!(ready(&index, "a", &["p"]), [("s".to_owned(), vec![3])]);
         assert_eq!(ready(&index, "a", &["p", "r"]), []);
         assert_eq!(ready(&index, "c", &[]), []);
-    }
-
-    #[test]
-    fn dry_run_patch_counts_until_the_slice_changes() {
-        let mut index = SliceIndex::default();
-        index.insert(slice("s", &[("a", "p", true), ("a", "r", true)]));
-        index.note_dry_run(&("d".into(), "s".into()), [0]);
-        assert_eq!(ready(&index, "a", &[]), [("s".to_owned(), vec![1])]);
-        index.insert(slice("s", &[("a", "p", true)]));
-        assert_eq!(ready(&index, "a", &[]), [("s".to_owned(), vec![0])]);
     }
 
     #[test]

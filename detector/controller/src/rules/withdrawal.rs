@@ -162,8 +162,8 @@ fn missing_write(
     // No change of another node runs this rule.
     context.wake_at(context.now + RETRY);
     let mut others = context.nodes.iter().filter(|(other, _)| *other != member);
-    let is_needed = others.any(|(other, node)| node.is_lost || has_taint(other, context))
-        || serves_local_address(node, is_evacuated, context);
+    let is_needed = others.any(|(other, node)| node.is_lost || is_in_trouble(other, member, context))
+        || serves_local_address(node, member, is_evacuated, context);
     match (node.is_withdrawn, is_needed) {
         (true, true) => Some(Reason::Needed),
         (false, false) => Some(Reason::Evacuated),
@@ -171,13 +171,27 @@ fn missing_write(
     }
 }
 
+/// Whether another node cannot be counted on to announce an address of `viewer`. One that is only observed gets no real taint
+/// when it fails, so its verdict counts instead.
+fn is_in_trouble(other: MemberId, viewer: MemberId, context: &Context) -> bool {
+    let has = |own| context.has_taint_for(viewer, other, own);
+    let has_failed = || {
+        context
+            .verdicts
+            .get(other)
+            .is_some_and(|(_, verdict)| verdict.needs_remediation())
+    };
+    has(OwnTaint::Dead) || has(OwnTaint::Evacuation) || (!context.enforces_on(other) && has_failed())
+}
+
 /// Only a node with a serving endpoint announces an address with `externalTrafficPolicy: Local`. An evacuated node leaves that to
 /// the others as long as they have one. After a pause it does not, because their endpoints may be the surplus that is about to go.
-fn serves_local_address(node: &Node, is_evacuated: bool, context: &Context) -> bool {
+fn serves_local_address(node: &Node, member: MemberId, is_evacuated: bool, context: &Context) -> bool {
     let (slices, name) = (&context.slices, &node.name);
     slices.on(name).any(|slice| {
         let (routing, mut endpoints) = (slices.routing_of(slice), slice.endpoints.iter().flatten());
-        let has_other = || slices.offers_alternative(&slice.service_name(), name, &context.doubtful_nodes());
+        let has_other =
+            || slices.offers_alternative(&slice.service_name(), name, &context.doubtful_nodes(member));
         routing.is_node_local
             && routing.tie >= Some(Tie::LocalAddress)
             && endpoints.any(|endpoint| endpoint.serving && endpoint.node == *name)

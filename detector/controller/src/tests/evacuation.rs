@@ -1025,3 +1025,56 @@ fn evacuated_node_is_not_withdrawn_while_it_has_the_last_endpoint_of_a_local_add
     cluster.harness.add_local_address(&["n0-agent"]);
     assert_eq!(cluster.harness.withdrawn_after(1_100), [""; 0]);
 }
+
+/// `n0` is evacuated and has the label `withdrawn`. From then on, the writes about `n1` are withheld: once because it is outside
+/// `enforce-nodes`, and once because of the pause switch.
+fn withdrawn_beside_dry_run() -> [Cluster; 2] {
+    [false, true].map(|is_paused| {
+        let mut cluster = Cluster::new();
+        cluster.sicken("n0", Cause::Storage, 100);
+        cluster.replace_on(&["n2", "n3"]);
+        assert_eq!(cluster.harness.withdrawn_after(10_000), ["n0"]);
+        if is_paused {
+            let pause = crate::model::api::ApiEvent::Paused(Some("true".into()));
+            cluster.harness.show(&pause);
+        } else {
+            cluster.harness.change_node("n1", |node| node.is_observed = true);
+        }
+        cluster.run(100);
+        cluster
+    })
+}
+
+#[test]
+fn withheld_evacuation_takes_the_label_from_no_other_node() {
+    let labels = withdrawn_beside_dry_run().map(|mut cluster| {
+        cluster.sicken("n1", Cause::Kernel, 10_000);
+        let mut withheld = cluster.harness.stewards[0].dry_runs.iter();
+        assert!(withheld.any(|(_, call)| kind(call) == Some("degraded")));
+        cluster.harness.withdrawn_after(0).join(" ")
+    });
+    assert_eq!(labels, ["n0"; 2]);
+}
+
+#[test]
+fn withheld_remediation_takes_the_label_from_no_other_node() {
+    let labels = withdrawn_beside_dry_run().map(|mut cluster| {
+        cluster.harness.add_local_address(&["n0-agent", "n1-agent"]);
+        // The gap falls between two looks of `n0` at the others. It leaves a withheld taint and a withheld entry behind.
+        cluster.harness.kill_node("n1");
+        assert_eq!(cluster.harness.withdrawn_after(50), ["n0"]);
+        let mut withheld = cluster.harness.stewards[0].dry_runs.iter();
+        assert!(withheld.any(|(_, call)| kind(call) == Some("taint")));
+        cluster.harness.verdict("n1", Verdict::Alive, None);
+        cluster.harness.withdrawn_after(3_000).join(" ")
+    });
+    assert_eq!(labels, ["n0"; 2]);
+}
+
+#[test]
+fn evacuated_node_announces_again_when_an_observed_one_is_dead() {
+    for mut cluster in withdrawn_beside_dry_run() {
+        cluster.harness.kill_node("n1");
+        assert_eq!(cluster.harness.withdrawn_after(1_100), [""; 0]);
+    }
+}

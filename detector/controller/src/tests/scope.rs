@@ -117,6 +117,33 @@ fn deleted_node_that_was_observed_causes_no_write() {
     assert_eq!(harness.count("ledger"), 0);
 }
 
+fn count_withheld_patches(harness: &RemediationHarness) -> usize {
+    let withheld = harness.stewards[0].dry_runs.iter();
+    withheld.filter(|(_, call)| kind(call) == Some("slice")).count()
+}
+
+#[test]
+fn deleted_node_repeats_no_withheld_patch_of_another() {
+    let mut harness = cluster();
+    harness.kill_node("n1");
+    harness.run(ms(300));
+    assert_eq!(count_withheld_patches(&harness), 1);
+    delete_node(&mut harness, "n2");
+    harness.run(ms(10_000));
+    assert_eq!(count_withheld_patches(&harness), 1);
+}
+
+#[test]
+fn withheld_patch_counts_until_the_slice_changes() {
+    let mut harness = cluster();
+    harness.kill_node("n1");
+    harness.run(ms(300));
+    assert_eq!(count_withheld_patches(&harness), 1);
+    harness.show(&ApiEvent::Slice(harness.api.slices["shop/web-n1"].clone()));
+    harness.run(ms(10_000));
+    assert_eq!(count_withheld_patches(&harness), 2);
+}
+
 /// During a rollout, the stewards have different options for a while.
 #[test]
 fn steward_leaves_a_node_to_stewards_with_other_options() {

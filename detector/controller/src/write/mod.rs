@@ -2,5 +2,4 @@
 
 pub(crate) mod agent_lists;
 pub(crate) mod queue;
-pub(crate) mod shadows;
 pub mod writer;

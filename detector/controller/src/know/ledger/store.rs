@@ -1,7 +1,7 @@
 //! This steward's copy of the ledger, and its writes. Only one write is in flight at a time. The next one
 //! contains all changes that were queued meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::know::ledger::budget::{self, ClusterSize};
 use crate::know::ledger::history_store::HistoryStore;
@@ -36,6 +36,16 @@ pub(crate) enum LedgerChange {
     Remove,
 }
 
+impl LedgerChange {
+    /// The entry that the member has after this change.
+    pub(crate) const fn entry(&self) -> Option<&LedgerEntry> {
+        match self {
+            Self::Put(entry) => Some(entry),
+            Self::Remove => None,
+        }
+    }
+}
+
 /// Results of an answer about the ledger, or of a change that the watch shows.
 #[derive(Debug, Default)]
 pub(crate) struct LedgerNews {
@@ -43,7 +53,8 @@ pub(crate) struct LedgerNews {
     pub(crate) steps: Vec<(MemberId, Step)>,
     /// For the operator.
     pub(crate) alarm: Option<String>,
-    /// Whether there is a new state of the ledger. All decisions that depend on it are then made again.
+    /// Whether there is a new state of the ledger. [`LedgerStore::show`] then makes it visible, and all decisions that depend on
+    /// it are made again.
     pub(crate) is_new: bool,
     /// The entries that this steward has just written.
     pub(crate) written: Vec<LedgerEntry>,
@@ -55,9 +66,7 @@ pub(crate) struct LedgerStore {
     version: String,
     /// The ledger as it was read last. None: it has not been read yet.
     read: Option<Result<Ledger, LedgerError>>,
-    /// Changes from a dry run. They count as if they were in the ledger.
-    dry_run_changes: BTreeMap<MemberId, LedgerChange>,
-    /// `read` with `dry_run_changes`. Empty if the text is invalid.
+    /// `read`, or an empty ledger if the text is invalid, with the withheld entries of all members.
     current: Ledger,
     queued: BTreeMap<MemberId, LedgerChange>,
     /// The changes in the write that is in flight. None: there is no such write.
@@ -125,10 +134,9 @@ impl LedgerStore {
 
     /// Whether a member has a place in the budget for dead nodes, and no change on its way gives it up.
     pub(crate) fn has_death_budget(&self, subject: MemberId) -> bool {
-        let mut changes = self.changes_of(subject);
-        self.get(subject).is_some_and(budget::needs_death_budget)
-            && changes
-                .all(|change| matches!(change, LedgerChange::Put(entry) if budget::needs_death_budget(entry)))
+        let changed = self.changes_of(subject).map(LedgerChange::entry);
+        let mut entries = changed.chain([self.get(subject)]);
+        entries.all(|entry| entry.is_some_and(budget::needs_death_budget))
     }
 
     /// Whether the ConfigMap has an entry of this member.
@@ -136,8 +144,8 @@ impl LedgerStore {
         matches!(&self.read, Some(Ok(read)) if read.get(subject).is_some())
     }
 
-    /// The ledger as a basis for changes. Entries of a dry run take no place in the budget of real ones.
-    fn basis(&self, is_dry_run: bool) -> &Ledger {
+    /// The ledger as a basis for decisions. Only those of a dry run see withheld entries.
+    pub(crate) fn basis(&self, is_dry_run: bool) -> &Ledger {
         match &self.read {
             Some(Ok(read)) if !is_dry_run => read,
             _ => &self.current,
@@ -151,10 +159,7 @@ impl LedgerStore {
             .entries
             .iter()
             .filter(|other| !self.queued.contains_key(&other.subject));
-        let queued = self.queued.values().filter_map(|change| match change {
-            LedgerChange::Put(other) => Some(other),
-            LedgerChange::Remove => None,
-        });
+        let queued = self.queued.values().filter_map(LedgerChange::entry);
         let others = stored
             .chain(queued)
             .filter(|other| other.subject != entry.subject);
@@ -212,27 +217,24 @@ impl LedgerStore {
         self.queued.keys().copied().collect()
     }
 
-    /// Prepares a real write during a dry run, if a queued change revokes or removes a real entry. Returns whether one does.
-    /// The other changes are decided again after that write.
-    pub(crate) fn keep_only_undoing(&mut self) -> bool {
-        let undoes = |(subject, change): &(&MemberId, &LedgerChange)| {
-            self.has_written(**subject)
-                && !matches!(change, LedgerChange::Put(entry) if entry.progress != Progress::Revoked)
-        };
-        let undoing = BTreeSet::from_iter(self.queued.iter().filter(undoes).map(|(subject, _)| *subject));
-        if !undoing.is_empty() {
-            self.queued.retain(|subject, _| undoing.contains(subject));
-            self.dry_run_changes
-                .retain(|subject, _| !undoing.contains(subject));
-            self.update_current();
-        }
-        !undoing.is_empty()
+    /// Takes the changes of these members out of the queue.
+    pub(crate) fn take_queued(
+        &mut self,
+        selects: impl Fn(MemberId) -> bool,
+    ) -> Vec<(MemberId, LedgerChange)> {
+        self.queued
+            .extract_if(.., |&subject, _| selects(subject))
+            .collect()
     }
 
-    /// Applies the queued change of a member that is only observed, as if it had been written.
-    pub(crate) fn observe(&mut self, subject: MemberId) -> LedgerNews {
-        let change = self.queued.remove(&subject);
-        self.apply_dry_run(change.into_iter().map(|change| (subject, change)).collect())
+    /// Whether the queued change of a member revokes or removes a real entry.
+    pub(crate) fn is_undoing(&self, subject: MemberId) -> bool {
+        let ends = |change: &LedgerChange| {
+            change
+                .entry()
+                .is_none_or(|entry| entry.progress == Progress::Revoked)
+        };
+        self.has_written(subject) && self.queued.get(&subject).is_some_and(ends)
     }
 
     /// Starts a write with all queued changes, if no write is in flight. Also returns the members for whose
@@ -322,7 +324,6 @@ impl LedgerStore {
         self.missing_answers = 0;
         // The queued changes were based on the old state. They are decided again.
         self.queued.clear();
-        self.update_current();
         news.is_new = true;
         news
     }
@@ -339,7 +340,7 @@ impl LedgerStore {
     ) -> LedgerNews {
         let known = self.reading.take_if(|_| call == LedgerCall::Read);
         let changes = match call {
-            LedgerCall::Write => self.in_flight.take().unwrap_or_default(),
+            LedgerCall::Write => self.end_writing(),
             LedgerCall::Read => BTreeMap::new(),
         };
         let write = WriteKind::Ledger;
@@ -363,7 +364,11 @@ impl LedgerStore {
                     (subject, Step::Written { write, object, tries })
                 };
                 news.steps = changes.keys().map(written).collect();
-                news.written = put_entries(changes);
+                news.written = changes
+                    .values()
+                    .filter_map(LedgerChange::entry)
+                    .cloned()
+                    .collect();
                 return news;
             }
             Outcome::Conflict => {
@@ -419,65 +424,19 @@ impl LedgerStore {
         }
     }
 
-    /// Handles a write of a dry run: it counts as done.
-    pub(crate) fn handle_dry_run(&mut self) -> LedgerNews {
-        let changes = self.in_flight.take().unwrap_or_default();
-        self.apply_dry_run(changes)
+    /// Ends the write that is in flight, and returns its changes.
+    pub(crate) fn end_writing(&mut self) -> BTreeMap<MemberId, LedgerChange> {
+        self.in_flight.take().unwrap_or_default()
     }
 
-    fn apply_dry_run(&mut self, changes: BTreeMap<MemberId, LedgerChange>) -> LedgerNews {
-        self.dry_run_changes.extend(changes.clone());
-        // Only entries of a dry run are removed here. The removal must not hide one that another steward writes later.
-        self.dry_run_changes
-            .retain(|_, change| *change != LedgerChange::Remove);
-        self.update_current();
-        LedgerNews {
-            is_new: true,
-            written: put_entries(changes),
-            ..LedgerNews::default()
-        }
-    }
-
-    /// The members whose entries a dry run would have changed.
-    pub(crate) fn members_in_dry_run(&self) -> impl Iterator<Item = MemberId> {
-        self.dry_run_changes.keys().copied()
-    }
-
-    /// Drops the changes from a dry run of this member's entry.
-    pub(crate) fn forget_dry_run_on(&mut self, subject: MemberId) {
-        self.dry_run_changes.remove(&subject);
-        self.queued.remove(&subject);
-        self.update_current();
-    }
-
-    /// Drops the changes from a dry run, and all queued changes.
-    pub(crate) fn forget_dry_run(&mut self) {
-        self.dry_run_changes.clear();
-        self.queued.clear();
-        self.update_current();
-    }
-
-    fn update_current(&mut self) {
+    /// Shows the rules the ledger as it was read last, with these withheld entries.
+    pub(crate) fn show<'a>(&mut self, withheld: impl Iterator<Item = &'a LedgerEntry>) {
         self.current = match &self.read {
             Some(Ok(read)) => read.clone(),
             _ => Ledger::empty(),
         };
-        for (&subject, change) in &self.dry_run_changes {
-            match change {
-                LedgerChange::Put(entry) => {
-                    self.current.put(entry.clone());
-                }
-                LedgerChange::Remove => self.current.remove(subject),
-            }
+        for entry in withheld {
+            self.current.put(entry.clone());
         }
     }
-}
-
-/// The entries that these changes have put into the ledger.
-fn put_entries(changes: BTreeMap<MemberId, LedgerChange>) -> Vec<LedgerEntry> {
-    let entries = changes.into_values().filter_map(|change| match change {
-        LedgerChange::Put(entry) => Some(entry),
-        LedgerChange::Remove => None,
-    });
-    entries.collect()
 }

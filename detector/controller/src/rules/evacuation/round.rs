@@ -140,7 +140,7 @@ impl Round {
             start,
             new_since_ms: context.wall_ms(evacuated_at).saturating_sub(CLOCK_TOLERANCE_MS),
             incident,
-            last_endpoints: context.last_endpoints(&incident.node).pods,
+            last_endpoints: context.last_endpoints(incident).pods,
             findings: Findings {
                 broken_since,
                 ..Findings::default()
@@ -250,7 +250,7 @@ impl Decisions<'_> {
         let hashes = pods.iter().filter_map(|(pod, _)| pod.template_hash());
         let hashes = hashes.map(str::to_owned).collect();
         let running = list(&Read::RunningPods { hashes }, self.start, self.incident, context)?;
-        let (doubtful, sick) = (context.doubtful_nodes(), sick_nodes(context));
+        let (doubtful, sick) = (context.doubtful_nodes(self.incident.subject), sick_nodes(context));
         let mut by_set: BTreeMap<(Option<&Owner>, u32), Vec<&Pod>> = BTreeMap::new();
         for (pod, replicas) in pods {
             by_set
@@ -321,7 +321,7 @@ impl Decisions<'_> {
         let next = pods.iter().min_by_key(|pod| &pod.id);
         if let Some(next) = next.filter(|_| self.findings.open.is_empty()) {
             let namespace = self.pods_in(&next.id, context)?;
-            let doubtful = &context.doubtful_nodes() | &sick_nodes(context);
+            let doubtful = &context.doubtful_nodes(self.incident.subject) | &sick_nodes(context);
             let all = namespace.pods().unwrap_or_default().iter();
             let mut rest = all.filter(|pod| pod.owner == next.owner && pod.id != next.id);
             // The sickness may be the reason why those on the same node are not ready.

@@ -233,7 +233,9 @@ fn count(task: Task, context: &Context) -> DegradedLimit {
     for (&subject, member) in &context.mesh.members {
         let node = context.nodes.get(subject);
         let is_reserved = node.map_or(member.control_plane, Node::is_reserved);
-        if is_reserved || context.nodes.has_taint(subject, OwnTaint::Dead) {
+        if is_reserved
+            || (context.nodes.has_taint(subject, OwnTaint::Dead) && context.is_taint_counted(subject))
+        {
             continue;
         }
         limit.add_node(&member.zone);

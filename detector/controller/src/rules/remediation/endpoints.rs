@@ -176,7 +176,8 @@ impl EndpointPatches {
                 );
                 is_open && (endpoint.ready || (with_serving && endpoint.serving))
             };
-            let positions = context.slices.positions(slice, &incident.node, serves);
+            let mut positions = context.slices.positions(slice, &incident.node, serves);
+            positions.retain(|&position| !context.is_patched(incident, &key, position));
             if !positions.is_empty() {
                 patches.push(Patch {
                     slice: key,

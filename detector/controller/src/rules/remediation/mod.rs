@@ -393,7 +393,6 @@ impl NodeRemediation {
     fn work(&mut self, entry: &LedgerEntry, patches: &mut Patches, context: &mut Context) {
         let (node, pods) = (&mut self.node, &mut self.pods);
         let work = self.work.get_or_insert_with(|| {
-            context.forget_patches(&node.incident().node);
             pods.start_work(node, context);
             let mut work = Work::new(entry, node, context);
             work.observe(pods, node, context);

@@ -290,7 +290,7 @@ fn spared_endpoints(node: &FailedNode, context: &Context) -> LastEndpoints {
         return LastEndpoints::default();
     }
     let (name, slices) = (&node.incident().node, &context.slices);
-    let mut spared = context.last_endpoints(name);
+    let mut spared = context.last_endpoints(node.incident());
     for slice in slices.on(name) {
         let is_tied = node.stage() < Stage::of(Shift::Removal, slices.tie_of(slice));
         if is_tied || (node.is_leaving() && slices.routing_of(slice).is_node_local) {

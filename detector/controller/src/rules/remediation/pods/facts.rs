@@ -107,7 +107,7 @@ impl PodFacts {
         };
         (self.listed_as, self.survey) = (
             Some((list.sent, list.arrived_at)),
-            Survey::for_moves(by_urgency(pods, &incident.node, context)),
+            Survey::for_moves(by_urgency(pods, incident, context)),
         );
         self.prefetched.clear();
         Some(true)
@@ -204,9 +204,9 @@ impl PodFacts {
 /// Sorts pods in the order in which their owners are read and their writes are sent: the backends of webhooks, which other
 /// replacements need, then the last endpoints of Services, then by priority. The pods of one owner stay together, so that
 /// Kubernetes changes their EndpointSlice once.
-fn by_urgency(pods: &[Pod], node: &str, context: &Context) -> Vec<Pod> {
-    let backends = context.webhooks.backends_on(node, &context.slices);
-    let (last, mut pods) = (context.last_endpoints(node).pods, pods.to_vec());
+fn by_urgency(pods: &[Pod], incident: &Incident, context: &Context) -> Vec<Pod> {
+    let backends = context.webhooks.backends_on(&incident.node, &context.slices);
+    let (last, mut pods) = (context.last_endpoints(incident).pods, pods.to_vec());
     pods.sort_by_cached_key(|pod| {
         let id = pod.id.clone();
         let urgency = (backends.contains(&id.uid), last.contains(&id.uid), pod.priority);

@@ -497,7 +497,7 @@ impl NodePods {
         let last = if has_place {
             BTreeSet::new()
         } else {
-            context.last_endpoints(&node.incident().node).pods
+            context.last_endpoints(node.incident()).pods
         };
         for position in due {
             if let Some(work) = self.pods.get_mut(position)

@@ -254,7 +254,7 @@ impl Traffic {
             end_after.is_some_and(|time| context.reached(node.failed_at() + time)) && node.is_given_up();
         let is_early_end_due =
             node.is_early_end_due(context) && (is_usual_end_due || !settings.delays_early_ends);
-        if is_early_end_due && !is_usual_end_due && context.doubtful_nodes().len() > 1 {
+        if is_early_end_due && !is_usual_end_due && context.doubtful_nodes(subject).len() > 1 {
             // An alternative may be on a node that is only suspected, and its return runs no step for this one.
             context.wake_at(context.now + Duration::from_secs(1));
         }

@@ -128,7 +128,8 @@ impl SilentPods {
 
     /// Adds what the EndpointSlices and the work on the pods show now.
     pub(super) fn note_death(&mut self, node: &FailedNode, work: &NodePods, context: &Context) {
-        let (name, slices, doubtful) = (&node.incident().node, &context.slices, context.doubtful_nodes());
+        let (name, slices) = (&node.incident().node, &context.slices);
+        let doubtful = context.doubtful_nodes(node.subject());
         let last = slices.last_on(name, &doubtful);
         for slice in slices.on(name) {
             let (service, webhooks) = (slice.service_name(), context.webhooks.ports_in(slice, slices));

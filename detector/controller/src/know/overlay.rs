@@ -1,17 +1,30 @@
-//! What the withheld writes of a rule would have done to its Node and its pods. Only that rule sees it, and only on that node.
+//! What the withheld writes about one member would have done. No other store keeps such a result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::know::cache::Reading;
-use crate::model::task::Task;
-use detector_core::identity::MemberId;
+use crate::know::slices::SliceKey;
+use crate::model::task::RuleId;
 use detector_k8s::call::Call;
 use detector_k8s::change::{NodeChange, PodChange};
 use detector_k8s::objects::fence::{Fence, FenceRequest};
-use detector_k8s::objects::{Node, Pod};
+use detector_k8s::objects::ledger::LedgerEntry;
+use detector_k8s::objects::{Node, OwnTaint, Pod, TaintEffect};
 use detector_k8s::read::{Answer, Read};
 use detector_k8s::reply::Outcome;
+
+/// The results of all withheld writes about one member.
+#[derive(Debug, Default)]
+pub(crate) struct Overlay {
+    /// Those of our taints that would differ from the real ones. One without an effect would be gone.
+    pub(crate) taints: Vec<(OwnTaint, Option<TaintEffect>)>,
+    /// The reason of the condition `Reachable`.
+    pub(crate) reachable: Option<&'static str>,
+    /// The entry in the ledger. A removal clears it, and so hides no entry that another steward writes later.
+    pub(crate) entry: Option<LedgerEntry>,
+    pub(crate) shadows: BTreeMap<RuleId, Shadow>,
+}
 
 /// How far a pod has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +35,11 @@ enum PodState {
     Moved,
 }
 
+/// The results that only one rule sees. They end when the rule stops.
 #[derive(Debug, Default)]
-struct Shadow {
+pub(crate) struct Shadow {
+    /// The positions of the endpoints that would be not ready. They count until the watch shows their EndpointSlice again.
+    pub(crate) patched: BTreeMap<SliceKey, BTreeSet<usize>>,
     fence: Option<Fence>,
     fence_wanted: Option<FenceRequest>,
     is_lost: bool,
@@ -45,16 +61,9 @@ impl Shadow {
         (pod.marked, pod.ready) = (true, false);
         Some(pod)
     }
-}
 
-/// The results of all withheld writes, by their task.
-#[derive(Debug, Default)]
-pub(crate) struct Shadows(BTreeMap<Task, Shadow>);
-
-impl Shadows {
     /// Notes a write, and returns the answer that it would have had. `listed` are the pods of its node.
-    pub(crate) fn apply(&mut self, task: Task, call: &Call, listed: &[Pod]) -> Answer {
-        let shadow = self.0.entry(task).or_default();
+    pub(crate) fn apply(&mut self, call: &Call, listed: &[Pod]) -> Answer {
         let (id, state) = match call {
             Call::Mark { pod, .. } => (pod, PodState::Marked),
             Call::FailPod { pod, .. } => (pod, PodState::Failed),
@@ -67,44 +76,41 @@ impl Shadows {
             } => (pod, PodState::Moved),
             Call::ChangeNode { change, .. } => {
                 match *change {
-                    NodeChange::Fence { fence, .. } => shadow.fence = fence,
-                    NodeChange::Request { request, .. } => shadow.fence_wanted = request,
-                    NodeChange::SetReadyUnknown { .. } => shadow.is_lost = true,
-                    NodeChange::Label { is_withdrawn, .. } => shadow.is_withdrawn = Some(is_withdrawn),
+                    NodeChange::Fence { fence, .. } => self.fence = fence,
+                    NodeChange::Request { request, .. } => self.fence_wanted = request,
+                    NodeChange::SetReadyUnknown { .. } => self.is_lost = true,
+                    NodeChange::Label { is_withdrawn, .. } => self.is_withdrawn = Some(is_withdrawn),
                     NodeChange::Untaint { .. } => {}
                 }
                 return Answer::Nothing;
             }
             _ => return Answer::Nothing,
         };
-        shadow.pods.insert(id.uid.clone(), state);
+        self.pods.insert(id.uid.clone(), state);
         let changed = listed
             .iter()
             .find(|pod| pod.id == *id)
-            .and_then(|pod| shadow.pod(pod));
+            .and_then(|pod| self.pod(pod));
         changed.map_or(Answer::Nothing, |pod| Answer::Pod(Box::new(pod)))
     }
 
-    /// Adds the writes of this task to its Node.
-    pub(crate) fn show_on(&self, task: Task, node: &mut Node) {
-        if let Some(shadow) = self.0.get(&task) {
-            node.fence = shadow.fence.or(node.fence);
-            node.fence_wanted = shadow.fence_wanted.or(node.fence_wanted);
-            node.is_lost |= shadow.is_lost;
-            node.is_withdrawn = shadow.is_withdrawn.unwrap_or(node.is_withdrawn);
-        }
+    /// Adds the writes of the rule to its Node.
+    pub(crate) fn show_on(&self, node: &mut Node) {
+        node.fence = self.fence.or(node.fence);
+        node.fence_wanted = self.fence_wanted.or(node.fence_wanted);
+        node.is_lost |= self.is_lost;
+        node.is_withdrawn = self.is_withdrawn.unwrap_or(node.is_withdrawn);
     }
 
-    /// A reading with the writes of this task. A list that reaches beyond its node has an invented successor for each moved pod:
+    /// A reading with the writes of the rule. A list that reaches beyond its node has an invented successor for each moved pod:
     /// the same pod, ready and without a UID.
-    pub(crate) fn show_in(&mut self, task: Task, read: &Read, reading: &Arc<Reading>) -> Arc<Reading> {
-        let (Some(shadow), Some(real)) = (self.0.get_mut(&task), reading.pods()) else {
+    pub(crate) fn show_in(&mut self, read: &Read, reading: &Arc<Reading>) -> Arc<Reading> {
+        let Some(real) = reading.pods().filter(|_| !self.pods.is_empty()) else {
             return Arc::clone(reading);
         };
         let is_of_node = matches!(read, Read::PodsOn { .. });
         if is_of_node {
-            shadow
-                .pods
+            self.pods
                 .retain(|uid, _| real.iter().any(|pod| pod.id.uid == *uid));
         }
         let successor = |moved: &Pod| {
@@ -114,18 +120,8 @@ impl Shadows {
         };
         let pods = real
             .iter()
-            .filter_map(|pod| shadow.pod(pod).or_else(|| successor(pod)));
+            .filter_map(|pod| self.pod(pod).or_else(|| successor(pod)));
         let outcome = Outcome::Done(Answer::Pods(pods.collect()));
         Arc::new(Reading { outcome, ..**reading })
-    }
-
-    /// The members about which a write was withheld.
-    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
-        self.0.keys().map(|task| task.subject)
-    }
-
-    /// Drops the results of these tasks.
-    pub(crate) fn forget(&mut self, selects: impl Fn(Task) -> bool) {
-        self.0.retain(|task, _| !selects(*task));
     }
 }
