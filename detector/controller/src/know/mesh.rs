@@ -167,4 +167,8 @@ impl Mesh {
     pub(crate) fn has_other_stewards(&self) -> bool {
         self.stewards.iter().any(|steward| steward.id != self.own)
     }
+
+    pub(crate) fn has_stewards(&self) -> bool {
+        !self.stewards.is_empty()
+    }
 }

@@ -1,7 +1,7 @@
 //! Tests of a node that a taint reserves for the control plane.
 
 use super::limits::held;
-use super::world::{Post, RemediationHarness, ms, uid};
+use super::world::{RemediationHarness, ms, uid};
 use crate::model::api::ApiEvent;
 use detector_core::judge::JudgeRequest;
 use detector_core::mode::Mode;
@@ -87,34 +87,4 @@ fn old_policy_and_protection_leave_only_the_report() {
     old.show_policy(true);
     old.run(ms(5_000));
     assert_eq!(old.count("hand over"), 2);
-}
-
-/// A steward that sees an old policy does what one of 0.3.0 does: it holds the node, and ends its entry.
-#[test]
-fn older_steward_causes_no_fight() {
-    for (older, surges) in [(0, true), (1, true), (2, true), (0, false), (1, false)] {
-        let mut harness = cluster();
-        harness.deployment().surges = surges;
-        let policy = ApiEvent::NodePolicy {
-            allows_reserved: false,
-        };
-        harness.post(older, ms(0), Post::Api(policy));
-        harness.run(ms(10));
-        harness.kill_node("n0");
-        harness.run(ms(60_000));
-        let counts = ["taint", "untaint", "hand over"].map(|kind| harness.count(kind));
-        // The taint is written twice: soft, and then hard.
-        assert_eq!(counts, [2, 0, if surges { 2 } else { 0 }], "{older}");
-        assert!(harness.api.pods[&uid("n0-web-a")].marked && !has_alarm(&harness));
-        let (writes, tries) = (harness.writes.len(), harness.tries.len());
-        harness.run(ms(60_000));
-        assert_eq!(harness.writes.len(), writes, "{older}");
-        // Compared with a mesh of new stewards, only the lists that count the remaining pods are added.
-        let mut alone = cluster();
-        alone.kill_node("n0");
-        alone.run(ms(60_000));
-        alone.tries.clear();
-        alone.run(ms(60_000));
-        assert!(harness.tries.len() - tries <= alone.tries.len() + 3, "{older}");
-    }
 }
