@@ -717,7 +717,7 @@ impl Remediator {
             self.context.queue.record(&incident, step, now);
         }
         if news.is_new {
-            self.context.show_ledger();
+            self.context.ledger.show(&self.context.nodes.overlays);
             for subject in self.context.ended_dry_runs() {
                 self.start_again(subject);
             }

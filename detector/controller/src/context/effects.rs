@@ -353,13 +353,6 @@ impl Context {
         news
     }
 
-    /// Brings the ledger that the rules see up to date. The budget of a dry run needs the entries of all overlays.
-    pub(crate) fn show_ledger(&mut self) {
-        let overlays = self.nodes.overlays.values();
-        self.ledger
-            .show(overlays.filter_map(|overlay| overlay.entry.as_ref()));
-    }
-
     /// Prepares a real write of the ledger during a dry run, if a queued change undoes a real entry. Returns whether one does.
     /// The other changes are decided again after that write.
     pub(crate) fn keep_only_undoing(&mut self) -> bool {
@@ -371,7 +364,7 @@ impl Context {
         self.ledger.take_queued(|subject| !undoing.contains(&subject));
         // A withheld entry would hide the result.
         self.withhold_entries(undoing.into_iter().map(|subject| (subject, LedgerChange::Remove)));
-        self.show_ledger();
+        self.ledger.show(&self.nodes.overlays);
         true
     }
 
@@ -393,6 +386,6 @@ impl Context {
     pub(crate) fn forget_dry_run(&mut self, selects: impl Fn(MemberId) -> bool) {
         self.nodes.overlays.retain(|&subject, _| !selects(subject));
         self.ledger.take_queued(selects);
-        self.show_ledger();
+        self.ledger.show(&self.nodes.overlays);
     }
 }

@@ -220,6 +220,19 @@ fn observed_node_without_kubelet_takes_no_place_from_others() {
     assert_eq!(harness.tainted(OwnTaint::Degraded), ["n0"]);
 }
 
+#[test]
+fn withheld_taints_hide_no_common_fault_of_the_kubelets() {
+    let mut harness = cluster();
+    for node in ["n1", "n2", "n3", "n4"] {
+        harness.kill_node(node);
+        harness.run(ms(10_000));
+        harness.degrade(node, &[Cause::Kubelet]);
+    }
+    harness.degrade("n0", &[Cause::Kubelet]);
+    harness.run(ms(20_000));
+    assert_eq!(harness.tainted(OwnTaint::Degraded), [""; 0]);
+}
+
 /// Each kind of read that says whether the pods of `n0` have opted out, with each way to fail.
 const FAILED_READS: [fn(&Call, usize) -> Option<Outcome>; 3] = [
     |call, _| matches!(call, Call::Read(Read::PodsOn { .. })).then(|| Outcome::GaveUp("timeout".into())),

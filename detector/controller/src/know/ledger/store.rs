@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::know::ledger::budget::{self, ClusterSize};
 use crate::know::ledger::history_store::HistoryStore;
+use crate::know::overlay::Overlay;
 use crate::model::incident::Step;
 use crate::model::schedule::{RETRY, conflict_wait};
 use detector_core::caps::{Cap, CapCounts};
@@ -429,13 +430,13 @@ impl LedgerStore {
         self.in_flight.take().unwrap_or_default()
     }
 
-    /// Shows the rules the ledger as it was read last, with these withheld entries.
-    pub(crate) fn show<'a>(&mut self, withheld: impl Iterator<Item = &'a LedgerEntry>) {
+    /// Shows the rules the ledger as it was read last, with the entries of all overlays. The budget of a dry run needs them all.
+    pub(crate) fn show(&mut self, overlays: &BTreeMap<MemberId, Overlay>) {
         self.current = match &self.read {
             Some(Ok(read)) => read.clone(),
             _ => Ledger::empty(),
         };
-        for entry in withheld {
+        for entry in overlays.values().filter_map(|overlay| overlay.entry.as_ref()) {
             self.current.put(entry.clone());
         }
     }
