@@ -1,4 +1,4 @@
-//! The plugin of 0.3.0 hides an incident that has one word which it does not know, and shows an older one. A new verdict, hold,
+//! The plugin of 0.5.0 hides an incident that has one word which it does not know, and shows an older one. A new verdict, hold,
 //! cause, step or write must therefore go into a new field of the object, which that plugin skips.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -12,7 +12,7 @@ use detector_k8s::call::WriteKind;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// The places in which 0.3.0 takes only certain words. Never add a word.
+/// The places in which 0.5.0 takes only certain words. Never add a word.
 #[rustfmt::skip]
 const KNOWN: [(&[&str], &str); 8] = [
     (&["/verdict", "/timeline/verdict"], "Unknown Alive Degraded Away Partial Deaf Leaving Dead"),
@@ -23,7 +23,7 @@ const KNOWN: [(&[&str], &str); 8] = [
     (&["/timeline/reports/ability"], "able late_tick link_down never_heard most_silent not_observer starved"),
     (&["/timeline/hold"], "storm minority late_tick too_few_observers answered budget control_plane opted_out own_node ledger shared_identity"),
     (&["/timeline/write"], "ledger taint slice hand_over mark delete give_back untaint evict degraded_taint degraded_untaint condition event \
-        lease restore fence_wanted fence node_lost force fail_pod unfence"),
+        lease restore fence_wanted fence node_lost force fail_pod unfence withdraw reinstate"),
 ];
 
 fn unknown_words(place: &str, value: &Value) -> Vec<String> {

@@ -242,8 +242,8 @@ impl OpenReport {
             | WriteKind::Evict
             | WriteKind::Unfence
             | WriteKind::Event => {}
-            // Older versions could not read an incident with these steps.
-            WriteKind::Withdraw | WriteKind::Reinstate | WriteKind::Soften => {}
+            // The plugin and the stewards of 0.5.0 could not read an incident with this step.
+            WriteKind::Soften => {}
             _ => self.report.add_step(step, at_ms),
         }
     }

@@ -415,3 +415,16 @@ fn name_of_the_object_is_valid() {
         format!("{}.0000000000000007", "n".repeat(234))
     );
 }
+
+#[test]
+fn timeline_shows_the_label_but_no_softened_taint() {
+    let mut world = World::new();
+    world.steward.death(true, &[]);
+    let kinds = [WriteKind::Withdraw, WriteKind::Reinstate, WriteKind::Soften];
+    for kind in kinds {
+        world.steward.record(160, written(kind, "n1"));
+    }
+    let timeline = world.written(WRITE_MS).unwrap().timeline;
+    let is_shown = |kind| timeline.iter().any(|shown| shown.step == written(kind, "n1"));
+    assert_eq!(kinds.map(is_shown), [true, true, false]);
+}
