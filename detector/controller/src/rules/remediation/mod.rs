@@ -407,12 +407,13 @@ impl NodeRemediation {
         let is_queued =
             entry.waits && needs_place && node.is_confirmed() && pods.progress() >= Progress::Marked;
         let is_in_reboot_grace = work.is_taint_written && node.is_in_reboot_grace(context);
-        if (activity == Activity::Waiting || is_queued)
+        let is_first_pass_over = (activity == Activity::Waiting || is_queued)
             && node.is_given_up()
             && !is_in_reboot_grace
-            && !pods.has_deferred_marks(node, context)
-        {
-            // From this step on, a renewal every few seconds is enough.
+            && !pods.has_deferred_marks(node, context);
+        if is_first_pass_over {
+            // Despite its name, `Deleted` only says that no urgent write is left. The remaining pods wait, perhaps for minutes, and
+            // move later. In this step, the other stewards wait several seconds before they take over, so the entry needs few renewals.
             pods.reach(Progress::Deleted);
         }
         self.ownership

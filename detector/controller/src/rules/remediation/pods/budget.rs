@@ -8,6 +8,21 @@ use detector_core::time::Instant;
 use detector_k8s::objects::ledger::Progress;
 
 impl NodePods {
+    /// Notes when the node first has a place in the budget. It may have waited long for it, so its time with the place counts from
+    /// now: the lists for late pods start again, and an old list is replaced before any delete rests on it.
+    pub(super) fn note_place(&mut self, node: &FailedNode, context: &Context) {
+        if self.started_at.is_some()
+            && self.placed_at.is_none()
+            && context.ledger.has_death_budget(node.subject())
+        {
+            (self.placed_at, self.settled) = (Some(context.now), None);
+            if self.list.is_some() && !self.facts.has_fresh_list(context.now) {
+                self.facts.forget_list();
+                self.retry_at = Some(context.now);
+            }
+        }
+    }
+
     /// Whether the node has work that only a place in the budget allows: handovers that the pace has left, deletes, or the
     /// forced move.
     pub(crate) fn needs_place(&self, node: &FailedNode, context: &Context) -> bool {

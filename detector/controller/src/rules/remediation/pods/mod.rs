@@ -140,14 +140,7 @@ impl NodePods {
             self.started_at = Some(context.now);
             self.reach(Progress::Tainted);
         }
-        if self.started_at.is_some() && self.placed_at.is_none() && context.ledger.has_death_budget(subject) {
-            // A turn has the same length for a node that has waited for it.
-            (self.placed_at, self.settled) = (Some(context.now), None);
-            if self.list.is_some() && !self.facts.has_fresh_list(context.now) {
-                self.facts.forget_list();
-                self.retry_at = Some(context.now);
-            }
-        }
+        self.note_place(node, context);
         let is_dead = node.is_dead() && self.started_at.is_some();
         if self.is_finished() || !(is_dead || node.is_leaving() || node.verdict() == Some(Verdict::Deaf)) {
             return;
