@@ -23,7 +23,7 @@ const MAX_WRITES: usize = 100;
 const MAX_MESSAGE: usize = 400;
 
 /// The work on one node.
-enum Stage {
+enum NodeWork {
     Reading(Box<Script>),
     /// The first trial is sent next.
     Writing(VecDeque<Trial>),
@@ -34,7 +34,7 @@ pub(super) struct Round {
     nodes: VecDeque<String>,
     /// Name of the present node.
     node: String,
-    stage: Stage,
+    work: NodeWork,
     ends_at: Instant,
     /// When the open request was sent.
     sent_at: Option<Instant>,
@@ -50,7 +50,7 @@ impl Round {
         Self {
             nodes,
             node: String::new(),
-            stage: Stage::Writing(VecDeque::new()),
+            work: NodeWork::Writing(VecDeque::new()),
             ends_at: now + MAX_LENGTH,
             sent_at: None,
             has_failed_once: false,
@@ -85,17 +85,17 @@ impl Round {
             return None;
         }
         let request = loop {
-            match &mut self.stage {
-                Stage::Reading(script) => match script.next_read() {
+            match &mut self.work {
+                NodeWork::Reading(script) => match script.next_read() {
                     Some(call) => break Request::Read(Box::new(call.clone())),
-                    None => self.stage = Stage::Writing(script.trials(&slices_on(&self.node), wall.ms)),
+                    None => self.work = NodeWork::Writing(script.trials(&slices_on(&self.node), wall.ms)),
                 },
-                Stage::Writing(trials) => match trials.front() {
+                NodeWork::Writing(trials) => match trials.front() {
                     Some(trial) if is_known(trial, &self.tried, &self.report) => drop(trials.pop_front()),
                     Some(trial) => break Request::DryRun(dry_run(build_request(&trial.call, ""))),
                     None => {
                         self.node = self.nodes.pop_front()?;
-                        self.stage = Stage::Reading(Box::new(Script::new(&self.node)));
+                        self.work = NodeWork::Reading(Box::new(Script::new(&self.node)));
                     }
                 },
             }
@@ -108,14 +108,14 @@ impl Round {
         let Some(took) = self.sent_at.take().map(|sent_at| now.since(sent_at)) else {
             return;
         };
-        let trials = match &mut self.stage {
-            Stage::Reading(script) => {
+        let trials = match &mut self.work {
+            NodeWork::Reading(script) => {
                 return script.handle_outcome(match reply {
                     Reply::Read(outcome) => *outcome,
                     Reply::Status { message, .. } | Reply::Silence(message) => Outcome::GaveUp(message),
                 });
             }
-            Stage::Writing(trials) => trials,
+            NodeWork::Writing(trials) => trials,
         };
         let Some(trial) = trials.pop_front() else {
             return;

@@ -65,7 +65,7 @@ pub enum WriterCommand {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum CallState {
     /// It asks for its places at its time.
     Delayed,
     /// It waits for its places.
@@ -80,7 +80,7 @@ enum Stage {
 #[derive(Debug)]
 struct OpenCall {
     next: Try,
-    stage: Stage,
+    state: CallState,
     due_at: Instant,
     tries: u32,
     /// The pages so far, and their number.
@@ -132,14 +132,15 @@ impl Writer {
                 tried: 0,
                 page: None,
             },
-            stage: Stage::Delayed,
+            state: CallState::Delayed,
             due_at: Instant::NEVER,
             tries: 0,
             listed: Answer::Nothing,
             pages: 0,
         };
         self.calls.insert(id, call);
-        self.set_stage(id, Stage::Delayed, if is_event { now + EVENT_DELAY } else { now });
+        let due_at = if is_event { now + EVENT_DELAY } else { now };
+        self.set_state(id, CallState::Delayed, due_at);
         self.handle_timeout(now);
     }
 
@@ -182,7 +183,7 @@ impl Writer {
                     self.end(id, Outcome::Done(listed), now);
                 } else if call.pages < MAX_PAGES {
                     (call.listed, call.next.page, call.next.tried) = (listed, next, 0);
-                    self.set_stage(id, Stage::Pausing, now);
+                    self.set_state(id, CallState::Pausing, now);
                 } else {
                     self.caps.note(Cap::ListPages);
                     let reason = format!("the list has more than {MAX_PAGES} pages");
@@ -194,7 +195,7 @@ impl Writer {
                 call.next.tried += 1;
                 if call.next.tried < MAX_TRIES {
                     let pause = tries::pause_before(call.next.tried, random);
-                    self.set_stage(id, Stage::Pausing, now + pause);
+                    self.set_state(id, CallState::Pausing, now + pause);
                 } else {
                     self.end(id, Outcome::GaveUp(reason), now);
                 }
@@ -242,27 +243,27 @@ impl Writer {
             return;
         };
         let request = &call.next.request;
-        match call.stage {
-            Stage::Delayed => {
+        match call.state {
+            CallState::Delayed => {
                 self.places.enter(id, &request.call.lane(), now);
-                self.set_stage(id, Stage::Queued, Instant::NEVER);
+                self.set_state(id, CallState::Queued, Instant::NEVER);
             }
-            Stage::Queued | Stage::Pausing if permission::may_start(request, &self.verdicts, now) => {
+            CallState::Queued | CallState::Pausing if permission::may_start(request, &self.verdicts, now) => {
                 self.commands.push_back(WriterCommand::Prepare(call.next.clone()));
-                self.set_stage(id, Stage::Trying, now + WRITE_TIMEOUT);
+                self.set_state(id, CallState::Trying, now + WRITE_TIMEOUT);
             }
             // A long try outlives its verdict no longer than a short one.
-            Stage::Trying if permission::may_go_on(request, &self.verdicts, now) => {
-                self.set_stage(id, Stage::Trying, now + WRITE_TIMEOUT);
+            CallState::Trying if permission::may_go_on(request, &self.verdicts, now) => {
+                self.set_state(id, CallState::Trying, now + WRITE_TIMEOUT);
             }
-            Stage::Queued | Stage::Pausing | Stage::Trying => self.end(id, Outcome::Stale, now),
+            CallState::Queued | CallState::Pausing | CallState::Trying => self.end(id, Outcome::Stale, now),
         }
     }
 
-    fn set_stage(&mut self, id: RequestId, stage: Stage, due_at: Instant) {
+    fn set_state(&mut self, id: RequestId, state: CallState, due_at: Instant) {
         if let Some(call) = self.calls.get_mut(&id) {
             self.timers.remove(&(call.due_at, id));
-            (call.stage, call.due_at) = (stage, due_at);
+            (call.state, call.due_at) = (state, due_at);
             if due_at != Instant::NEVER {
                 self.timers.insert((due_at, id));
             }
