@@ -117,6 +117,33 @@ fn deleted_node_that_was_observed_causes_no_write() {
     assert_eq!(harness.count("ledger"), 0);
 }
 
+fn count_withheld_patches(harness: &RemediationHarness) -> usize {
+    let withheld = harness.stewards[0].dry_runs.iter();
+    withheld.filter(|(_, call)| kind(call) == Some("slice")).count()
+}
+
+#[test]
+fn deleted_node_repeats_no_withheld_patch_of_another() {
+    let mut harness = cluster();
+    harness.kill_node("n1");
+    harness.run(ms(300));
+    assert_eq!(count_withheld_patches(&harness), 1);
+    delete_node(&mut harness, "n2");
+    harness.run(ms(10_000));
+    assert_eq!(count_withheld_patches(&harness), 1);
+}
+
+#[test]
+fn withheld_patch_counts_until_the_slice_changes() {
+    let mut harness = cluster();
+    harness.kill_node("n1");
+    harness.run(ms(300));
+    assert_eq!(count_withheld_patches(&harness), 1);
+    harness.show(&ApiEvent::Slice(harness.api.slices["shop/web-n1"].clone()));
+    harness.run(ms(10_000));
+    assert_eq!(count_withheld_patches(&harness), 2);
+}
+
 /// During a rollout, the stewards have different options for a while.
 #[test]
 fn steward_leaves_a_node_to_stewards_with_other_options() {
@@ -191,6 +218,19 @@ fn observed_node_without_kubelet_takes_no_place_from_others() {
     harness.degrade("n0", &[Cause::Kubelet]);
     harness.run(ms(20_000));
     assert_eq!(harness.tainted(OwnTaint::Degraded), ["n0"]);
+}
+
+#[test]
+fn withheld_taints_hide_no_common_fault_of_the_kubelets() {
+    let mut harness = cluster();
+    for node in ["n1", "n2", "n3", "n4"] {
+        harness.kill_node(node);
+        harness.run(ms(10_000));
+        harness.degrade(node, &[Cause::Kubelet]);
+    }
+    harness.degrade("n0", &[Cause::Kubelet]);
+    harness.run(ms(20_000));
+    assert_eq!(harness.tainted(OwnTaint::Degraded), [""; 0]);
 }
 
 /// Each kind of read that says whether the pods of `n0` have opted out, with each way to fail.
