@@ -1,6 +1,5 @@
 //! The results of a bench, and their JSON file.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::series::{Series, Unit};
 use crate::{legacy, origin, table};
@@ -36,9 +35,6 @@ pub struct Report {
     /// Those that belong to no finished part. See [`Self::record`].
     #[serde(default)]
     pub(crate) records: Vec<Value>,
-    /// Those that belong to no finished part. See [`Self::detail`].
-    #[serde(default)]
-    pub(crate) details: Details,
     #[serde(skip)]
     path: Option<PathBuf>,
     /// What the file had, if that was not measured in parts. It becomes a part if this run has parts.
@@ -47,23 +43,6 @@ pub struct Report {
     /// Whether it was read from a format that only its bench had.
     #[serde(skip)]
     pub(crate) has_own_format: bool,
-    /// The fields of that format, if the bench has no parts.
-    #[serde(skip)]
-    pub(crate) old_fields: Map<String, Value>,
-    /// Whether the file is a bare list, which has no room for other fields.
-    #[serde(skip)]
-    pub(crate) is_list: bool,
-}
-
-type Details = BTreeMap<String, Vec<Value>>;
-
-/// A series as the file has it.
-#[derive(Serialize)]
-struct StoredSeries<'a> {
-    #[serde(flatten)]
-    series: &'a Series,
-    #[serde(flatten)]
-    old_fields: Value,
 }
 
 /// A finished part of a bench. See [`Report::part`].
@@ -78,8 +57,6 @@ pub(crate) struct Part {
     pub(crate) series: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) records: Vec<Value>,
-    #[serde(default, skip_serializing_if = "Details::is_empty")]
-    pub(crate) details: Details,
     pub(crate) false_verdicts: usize,
 }
 
@@ -150,11 +127,6 @@ impl Report {
     pub fn record(&mut self, record: impl Serialize) -> Result<()> {
         self.records.push(serde_json::to_value(record)?);
         Ok(())
-    }
-
-    /// Appends a value that is no sample, and that only a field of version 0.2.0 shows.
-    pub fn detail(&mut self, name: impl Into<String>, value: impl Into<Value>) {
-        self.details.entry(name.into()).or_default().push(value.into());
     }
 
     /// Removes a series of a finished part, because it is measured again outside of that part.
@@ -246,12 +218,10 @@ impl Report {
                 config: None,
                 series: new.series.iter().map(|series| series.name.clone()).collect(),
                 records: new.records,
-                details: new.details,
                 false_verdicts: new.false_verdicts,
             });
         } else {
             self.records.append(&mut new.records);
-            self.details.append(&mut new.details);
         }
         self.series.append(&mut new.series);
         self.false_verdicts += new.false_verdicts;
@@ -290,7 +260,6 @@ impl Report {
             error,
             false_verdicts,
             has_own_format,
-            is_list,
             ..
         } = Self::read(path)?;
         ensure!(
@@ -304,7 +273,6 @@ impl Report {
             parts.is_empty() || is_comparable,
             "it is from the bench {bench} on {machine}"
         );
-        self.is_list = is_list;
         if !is_comparable {
             eprintln!(
                 "{}: this run replaces the results of {bench} on {machine}",
@@ -377,53 +345,27 @@ impl Report {
         written.with_context(|| format!("writing {}", path.display()))
     }
 
+    /// Formats the file. Each field and each element of a [`list`] has a line of its own, so that a diff shows what has changed.
     fn document(&self) -> Result<String> {
-        if self.is_list {
-            return Ok(list(&legacy::write::softirq(self))? + "\n");
-        }
-        let series = self.series.iter().map(|series| StoredSeries {
-            series,
-            old_fields: legacy::write::of_series(&self.bench, series),
-        });
-        let mut fields = vec![("series", list(&Vec::from_iter(series))?)];
+        let mut fields = vec![
+            ("bench", serde_json::to_string(&self.bench)?),
+            ("commit", serde_json::to_string(&self.commit)?),
+            ("machine", serde_json::to_string(&self.machine)?),
+            ("config", self.config.to_string()),
+            ("series", list(&self.series)?),
+        ];
         if !self.parts.is_empty() {
             fields.push(("parts", list(&self.parts)?));
         }
         if !self.records.is_empty() {
             fields.push(("records", list(&self.records)?));
         }
-        if !self.details.is_empty() {
-            fields.push(("details", serde_json::to_string(&self.details)?));
-        }
-        let old_fields = legacy::write::fields(self);
-        for (name, value) in &old_fields {
-            fields.push((
-                name,
-                value
-                    .as_array()
-                    .map_or_else(|| Ok(value.to_string()), |rows| list(rows))?,
-            ));
-        }
-        // The file of `chaos` has always had this field.
-        if self.error.is_some() || self.bench == "chaos" {
-            fields.push(("error", serde_json::to_string(&self.error)?));
+        if let Some(error) = &self.error {
+            fields.push(("error", serde_json::to_string(error)?));
         }
         fields.push(("false_verdicts", self.false_verdicts.to_string()));
-        self.document_with(&fields)
-    }
-
-    /// Formats a document with the head of this report and these fields, whose values are JSON. Each field and
-    /// each element of a [`list`] has a line of its own, so that a diff shows what has changed.
-    fn document_with(&self, fields: &[(&str, String)]) -> Result<String> {
-        let head = [
-            ("bench", serde_json::to_string(&self.bench)?),
-            ("commit", serde_json::to_string(&self.commit)?),
-            ("machine", serde_json::to_string(&self.machine)?),
-            ("config", legacy::write::config(self).to_string()),
-        ];
-        let lines = head
+        let lines = fields
             .iter()
-            .chain(fields)
             .map(|(name, value)| format!("  \"{name}\": {value}"));
         Ok(format!("{{\n{}\n}}\n", lines.collect::<Vec<_>>().join(",\n")))
     }
@@ -447,7 +389,7 @@ impl Report {
     }
 }
 
-/// Formats a list for [`Report::document_with`].
+/// Formats a list for [`Report::document`].
 fn list<T: Serialize>(elements: &[T]) -> Result<String> {
     let lines: Vec<_> = elements
         .iter()

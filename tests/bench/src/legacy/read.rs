@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::{ROW, elements, merged, papers, word};
+use super::{elements, merged, papers, word};
 use crate::origin::UNKNOWN;
 use crate::report::{Part, Report};
 
@@ -16,6 +16,17 @@ const KERNELS: [&str; 4] = ["5.10", "6.1", "6.12", "6.18"];
 
 /// Packets a second in the case `flood` of `softirq`.
 const FLOOD: u32 = 100_000;
+
+/// Benches whose old files are kept as one record, each with a list that only such a file has.
+const LISTS: [(&str, &str); 7] = [
+    ("api-server", "deaths"),
+    ("chaos", "rounds"),
+    ("scale", "points"),
+    ("scale-groups", "points"),
+    ("soak", "hosts"),
+    ("soak-gates", "gates"),
+    ("stateful", "runs"),
+];
 
 /// The fields that an old file can share with a new one.
 const SHARED: [&str; 7] = [
@@ -29,22 +40,22 @@ const SHARED: [&str; 7] = [
 ];
 
 pub(crate) fn report(mut file: Value) -> Result<Report> {
-    let is_list = file.is_array();
-    if is_list {
+    if file.is_array() {
         file = json!({"bench": "softirq", "machine": file[0]["machine"].as_str().unwrap_or_default(), "results": file});
     }
     let all_series = file.get_mut("series").and_then(Value::as_array_mut);
     all_series.into_iter().flatten().for_each(normalise_series);
     if file["series"].is_null() || file["false_verdicts"].is_null() {
-        let mut report = own_format(&file)?;
-        report.is_list = is_list;
-        return Ok(report);
+        return own_format(&file);
     }
+    let parts = file.get_mut("parts").and_then(Value::as_array_mut);
+    parts.into_iter().flatten().for_each(details_to_record);
+    details_to_record(&mut file);
     let mut report = Report::deserialize(&file)?;
     if report.parts.is_empty() && report.error.is_none() {
         split_series(&mut report, &file)?;
     }
-    // `write::config` has added them.
+    // Versions up to 0.5.0 derived these keys. They are no parameters, and would make each part look differently configured.
     if let Some(config) = report.config.as_object_mut() {
         config.retain(|key, _| !["production", "comparisons"].contains(&key.as_str()));
     }
@@ -65,6 +76,17 @@ fn normalise_series(series: &mut Value) {
     }
 }
 
+/// Moves the field `details` of a file or a part into its records. It has the values that only the fields of 0.2.0 showed.
+fn details_to_record(holder: &mut Value) {
+    if let Some(details) = holder.as_object_mut().and_then(|fields| fields.remove("details")) {
+        holder["records"] = elements(&holder["records"])
+            .iter()
+            .cloned()
+            .chain([details])
+            .collect();
+    }
+}
+
 /// Reads a file that lacks fields of the shared format.
 fn own_format(file: &Value) -> Result<Report> {
     let bench = match file["bench"].as_str() {
@@ -80,24 +102,20 @@ fn own_format(file: &Value) -> Result<Report> {
     match bench {
         "overhead" => {
             for row in rows(file, "agents", &["n", "state"])? {
-                keep(
-                    part(&mut report, &format!("{} nodes", row["n"]), &file["commit"]),
-                    row,
-                );
+                let name = format!("{} nodes", row["n"]);
+                part(&mut report, &name, &file["commit"])
+                    .records
+                    .push(row.clone());
             }
         }
         "peers" => {
             let keys = ["peer", "setting", "load", "n"];
             for row in rows(file, "cells", &keys)? {
                 let [peer, setting, load, n] = keys.map(|key| word(&row[key]));
-                keep(
-                    part(
-                        &mut report,
-                        &format!("{peer} {setting}, {load}/{n}"),
-                        &row["commits"][0],
-                    ),
-                    row,
-                );
+                let name = format!("{peer} {setting}, {load}/{n}");
+                part(&mut report, &name, &row["commits"][0])
+                    .records
+                    .push(row.clone());
             }
         }
         "softirq" => {
@@ -109,13 +127,15 @@ fn own_format(file: &Value) -> Result<Report> {
         }
         "tradeoff" => tradeoff(&mut report, file)?,
         "papers" => papers::read(&mut report, file)?,
+        "echo" if !report.series.is_empty() => {}
         _ => {
-            let own = super::write::fields(&report);
-            let is_known =
-                bench == "echo" && !report.series.is_empty() || own.keys().any(|key| file[key].is_array());
+            let is_known = LISTS
+                .iter()
+                .any(|(name, list)| *name == bench && file[list].is_array());
             ensure!(is_known, "it lacks the fields of the bench {bench}");
-            report.old_fields = file.as_object().cloned().unwrap_or_default();
-            report.old_fields.retain(|key, _| !SHARED.contains(&key.as_str()));
+            let mut own = file.as_object().cloned().unwrap_or_default();
+            own.retain(|key, _| !SHARED.contains(&key.as_str()));
+            report.records.push(own.into());
         }
     }
     Ok(report)
@@ -147,10 +167,6 @@ pub(super) fn part<'a>(report: &'a mut Report, name: &str, commit: &Value) -> &'
     }
 }
 
-fn keep(part: &mut Part, row: &Value) {
-    part.details.entry(ROW.to_owned()).or_default().push(row.clone());
-}
-
 /// Puts each series into a part, if its bench has parts today.
 fn split_series(report: &mut Report, file: &Value) -> Result<()> {
     let (bench, production) = (report.bench.clone(), &file["config"]["production"]);
@@ -158,7 +174,7 @@ fn split_series(report: &mut Report, file: &Value) -> Result<()> {
         for run in rows(file, "runs", &["part"])? {
             let part = part(report, &word(&run["part"]), &run["commit"]);
             part.false_verdicts = usize::deserialize(&run["false_verdicts"])?;
-            keep(part, run);
+            part.records.push(run.clone());
         }
     }
     for series in elements(&file["series"])

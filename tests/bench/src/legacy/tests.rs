@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 
-use crate::{Report, Unit, origin, run};
+use super::{elements, word};
+use crate::{Report, origin, run};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -42,99 +43,120 @@ fn run_on(content: &Value, bench: &str, measure: impl FnOnce(&mut Report) -> Res
     )
 }
 
-/// Checks that `new` has all of `old`: the same values, or else the same types in the first element of each list.
-fn assert_has(new: &Value, old: &Value, is_exact: bool, path: &str) {
+/// Whether `new` has each field of `old` with the same value. It may have more fields.
+fn has(new: &Value, old: &Value) -> bool {
     match old {
-        Value::Object(fields) => {
-            for (key, old) in fields.iter().filter(|(key, _)| *key != "legend") {
-                assert!(new.get(key).is_some(), "{path}/{key} is missing");
-                assert_has(&new[key], old, is_exact, &format!("{path}/{key}"));
-            }
-        }
-        Value::Array(list) => {
-            for (index, old) in list
-                .iter()
-                .enumerate()
-                .take_while(|(index, _)| is_exact || *index == 0)
-            {
-                assert_has(&new[index], old, is_exact, &format!("{path}/{index}"));
-            }
-        }
-        _ if is_exact => assert_eq!(new, old, "{path}"),
-        _ => {
-            let kind = |value: &Value| [value.is_string(), value.is_u64(), value.is_f64()];
-            assert!(
-                old.is_null() || kind(new) == kind(old),
-                "{path}: {new} is not like {old}"
-            );
-        }
+        Value::Object(fields) => fields
+            .iter()
+            .all(|(key, old)| new.get(key).is_some_and(|new| has(new, old))),
+        _ => new == old,
     }
 }
 
+/// Whether `new` [`has`] `old` at any depth.
+fn holds(new: &Value, old: &Value) -> bool {
+    let inner = new.as_object().into_iter().flat_map(|fields| fields.values());
+    has(new, old) || inner.chain(elements(new)).any(|new| holds(new, old))
+}
+
+/// The part that each run in an old file of `papers` must become.
+fn runs_of_papers(old: &Value) -> Vec<Value> {
+    let part = |case: String, seed: &Value, result: &Value| json!({"name": format!("{case}, seed {seed}"), "records": [[case, result]]});
+    let mut parts = Vec::new();
+    for cell in elements(&old["lifeguard"])
+        .iter()
+        .flat_map(|row| elements(&row["cells"]))
+    {
+        let point = ["blocked", "slow_members", "blocked_ms", "gap_ms"].map(|axis| word(&cell[axis]));
+        let result = json!({"healthy": cell["healthy"], "slow": cell["slow"]});
+        parts.push(part(
+            format!("lifeguard/{}", point.join("/")),
+            &cell["seed"],
+            &result,
+        ));
+    }
+    for row in elements(&old["rapid"]) {
+        parts.push(part(word(&row["name"]), &row["seed"], &row["ours"]));
+    }
+    for row in elements(&old["farm"]) {
+        for ours in elements(&row["ours"]) {
+            let case = format!("farm/{}/{}", word(&row["name"]), ours["length_ms"]);
+            parts.push(part(case, &ours["seed"], ours));
+        }
+    }
+    parts
+}
+
+/// Each row and each other field of an old file, in the shape that it must have in a new one.
+fn contents(name: &str, mut old: Value) -> Vec<Value> {
+    let mut contents = Vec::new();
+    match name {
+        "papers" => return runs_of_papers(&old),
+        "softirq" => return elements(&old).to_vec(),
+        "echo" => {
+            let renamed =
+                |old: &Value| json!({"name": old["name"], "p50": old["median"], "samples": old["rounds"]});
+            old["series"] = elements(&old["series"]).iter().map(renamed).collect();
+        }
+        "failover-production" => {
+            let runs = old["config"]
+                .as_object_mut()
+                .unwrap()
+                .remove("production")
+                .unwrap();
+            let part = |(name, run): (&String, &Value)| json!({"name": name, "commit": run["commit"]});
+            contents.extend(runs.as_object().unwrap().iter().map(part));
+        }
+        // These are only the sums of its runs.
+        "stateful" => [
+            "second_writes",
+            "lost_rows",
+            "control_second_writes",
+            "open_gate_ns",
+        ]
+        .iter()
+        .for_each(|total| old[total] = Value::Null),
+        _ => {}
+    }
+    for (key, value) in old.as_object().unwrap() {
+        match value {
+            Value::Null => {}
+            Value::Array(rows) => contents.extend(rows.iter().cloned()),
+            _ => contents.push(json!({key: value})),
+        }
+    }
+    contents
+}
+
 #[test]
-fn old_file_is_read_whole() {
+fn old_file_is_read_whole_and_written_in_the_shared_fields() {
+    let shared = "bench commit machine config series parts records false_verdicts";
     for file in fs::read_dir(samples()).unwrap() {
         let path = file.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
         let new = written(&Report::read(&path).unwrap());
-        assert_has(&new, &load(&path), true, &path.display().to_string());
+        for content in contents(name, load(&path)) {
+            assert!(holds(&new, &content), "{name} has lost {content}");
+        }
+        for key in new.as_object().unwrap().keys() {
+            assert!(shared.split(' ').any(|known| known == key), "{name} has {key}");
+        }
     }
 }
 
+/// Versions 0.3.0 to 0.5.0 kept the rows of an older file in `details`.
 #[test]
-fn stored_samples_give_the_old_fields() {
-    for name in ["echo", "overhead", "peers", "soak", "soak-gates", "stateful"] {
-        let report = Report::read(&Path::new(ROOT).join(format!("../lab/measured/{name}.json"))).unwrap();
-        let mut old = old(name);
-        // Version 0.3.0 has not stored these, and has other series first.
-        for (object, key) in [
-            ("/cells/0", "usage"),
-            ("/hosts/0", "part"),
-            ("/hosts/0", "process"),
-        ] {
-            old.pointer_mut(object)
-                .and_then(|object| object.as_object_mut()?.remove(key));
-        }
-        if name == "stateful" {
-            old["series"] = json!([]);
-        }
-        assert_has(&written(&report), &old, false, name);
-    }
-}
-
-#[test]
-fn new_series_give_the_old_fields() {
-    let loss = "hosts judged wrong_verdicts verdict out_of_services replaced misplaced_pods".split(' ');
-    let losses = Vec::from_iter(loss.map(|figure| format!("9/single/{figure} 9/zone/{figure}"))).join(" ");
-    let api_server = "api_server/cpu/without_stewards api_server/cpu/with_stewards steward/memory steward/peak_memory \
-        verdict verdict_to_first_write verdict_to_taint";
-    let scale = "9/verdict_p50 9/verdict_p99 9/tx_kib_s 9/api_requests_idle 9/api_requests_death 9/mistaken_verdicts \
-        9/false_verdicts spread/traffic spread/requests";
-    for (bench, names, path, expected) in [
-        (
-            "api-server",
-            api_server,
-            "/api_server_cpu_with_stewards",
-            json!([0.5]),
-        ),
-        ("scale", scale, "/spread/tx_kib_s", json!(0.5)),
-        ("scale-groups", &losses, "/points/0/zone/verdict_ms", json!(50)),
-        (
-            "failover",
-            "gap/300/failed_requests",
-            "/series/0/samples_ms",
-            json!([50.0]),
-        ),
-        ("chaos", "faults", "/rounds/0/calm_ms", json!(7)),
-    ] {
-        let old = old(bench);
-        let (_, new) = run_on(&old, bench, |report| {
-            report.config = old["config"].clone();
-            names.split(' ').for_each(|name| report.count(name, 50));
-            report.record(json!({"calm_ms": 7}))
-        });
-        assert_has(&new, &old, false, bench);
-        assert_eq!(new.pointer(path), Some(&expected), "{bench}");
-    }
+fn details_of_a_part_outlast_the_next_run() {
+    let details = json!({"row": [old("peers")["cells"][0]]});
+    let file = json!({
+        "bench": "peers", "commit": "abc", "machine": origin::machine(), "config": {}, "series": [], "false_verdicts": 0,
+        "parts": [{"name": "old", "commit": "abc", "series": [], "records": [1], "details": details, "false_verdicts": 0}],
+    });
+    let (_, new) = run_on(&file, "peers", |report| {
+        report.part("new", |report| report.record(2))
+    });
+    assert_eq!(new["parts"][0]["records"], json!([1, details]));
+    assert_eq!(new["parts"][1]["records"], json!([2]));
 }
 
 #[test]
@@ -159,11 +181,15 @@ fn new_part_replaces_only_its_own_rows_of_an_old_file() {
             "papers",
             "papers",
             "lifeguard/processes/16/512/1, seed 26324407454669",
-            "/lifeguard/0/cells",
+            "",
             1,
         ),
     ] {
         let old = old(file);
+        let rows = match bench {
+            "papers" => runs_of_papers(&old),
+            _ => old.pointer(list).unwrap().as_array().unwrap().clone(),
+        };
         let mut new = old.clone();
         for _ in 0..2 {
             let has_passed;
@@ -173,8 +199,7 @@ fn new_part_replaces_only_its_own_rows_of_an_old_file() {
                     Ok(())
                 })
             });
-            let [before, after] = [&old, &new].map(|file| file.pointer(list).unwrap().as_array().unwrap());
-            let lost = before.iter().filter(|row| !after.contains(row)).count();
+            let lost = rows.iter().filter(|row| !holds(&new, row)).count();
             assert_eq!((has_passed, lost), (true, replaced), "{file}");
         }
     }
@@ -189,36 +214,6 @@ fn series_that_a_run_computes_again_loses_its_old_samples() {
         assert_eq!(report.add(name, vec![2.0]).samples, [1.0, 2.0]);
         Ok(())
     });
-}
-
-#[test]
-fn totals_include_a_failed_part() {
-    let (_, new) = run_on(&old("stateful"), "stateful", |report| {
-        report.part("gate", |report| {
-            report.count("gate/mounts", 2);
-            report.count("gate/second_writes", 5);
-            report.detail("gate/damage", "an inode");
-            bail!("a second writer")
-        })
-    });
-    assert_eq!([&new["second_writes"], &new["control_second_writes"]], [5, 98]);
-    assert_eq!(new["runs"][5]["audit"]["damage"], "an inode");
-}
-
-#[test]
-fn rates_of_a_cell_follow_from_its_usage() {
-    let (old, name) = (&old("peers")["cells"][0], "foca tuned, idle/9");
-    let mut report = Report::new("peers", json!({}));
-    let measure = |report: &mut Report| {
-        report.push(format!("{name}/detect"), Unit::Ms, 1.0);
-        report.detail(format!("{name}/usage"), old["usage"].clone());
-        Ok(())
-    };
-    report.part(name, measure).unwrap();
-    let new = &written(&report)["cells"][0];
-    for key in ["usage", "tx_kib_s", "cpu_percent", "machine_percent"] {
-        assert_eq!(new[key], old[key], "{key}");
-    }
 }
 
 #[test]

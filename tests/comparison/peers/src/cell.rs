@@ -4,7 +4,6 @@ use std::fmt::{self, Display, Formatter};
 
 use clap::ValueEnum;
 use detector_bench::{NEVER, Report, Unit};
-use serde_json::json;
 use xtask_options::{PeerName, PeersRow, Setting};
 
 use crate::sample::Sample;
@@ -58,7 +57,6 @@ impl CellKey {
         report.extend(name("tx_kib_s"), Unit::KiBPerSecond, sent);
         report.extend(name("cpu_percent"), Unit::Percent, cpu);
         report.extend(name("machine_percent"), Unit::Percent, machine);
-        report.detail(name("usage"), json!(usage));
     }
 }
 

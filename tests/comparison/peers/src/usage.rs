@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use detector_lab::proc::{Idle, Process};
-use serde::Serialize;
 
 /// Consumption of a mesh while all its nodes lived.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Usage {
     /// Duration of the measurement.
     pub(crate) seconds: f64,

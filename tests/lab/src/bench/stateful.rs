@@ -105,7 +105,6 @@ fn measure(part: Part, wanted: &StatefulOptions, detector: &Path, report: &mut R
     ] {
         report.count(format!("{}/{name}", part.name()), count);
     }
-    report.detail(format!("{}/damage", part.name()), audit.damage.clone());
     audit.check()
 }
 

@@ -115,10 +115,6 @@ pub(super) fn add_samples(report: &mut Report, samples: &Samples) {
     for (host, samples) in samples {
         let times = samples.iter().map(|sample| sample.at_s);
         report.extend(format!("{host}/at_s"), Unit::Seconds, times);
-        for sample in samples {
-            report.detail(format!("{host}/part"), sample.part);
-            report.detail(format!("{host}/process"), sample.process);
-        }
         for Resource { name, unit, of, .. } in RESOURCES {
             let values = samples.iter().map(|sample| of(&sample.usage) as f64);
             report.extend(format!("{host}/{name}"), unit, values);
