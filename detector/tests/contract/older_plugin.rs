@@ -1,9 +1,10 @@
-//! The plugin of 0.3.0 hides an incident that has one word which it does not know, and shows an older one. A new verdict, hold,
-//! cause, step or write must therefore go into a new field of the object, which that plugin skips.
+//! The plugin of 0.5.0 leaves out each part of an incident that has a word which it does not know, and a steward of 0.5.0 cannot read
+//! such an object at all. A new verdict, hold, cause, step or write must therefore go into a new field of the object.
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
 
 use detector_controller::incident::Step;
 use detector_controller::node_incident::{IncidentReporter, PodOutcome, ReportCommand};
+use detector_controller::{Sickness, Stop};
 use detector_core::message::Ability;
 use detector_core::mode::Mode;
 use detector_core::time::Instant;
@@ -12,18 +13,21 @@ use detector_k8s::call::WriteKind;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-/// The places in which 0.3.0 takes only certain words. Never add a word.
+/// The places in which 0.5.0 takes only certain words. Add a word only when this test moves to a release that knows it.
 #[rustfmt::skip]
-const KNOWN: [(&[&str], &str); 8] = [
+const KNOWN: [(&[&str], &str); 10] = [
     (&["/verdict", "/timeline/verdict"], "Unknown Alive Degraded Away Partial Deaf Leaving Dead"),
     (&["/mode"], "observe enforce"),
     (&["/pods/a/outcome"], "moved deleted stayed"),
-    (&["/timeline/step"], "suspected verdict held decided written failed looked spared connections stalled proof revoked returned closed"),
+    (&["/timeline/step"], "suspected verdict held decided written failed looked spared connections stalled proof sick paused \
+        revoked returned closed"),
     (&["/timeline/causes"], "agent kubelet runtime kernel network storage key control_path shared_identity"),
     (&["/timeline/reports/ability"], "able late_tick link_down never_heard most_silent not_observer starved"),
     (&["/timeline/hold"], "storm minority late_tick too_few_observers answered budget control_plane opted_out own_node ledger shared_identity"),
     (&["/timeline/write"], "ledger taint slice hand_over mark delete give_back untaint evict degraded_taint degraded_untaint condition event \
-        lease restore fence_wanted fence node_lost force fail_pod unfence"),
+        lease restore fence_wanted fence node_lost force fail_pod unfence withdraw reinstate"),
+    (&["/timeline/cause"], "kubelet runtime kernel storage network link pods condition"),
+    (&["/timeline/stop"], "left_alone same_cause spreading outage older_steward turn budget"),
 ];
 
 fn unknown_words(place: &str, value: &Value) -> Vec<String> {
@@ -87,6 +91,12 @@ fn stewards_write_no_word_that_hides_an_incident() {
             .iter()
             .map(|word| ("write", json!(word))),
     );
+    values.extend(
+        words::<Sickness>(&wrong)
+            .iter()
+            .map(|word| ("cause", json!(word))),
+    );
+    values.extend(words::<Stop>(&wrong).iter().map(|word| ("stop", json!(word))));
     values.push(("causes", json!(words::<Cause>(&wrong))));
     let vote = |word| json!({"observer": "n2", "losses": 1, "ability": word});
     values.push((
