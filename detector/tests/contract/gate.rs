@@ -113,7 +113,7 @@ fn label_and_annotation_keep_their_name_and_text() {
             mode: Mode::Enforce,
         },
     };
-    let text = r#"{"boot":"0000000000000004","epoch":5,"mode":"enforce","pauseMs":30000,"guards":["0000000000000001/0000000000000002"]}"#;
+    let text = include_str!("stored/0.1.0-cff910b/gate").trim_end();
     assert_eq!(record.to_string(), text);
     assert_eq!(Record::parse(text), Some(record));
 }

@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use crate::documents::{Files, Role, free_port, until};
 
 /// One line for each kind of step. The step `verdict` has three lines: the others have causes or an observer.
-const LINES: &str = include_str!("golden/incidents_schema_2.jsonl");
+const LINES: &str = include_str!("stored/0.1.0-89207b5/incident-log");
 
 /// The steps of these lines.
 fn steps() -> [Step; 14] {

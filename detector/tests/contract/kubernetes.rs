@@ -239,23 +239,10 @@ fn config_maps_keep_their_keys() {
 
 #[test]
 fn report_of_a_rehearsal_keeps_its_key_and_fields() {
-    let problem = |write: &str, fault: &str| {
-        format!(
-            r#"{{"write":"{write}","node":"n1","namespace":"shop","name":"web","took_ms":612,"fault":{fault}}}"#
-        )
-    };
-    let problems = [
-        problem("slice", r#""slow""#),
-        problem("handover", r#""refused","code":400,"message":"no""#),
-        problem("mark", r#""unanswered","reason":"late""#),
-    ];
-    let text = format!(
-        r#"{{"finished_ms":7,"nodes":["n1"],"writes":{{"taint":1,"slice":2,"handover":3,"mark":4}},"problems":[{}]}}"#,
-        problems.join(",")
-    );
+    let text = include_str!("stored/0.1.0-cff910b/rehearsal").trim_end();
     assert_eq!(report::KEY, "rehearsal.json");
     assert_eq!(
-        serde_json::to_string(&Report::decode(&text).unwrap()).unwrap(),
+        serde_json::to_string(&Report::decode(text).unwrap()).unwrap(),
         text
     );
     assert!(Report::decode(&text.replace("\"node\":", "\"later\":1,\"node\":")).is_ok());

@@ -26,6 +26,7 @@ mod platforms;
 mod queries;
 mod saved_files;
 mod status;
+mod stored;
 mod stories;
 mod texts;
 mod wire;

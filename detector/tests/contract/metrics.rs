@@ -59,10 +59,7 @@ fn metrics_keep_their_names_types_and_labels() {
 }
 
 /// A stored history: `n2` was silent for 70 ms, for 2.1 s and for a minute.
-pub(crate) const SILENCES: &str = r#"{"v":1,"since_ms":1000,"until_ms":9000,"window_ms":2000,"resolution_ms":2000,
-"watched_ms":[0,0,0,0,0,0,0,0,0,0,0,0,0,8000,8000,8000,8000],
-"hosts":{"n2":{"at_least":[2,2,2,2,1,1,1,1,1,1,1,1,1,1,0,0,0],"outages":1,"total_ms":62170,"longest_ms":2100,"longest_began_ms":3000,"newest_ms":7000}},
-"others":{"at_least":[0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0,0],"outages":0,"total_ms":0,"longest_ms":0,"longest_began_ms":0,"newest_ms":0}}"#;
+pub(crate) const SILENCES: &str = include_str!("stored/0.1.0-cff910b/silences");
 
 #[test]
 fn history_of_silences_and_its_advice_keep_their_fields() {

@@ -5,7 +5,6 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use anyhow::Context as _;
 use detector::disk::StateDir;
 use detector_controller::decide::action::StayReason;
 use detector_controller::incident::{IncidentRecord as IncidentEntry, SCHEMA as INCIDENT_SCHEMA, Step};
@@ -20,15 +19,7 @@ use detector_k8s::objects::ledger::{self, Ledger, LedgerEntry, Progress};
 
 const EMPTY_LEDGER: &str = r#"{"v":1,"entries":[]}"#;
 
-const LEDGER: &str = concat!(
-    r#"{"v":1,"entries":["#,
-    r#"{"subject":"1111111111111111","node":"n1","uid":"uid-1","zone":"a","boot":"2222222222222222","#,
-    r#""incident":"3333333333333333","steward":"4444444444444444","progress":"leaving","#,
-    r#""reboot":true,"deaf":true,"waits":true,"verdict_ms":1767225600000},"#,
-    r#"{"subject":"5555555555555555","node":"n2","uid":"uid-2","zone":"","boot":"6666666666666666","#,
-    r#""incident":"7777777777777777","steward":"8888888888888888","progress":"marked","#,
-    r#""verdict_ms":1767225600001}]}"#,
-);
+const LEDGER: &str = include_str!("stored/0.1.0-0d864b3/ledger").trim_ascii_end();
 
 /// Written before an entry had a zone and the three flags, and by a later version that adds a field.
 const OTHER_LEDGER: &str = concat!(
@@ -173,26 +164,18 @@ fn pause_switch_keeps_its_key_and_values() {
     assert_eq!(values.map(verdicts::is_paused), [false, false, true, true, true]);
 }
 
-const MEMBER_1: &str = concat!(
-    r#"{"name":"n1","uid":"uid-1","addresses":["10.0.0.1","fd00::1"],"zone":"a","#,
-    r#""key":"a4e09292b651c278b9772c569f5fa9bb13d906b46ab68c9df9dc2b4409f8a209","#,
-    r#""control_plane":true,"leaving":false}"#,
-);
-const MEMBER_2: &str = concat!(
-    r#"{"name":"n2","uid":"uid-2","addresses":["10.0.0.2"],"zone":"","key":null,"#,
-    r#""control_plane":false,"leaving":true}"#,
-);
-const STEWARD: &str = concat!(
-    r#"{"id":"dbd7c718da087099","node":"n1","address":"[fd00::1]:274","#,
-    r#""key":"ce8d3ad1ccb633ec7b70c17814a5c76ecd029685050d344745ba05870e587d59"}"#,
-);
+const MEMBERS: &str = include_str!("stored/0.1.0-0d864b3/roster-members").trim_ascii_end();
+const SHARDS: &str = include_str!("stored/0.1.0-89207b5/roster-members");
+const STEWARDS: &str = include_str!("stored/0.1.0-0d864b3/roster-stewards").trim_ascii_end();
+const COPY: &str = include_str!("stored/0.1.0-0d864b3/roster-copy").trim_ascii_end();
+const COPY_WITH_REVISION: &str = include_str!("stored/0.1.0-89207b5/roster-copy").trim_ascii_end();
 
-/// The key that [`MEMBER_1`] has as text.
+/// The key that the member `n1` has in these texts.
 const MEMBER_KEY: PublicKey = PublicKey([
     0xa4, 0xe0, 0x92, 0x92, 0xb6, 0x51, 0xc2, 0x78, 0xb9, 0x77, 0x2c, 0x56, 0x9f, 0x5f, 0xa9, 0xbb, 0x13,
     0xd9, 0x06, 0xb4, 0x6a, 0xb6, 0x8c, 0x9d, 0xf9, 0xdc, 0x2b, 0x44, 0x09, 0xf8, 0xa2, 0x09,
 ]);
-/// The key that [`STEWARD`] has as text.
+/// The key that the steward has in these texts.
 const STEWARD_KEY: PublicKey = PublicKey([
     0xce, 0x8d, 0x3a, 0xd1, 0xcc, 0xb6, 0x33, 0xec, 0x7b, 0x70, 0xc1, 0x78, 0x14, 0xa5, 0xc7, 0x6e, 0xcd,
     0x02, 0x96, 0x85, 0x05, 0x0d, 0x34, 0x47, 0x45, 0xba, 0x05, 0x87, 0x0e, 0x58, 0x7d, 0x59,
@@ -237,30 +220,19 @@ pub(super) fn roster() -> Roster {
     }
 }
 
-fn roster_copy() -> String {
-    format!(r#"{{"version":1,"members":[{MEMBER_2},{MEMBER_1}],"stewards":[{STEWARD}]}}"#)
-}
-
 #[test]
 fn roster_keeps_its_text_in_config_maps() {
     assert_eq!((shard::MEMBERS, shard::STEWARDS), ("members", "stewards"));
-    let whole = format!(r#"{{"version":1,"shard":0,"shards":1,"members":[{MEMBER_2},{MEMBER_1}]}}"#);
     // Only a larger roster has several texts. The first one then has the hashes of the others.
-    let hashes = r#"["e911150c0b78a8a1","798a8e1a04460ac7"]"#;
-    let parts = vec![
-        format!(r#"{{"version":1,"shard":0,"shards":3,"members":[],"others":{hashes}}}"#),
-        format!(r#"{{"version":1,"shard":1,"shards":3,"members":[{MEMBER_1}]}}"#),
-        format!(r#"{{"version":1,"shard":2,"shards":3,"members":[{MEMBER_2}]}}"#),
-    ];
-    let stewards = format!(r#"{{"version":1,"stewards":[{STEWARD}]}}"#);
-    assert_eq!(encode_members(&roster(), 1), [whole.as_str()]);
+    let parts = Vec::from_iter(SHARDS.lines());
+    assert_eq!(encode_members(&roster(), 1), [MEMBERS]);
     assert_eq!(encode_members(&roster(), 3), parts);
-    assert_eq!(encode_stewards(&roster()), stewards);
-    for members in [vec![whole], parts] {
+    assert_eq!(encode_stewards(&roster()), STEWARDS);
+    for members in [vec![MEMBERS], parts] {
         let mut shards = Shards::default();
-        assert_eq!(shards.handle_stewards(&stewards), Ok(()));
+        assert_eq!(shards.handle_stewards(STEWARDS), Ok(()));
         for text in members {
-            assert_eq!(shards.handle_members(&text), Ok(()));
+            assert_eq!(shards.handle_members(text), Ok(()));
         }
         assert_eq!(shards.roster(), Some(roster()));
     }
@@ -268,8 +240,8 @@ fn roster_keeps_its_text_in_config_maps() {
 
 #[test]
 fn roster_keeps_its_text_on_disk() {
-    assert_eq!(encode_copy(&roster()), roster_copy());
-    assert_eq!(decode_copy(&roster_copy()), Ok(roster()));
+    assert_eq!(encode_copy(&roster()), COPY);
+    assert_eq!(decode_copy(COPY), Ok(roster()));
 }
 
 /// The first member has only the fields without a default. The second one has a field of a later version.
@@ -363,11 +335,7 @@ fn static_roster_entry_keeps_its_text() {
     assert_eq!(file::entry("n1", &MEMBER_KEY), entry);
 }
 
-const KEY_FILE: &str = concat!(
-    r#"{"version":1,"node_uid":"uid-1","#,
-    r#""secret":"0101010101010101010101010101010101010101010101010101010101010101"}"#,
-    "\n",
-);
+const KEY_FILE: &str = include_str!("stored/0.1.0-0d864b3/key");
 
 fn key_record() -> KeyRecord {
     KeyRecord {
@@ -390,12 +358,7 @@ fn state_directory_keeps_its_files() -> anyhow::Result<()> {
     state.write_key(&key_record())?;
     state.write_roster(&roster(), 7)?;
     assert_eq!(fs::read_to_string(path.join("key"))?, KEY_FILE);
-    let copy = roster_copy();
-    let stored = format!(
-        r#"{},"revision":7}}"#,
-        copy.strip_suffix('}').context("an object")?
-    );
-    assert_eq!(fs::read_to_string(path.join("roster.json"))?, stored);
+    assert_eq!(fs::read_to_string(path.join("roster.json"))?, COPY_WITH_REVISION);
     for name in ["key", "roster.json"] {
         assert_eq!(
             fs::metadata(path.join(name))?.permissions().mode(),
@@ -417,7 +380,7 @@ fn agent_reads_state_files_of_another_version() -> anyhow::Result<()> {
     };
     fs::set_permissions(directory.path(), Permissions::from_mode(0o700))?;
     write("key", KEY_FILE)?;
-    write("roster.json", &roster_copy())?;
+    write("roster.json", COPY)?;
     let state = StateDir::open(directory.path())?;
     assert_eq!(state.read_key()?, Some(key_record()));
     // Earlier versions stored no resource version. Each other roster from an API server is newer.

@@ -90,7 +90,7 @@ fn roster(names: &[&str]) -> Roster {
 #[test]
 fn lines_of_the_incident_file_become_metrics() {
     let mut harness = Harness::new();
-    let lines = include_str!("../../../tests/contract/golden/incidents_schema_2.jsonl");
+    let lines = include_str!("../../../tests/contract/stored/0.1.0-89207b5/incident-log");
     for line in lines.lines() {
         let record = IncidentRecord::decode(line.as_bytes()).unwrap();
         harness.metrics.handle_record(&record);
