@@ -237,9 +237,9 @@ fn resource_has_each_field_and_keeps_its_columns() {
     );
 }
 
-/// Clients of the first release reject an object whose timeline has another step or write than those of schema 2.
+/// Leases, stalls and the forced move have fields of their own, and the last release cannot read a timeline with `soften`.
 #[test]
-fn timeline_has_no_step_that_came_after_the_first_release() {
+fn timeline_has_no_step_that_has_a_field_or_that_the_last_release_lacks() {
     let lease = r#""write":"lease","object":"kube-system/kube-scheduler""#;
     let steps = [
         r#""step":"held","hold":"storm""#.to_owned(),
@@ -280,7 +280,11 @@ fn timeline_has_no_step_that_came_after_the_first_release() {
     let report = draft.plan(&[]).unwrap().report;
     assert_eq!(
         json!(report.timeline),
-        json!([{"at_ms": 0, "step": "held", "hold": "storm"}])
+        json!([
+            {"at_ms": 0, "step": "held", "hold": "storm"},
+            {"at_ms": 0, "step": "written", "write": "withdraw", "object": "shop/db-0", "tries": 1},
+            {"at_ms": 0, "step": "written", "write": "reinstate", "object": "shop/db-0", "tries": 1},
+        ])
     );
     assert_eq!((report.leases.len(), report.stalls.len()), (1, 1));
     // They also reject another outcome than their three.
