@@ -159,7 +159,7 @@ fn score_counts_pauses_and_names_the_command_that_covers_them() {
     assert_has(&text, COMMAND);
     assert!(!text.contains("Mistaken:"), "{text}");
     assert!(!ask("score", Some(4_200)).contains("helm upgrade"));
-    assert_has(&ask("score", None), "0.4.0");
+    assert_has(&ask("score", None), "move-after is not known");
     let score: Value = serde_json::from_str(&ask("score --output=json", Some(1_000))).unwrap();
     assert_eq!(
         json!([

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::api::{ClusterApi, has_code};
 use super::incident_list::IncidentList;
-use super::installation::{Installation, older_stewards};
+use super::installation::Installation;
 use super::paragraph::hang;
 use super::status::is_stale;
 use super::story::{count, results};
@@ -59,13 +59,9 @@ pub(super) fn command() -> Command {
 pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Result<ExitCode> {
     let node = options.get_one::<String>("node").cloned().unwrap_or_default();
     let refuse = |reason: String| anyhow!("no fence of {node}: {reason}");
-    let (host, installation, mesh, older) = tokio::try_join!(
-        Host::read(api, &node),
-        Installation::read(api),
-        api.mesh_status(),
-        older_stewards(api),
-    )?;
-    let (scope, force) = check_stewards(&installation, mesh.as_ref(), &older, host.now_ms).map_err(refuse)?;
+    let (host, installation, mesh) =
+        tokio::try_join!(Host::read(api, &node), Installation::read(api), api.mesh_status(),)?;
+    let (scope, force) = check_stewards(&installation, mesh.as_ref(), host.now_ms).map_err(refuse)?;
     if let Some(fence) = host.fence() {
         print(&format!(
             "{} `kubectl detector explain {node}` shows its pods.\n",
@@ -144,7 +140,6 @@ fn announce(pods: &[&str], claims: &[String]) -> Option<String> {
 fn check_stewards(
     installation: &Installation,
     mesh: Option<&MeshStatus>,
-    older: &[String],
     now_ms: u64,
 ) -> Result<(Scope, Force), String> {
     let settings = installation.settings()?;
@@ -162,12 +157,6 @@ fn check_stewards(
     }
     if let Some(hold) = mesh.hold {
         return Err(format!("all verdicts are on hold: {}", explain_hold(hold)));
-    }
-    if !older.is_empty() {
-        return Err(format!(
-            "the stewards on {} are too old to keep a fence: finish the upgrade",
-            list(older)
-        ));
     }
     Ok((settings.scope, force))
 }

@@ -10,7 +10,6 @@ use detector_controller::Settings;
 use detector_controller::node_incident::PATH;
 use detector_controller::verdicts;
 use detector_core::names;
-use detector_core::roster::shard;
 use detector_k8s::http::config_map;
 use detector_k8s::objects::Toleration;
 use detector_k8s::view::{ConfigMapView, Meta};
@@ -219,22 +218,6 @@ impl Installation {
             })
             .map_err(|error| format!("an option of the stewards is invalid: {error}"))
     }
-}
-
-/// The Nodes of the listed stewards that would remove the taint of a fenced host. While there is one, no host is fenced.
-///
-/// # Errors
-/// The API server does not answer, or refuses the request.
-pub(super) async fn older_stewards(api: &ClusterApi) -> anyhow::Result<Vec<String>> {
-    let map: Option<ConfigMapView> = api.get(&config_map(names::STEWARDS)).await?;
-    let text = map.as_ref().and_then(|map| map.data.get(shard::STEWARDS));
-    let entries = text
-        .into_iter()
-        .flat_map(|text| shard::decode_stewards(text).unwrap_or_default());
-    Ok(entries
-        .filter(|entry| !entry.id.keeps_fences())
-        .map(|entry| entry.node)
-        .collect())
 }
 
 #[cfg(test)]

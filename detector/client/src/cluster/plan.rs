@@ -46,17 +46,7 @@ pub(super) async fn run(api: &ClusterApi, options: &ArgMatches) -> anyhow::Resul
             listed => listed?,
         }
     };
-    // Only the state of the mesh tells stewards with the default from older ones, which do not wait.
-    let mesh = if stewards.is_empty() {
-        None
-    } else {
-        api.mesh_status().await.ok().flatten()
-    };
-    let is_older = mesh.is_some_and(|mesh| mesh.move_after_ms.is_none());
     let installed = |name: &str| {
-        if is_older && name == variable(table::MOVE_AFTER.name) {
-            return Some("0".to_owned());
-        }
         let value = stewards.first()?.variable(name)?;
         // All other options keep their defaults, as a later version may allow other values.
         let is_scope = SCOPE.iter().any(|option| variable(option) == name);

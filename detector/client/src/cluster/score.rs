@@ -61,7 +61,7 @@ pub(super) struct Score {
     pub(super) unreadable: Vec<String>,
     /// Which window is safe. None: no steward has stored a history of silences.
     pub(super) advice: Option<WindowAdvice>,
-    /// The stewards' `move-after`. None: they are older than 0.4.0, or their state was not read.
+    /// The stewards' `move-after`. None: their state was not read.
     pub(super) move_after_ms: Option<u64>,
     /// Whether each node has its own `move-after`.
     #[serde(skip)]

@@ -37,8 +37,6 @@ pub(super) struct ForceFacts {
     pub(super) missing_rights: Vec<String>,
     /// Those of [`POLICIES`] that exist without the rules for the option.
     pub(super) strict_policies: Vec<String>,
-    /// The Nodes of the stewards that would not keep a fence.
-    pub(super) older_stewards: Vec<String>,
     /// The Leases of all elections, each with its duration in seconds.
     pub(super) leases: Vec<(LeaseName, u64)>,
 }
@@ -47,7 +45,6 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     match facts.installation.settings().map(|settings| settings.force) {
         Ok(Some(options)) => {
             let mut findings = vec![rights(&facts.force)];
-            findings.extend(older_stewards(&facts.force));
             findings.extend(drivers(&facts.force, &options));
             findings.extend(attachers(&facts.force, &options));
             findings.extend(fenced_nodes(facts));
@@ -88,21 +85,6 @@ fn rights(facts: &ForceFacts) -> Finding {
          Only the chart grants the rights for force-lease-namespaces",
         DOCS,
     )
-}
-
-fn older_stewards(facts: &ForceFacts) -> Option<Finding> {
-    (!facts.older_stewards.is_empty()).then(|| {
-        Finding::new(
-            "force",
-            Level::Degraded,
-            format!(
-                "no host is fenced while older stewards are listed, on {}",
-                list(&facts.older_stewards)
-            ),
-            "finish the upgrade. A steward that has ended leaves the list within 5 min",
-            DOCS,
-        )
-    })
 }
 
 fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {

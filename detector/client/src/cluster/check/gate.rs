@@ -43,7 +43,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 "the stewards report no gate for {}, in spite of the label",
                 list(&unreported)
             ),
-            "wait 40 s after you set the label; stewards of an older version know no gate",
+            "wait 40 s after you set the label",
             DOCS,
         ));
     }

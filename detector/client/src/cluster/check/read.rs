@@ -15,7 +15,7 @@ use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
 use crate::cluster::api::{ClusterApi, has_code};
 use crate::cluster::impact;
-use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
+use crate::cluster::installation::{Installation, Named, Workload};
 use crate::cluster::taints::Situation;
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
@@ -266,11 +266,10 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
     let Some(options) = installation.settings().ok().and_then(|settings| settings.force) else {
         return Ok(ForceFacts::default());
     };
-    let (drivers, missing_rights, policies, older_stewards, leases) = tokio::try_join!(
+    let (drivers, missing_rights, policies, leases) = tokio::try_join!(
         async { if_allowed(api.list::<Driver>(DRIVERS).await) },
         missing_rights(api, &options),
         async { if_allowed(api.list::<Policy>(POLICIES).await) },
-        older_stewards(api),
         async { if_allowed(api.list::<LeaseView>(LIST_PATH).await) },
     )?;
     let is_strict = |policy: &Policy| {
@@ -289,7 +288,6 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
             .filter(is_strict)
             .map(|policy| policy.metadata.name)
             .collect(),
-        older_stewards,
         leases: leases.into_iter().flatten().map(duration).collect(),
     })
 }

@@ -192,36 +192,32 @@ async fn volume_whose_pod_is_gone_is_a_reason_for_a_fence() {
 
 #[test]
 fn stewards_must_be_able_to_force() {
-    type Change = fn(&mut Installation, &mut MeshStatus, &mut Vec<String>);
+    type Change = fn(&mut Installation, &mut MeshStatus);
     let check = |change: Change| {
         let mut installation = Installation {
             stewards: Some(stewards(&[("force", "on"), ("force-after", "7")])),
             ..Installation::default()
         };
-        let (mut mesh, mut older) = (mesh(3), Vec::new());
+        let mut mesh = mesh(3);
         mesh.mode = Mode::Enforce;
-        change(&mut installation, &mut mesh, &mut older);
-        check_stewards(&installation, Some(&mesh), &older, WRITTEN_MS)
+        change(&mut installation, &mut mesh);
+        check_stewards(&installation, Some(&mesh), WRITTEN_MS)
     };
-    assert_eq!(check(|_, _, _| ()).unwrap().1.after, Duration::from_secs(7));
-    let changes: [(Change, &str); 8] = [
-        (|own, _, _| own.stewards = None, "`force: on`"),
+    assert_eq!(check(|_, _| ()).unwrap().1.after, Duration::from_secs(7));
+    let changes: [(Change, &str); 7] = [
+        (|own, _| own.stewards = None, "`force: on`"),
         (
-            |own, _, _| own.stewards = Some(stewards(&[("force", "off")])),
+            |own, _| own.stewards = Some(stewards(&[("force", "off")])),
             "`force: on`",
         ),
         (
-            |own, _, _| own.stewards = Some(stewards(&[("force", "yes")])),
+            |own, _| own.stewards = Some(stewards(&[("force", "yes")])),
             "DETECTOR_FORCE",
         ),
-        (
-            |own, _, _| own.paused = Some("upgrade".to_owned()),
-            "pause switch",
-        ),
-        (|_, mesh, _| mesh.mode = Mode::Observe, "mode observe"),
-        (|_, mesh, _| mesh.written_ms = 0, "no steward works"),
-        (|_, mesh, _| mesh.hold = Some(Hold::Storm), "on hold"),
-        (|_, _, older| older.push("n2".to_owned()), "on n2 are too old"),
+        (|own, _| own.paused = Some("upgrade".to_owned()), "pause switch"),
+        (|_, mesh| mesh.mode = Mode::Observe, "mode observe"),
+        (|_, mesh| mesh.written_ms = 0, "no steward works"),
+        (|_, mesh| mesh.hold = Some(Hold::Storm), "on hold"),
     ];
     for (change, reason) in changes {
         let refusal = check(change).unwrap_err();

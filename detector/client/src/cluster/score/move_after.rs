@@ -53,7 +53,7 @@ pub(in crate::cluster) fn advice(score: &Score) -> Option<(String, Option<String
         score.longest_outage_ms,
     );
     let present = score.move_after_ms.map_or_else(
-        || "Stewards have the option move-after since 0.4.0.".to_owned(),
+        || "The present value of the option move-after is not known.".to_owned(),
         |ms| format!("The option move-after is {} now.", duration(ms)),
     );
     let pauses = format!("each pause below {} that was seen", duration(LIMIT_MS));

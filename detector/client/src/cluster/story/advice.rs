@@ -54,8 +54,8 @@ pub fn explain_hold(hold: Hold) -> Advice {
             "Nothing to do. A place is free again after some seconds.",
         ),
         Hold::ControlPlane => (
-            "A tainted control-plane node gets only the taint dead, which needs current manifests and stewards.",
-            "Repair the host, or upgrade them.",
+            "A tainted control-plane node gets only the taint dead.",
+            "Repair the host.",
         ),
         Hold::OptedOut => (
             "The node has opted out, or an autoscaler or the cloud already removes it.",

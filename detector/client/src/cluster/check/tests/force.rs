@@ -43,7 +43,7 @@ fn nothing_is_said_about_force_without_the_switch() {
 #[test]
 fn each_obstacle_of_a_forced_move_is_found() {
     type Change = fn(&mut Facts);
-    let cases: [(&str, &str, Change); 10] = [
+    let cases: [(&str, &str, Change); 9] = [
         ("force-drivers", "driver.longhorn.io attaches", |facts| {
             let name = "driver.longhorn.io";
             let options = [("force", "on"), ("force-drivers", name)];
@@ -67,9 +67,6 @@ fn each_obstacle_of_a_forced_move_is_found() {
         }),
         ("force", "the policy p forbids", |facts| {
             facts.force.strict_policies.push("p".to_owned());
-        }),
-        ("force", "older stewards are listed, on n1", |facts| {
-            facts.force.older_stewards.push("n1".to_owned());
         }),
         ("fences", "not rebooted yet: n3", |facts| {
             add_fenced_node(facts, "second");
