@@ -17,6 +17,7 @@ use detector_client::cluster;
 use detector_client::kube::{give_back, plan};
 use detector_core::roster;
 use detector_options::usage;
+use detector_support::runtime::small_runtime;
 use detector_support::{saved_file, text};
 
 fn main() -> ExitCode {
@@ -47,8 +48,7 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
         Action::Steward(config) => daemon::steward::run(config),
         Action::ProbeMesh(config) => daemon::probe_mesh::run(&config),
         Action::Status { socket, json } => {
-            let answer =
-                daemon::small_runtime()?.block_on(status::ask(&socket, status::StatusRequest::Status));
+            let answer = small_runtime()?.block_on(status::ask(&socket, status::StatusRequest::Status));
             let answer = answer.map_err(|error| {
                 anyhow::anyhow!(
                     "{}: {error} (in a steward's pod, use --socket /run/node-failure-detector/steward.sock)",
@@ -111,7 +111,7 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
                 status::remove_socket(&socket).with_context(|| socket.display().to_string())?;
             }
             if stays {
-                daemon::small_runtime()?.block_on(daemon::end_signal())?;
+                small_runtime()?.block_on(daemon::end_signal())?;
             }
             Ok(())
         }
@@ -127,19 +127,18 @@ fn run(action: Action) -> anyhow::Result<ExitCode> {
                     node_name?,
                 ))
             };
-            let opened =
-                daemon::small_runtime()?.block_on(gate::open(&datapath::find_bpffs(&bpffs), api, force))?;
+            let opened = small_runtime()?.block_on(gate::open(&datapath::find_bpffs(&bpffs), api, force))?;
             daemon::print_line(&opened.to_string())
         }
         Action::GiveBack { kubeconfig } => {
-            let lines = daemon::small_runtime()?.block_on(async {
+            let lines = small_runtime()?.block_on(async {
                 let servers = Servers::connect(kubeconfig.as_deref()).await?;
                 give_back::run(&*servers).await
             })?;
             daemon::print_line(&give_back::text(&lines))
         }
         Action::Plan(config) => print_plan(&config),
-        Action::Cluster(matches) => return daemon::small_runtime()?.block_on(cluster::run(&matches)),
+        Action::Cluster(matches) => return small_runtime()?.block_on(cluster::run(&matches)),
         Action::Version => daemon::print_line(concat!("detector ", env!("CARGO_PKG_VERSION"))),
     }?;
     Ok(ExitCode::SUCCESS)
@@ -188,7 +187,7 @@ fn diagnose(config: DiagnoseConfig) -> anyhow::Result<()> {
 /// Runs `detector plan`.
 fn print_plan(config: &PlanConfig) -> anyhow::Result<()> {
     let (output, errors) = if config.files.is_empty() {
-        daemon::small_runtime()?.block_on(async {
+        small_runtime()?.block_on(async {
             let servers = Servers::connect(config.kubeconfig.as_deref()).await?;
             plan::texts_from_cluster(config, &*servers).await
         })?
@@ -206,7 +205,7 @@ fn print_plan(config: &PlanConfig) -> anyhow::Result<()> {
 
 /// Runs `detector doctor`. The exit code is the worst level that it found.
 fn run_doctor(config: &doctor::Config, json: bool) -> anyhow::Result<ExitCode> {
-    let facts = daemon::small_runtime()?.block_on(doctor::read(config));
+    let facts = small_runtime()?.block_on(doctor::read(config));
     let findings = doctor::diagnose(config, &facts);
     daemon::print_line(&if json {
         text::json(&serde_json::to_string_pretty(&findings)?)

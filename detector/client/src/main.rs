@@ -12,6 +12,7 @@ use anyhow::Context;
 use clap::Command;
 use detector_client::cluster;
 use detector_options::usage;
+use detector_support::runtime::small_runtime;
 use detector_support::text;
 
 fn command() -> Command {
@@ -58,8 +59,7 @@ fn run() -> anyhow::Result<ExitCode> {
     if let Some(("completion", options)) = matches.subcommand() {
         return print(&completion::script(command(), options));
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("tokio")?.block_on(cluster::run(&matches))
+    small_runtime()?.block_on(cluster::run(&matches))
 }
 
 fn print(text: &str) -> anyhow::Result<ExitCode> {

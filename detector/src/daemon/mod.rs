@@ -9,7 +9,6 @@ pub(crate) mod status_table;
 pub(crate) mod steward;
 
 use std::io::{self, IsTerminal, Write};
-use std::os::unix::net::UnixDatagram;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -19,6 +18,7 @@ use detector::mailbox::{AsyncInbox, Inbox, Outbox, mailbox};
 use detector::memory;
 use detector::realtime::socket::MeshSocket;
 use detector::thread::{self, Scheduling};
+use detector_support::runtime::check_descriptors;
 use detector_support::text::{self, clean};
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -43,15 +43,6 @@ pub(crate) fn print_error(text: &str) {
     let _ignored = writeln!(io::stderr().lock(), "{}", clean(text));
 }
 
-/// Creates the tokio runtime of a short subcommand.
-pub(crate) fn small_runtime() -> anyhow::Result<Runtime> {
-    check_descriptors()?;
-    Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("tokio")
-}
-
 /// Waits until somebody wants this process to end.
 pub(crate) async fn end_signal() -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
@@ -61,14 +52,6 @@ pub(crate) async fn end_signal() -> anyhow::Result<()> {
         _ = interrupt.recv() => {}
     }
     Ok(())
-}
-
-/// tokio panics without descriptors for its signals. Trying them first gives an error instead.
-fn check_descriptors() -> anyhow::Result<()> {
-    let sockets: io::Result<Vec<_>> = (0..4).map(|_| UnixDatagram::pair()).collect();
-    sockets
-        .map(drop)
-        .context("cannot open 8 descriptors; raise the limit on open files")
 }
 
 /// Creates the tokio runtime of an agent or a steward.

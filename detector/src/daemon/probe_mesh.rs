@@ -4,6 +4,7 @@ use anyhow::ensure;
 use detector::cli::config::StewardConfig;
 use detector::status::{self, StatusRequest};
 use detector_core::judge::SubjectStatus;
+use detector_support::runtime::small_runtime;
 use serde::Deserialize;
 
 #[derive(Deserialize)]
@@ -13,7 +14,7 @@ struct Status {
 
 pub(crate) fn run(config: &StewardConfig) -> anyhow::Result<()> {
     let answer = status::ask(&config.common.status_socket, StatusRequest::Status);
-    let Status { subjects } = serde_json::from_str(&super::small_runtime()?.block_on(answer)?)?;
+    let Status { subjects } = serde_json::from_str(&small_runtime()?.block_on(answer)?)?;
     let is_open = |subject: &&SubjectStatus| subject.message_ms.is_some() && subject.heard_by > 0;
     let (open, all) = (subjects.iter().filter(is_open).count(), subjects.len());
     ensure!(

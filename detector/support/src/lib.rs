@@ -5,6 +5,7 @@ pub mod credential_plugin;
 pub mod exchange;
 pub mod kubeconfig;
 pub mod operator;
+pub mod runtime;
 pub mod tls;
 
 // Files that people write or save, and text that is safe for a terminal.

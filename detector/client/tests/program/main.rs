@@ -93,6 +93,16 @@ fn version_is_printed() {
 }
 
 #[test]
+fn lack_of_descriptors_is_an_error() {
+    for descriptors in 4..=12 {
+        let script = format!("ulimit -n {descriptors}; exec \"$0\" status --kubeconfig /gone");
+        let mut shell = Command::new("/bin/sh");
+        let error = run(shell.args(["-c", &script, PROGRAM]).env_clear()).unwrap_err();
+        assert!(error.starts_with("error: "), "with {descriptors}: {error}");
+    }
+}
+
+#[test]
 fn wrong_argument_is_quoted_as_text() {
     for words in [
         &["a\u{202e}\nerror: b"][..],

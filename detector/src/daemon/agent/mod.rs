@@ -40,6 +40,7 @@ use detector_common::packet::health::{MAY_STALL, NO_API_SERVER, NO_REALTIME, REF
 use detector_core::agent::Agent;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::GoodbyeReason;
+use detector_support::runtime::small_runtime;
 use tokio::net::UnixStream;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -73,7 +74,7 @@ pub(crate) fn run(mut config: AgentConfig) -> anyhow::Result<()> {
 /// Stops the agent that listens on `socket`, if there is one, and waits for its end. The agent says goodbye
 /// to the stewards as one that is removed from the host.
 pub(crate) fn stop_running_agent(socket: &Path) -> anyhow::Result<()> {
-    super::small_runtime()?.block_on(async {
+    small_runtime()?.block_on(async {
         if status::ask(socket, StatusRequest::Leave).await.is_err() {
             return Ok(());
         }
