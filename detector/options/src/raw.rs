@@ -319,13 +319,13 @@ impl RawOptions {
 /// Reads a configuration file of limited size.
 ///
 /// # Errors
-/// The file cannot be read, is too large, or is not in UTF-8.
+/// The file cannot be read, is too large, or is no text.
 pub fn read_file(path: &Path) -> Result<String, String> {
     let bytes = bounded::read_file(path, MAX_FILE).map_err(|error| match error.kind() {
         io::ErrorKind::IsADirectory => "a directory; allowed: a file in it".to_owned(),
         _ => error.to_string(),
     })?;
-    encoding::decode(&bytes).map(str::to_owned)
+    encoding::decode(&bytes)
 }
 
 /// A key of the file, as an error shows it. TOML allows any text as a key, so an unusual one is quoted and

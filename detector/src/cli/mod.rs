@@ -447,11 +447,12 @@ mod tests {
         let file = folder.path().join("detector.toml");
         let config = format!("--config={}", file.display());
         let text = "# Zürich\r\nport = 7\r\n";
-        let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (bytes, expected) in [
             (format!("\u{feff}{text}").into_bytes(), None),
             (Vec::new(), None),
-            (utf16, Some("iconv -f UTF-16LE -t UTF-8")),
+            (utf16(&format!("\u{feff}{text}")), None),
+            (utf16(text), Some("UTF-16 with a byte order mark")),
             (b"# Z\xfcrich".to_vec(), Some("line 1 has the byte 0xFC")),
             (
                 b"port = 7\n\0\0".to_vec(),

@@ -58,7 +58,8 @@ impl RosterFile {
         if self.last_bytes.as_ref() == Some(&bytes) {
             return Ok(None);
         }
-        let roster = decode(&bytes).and_then(|text| file::parse(text).map_err(|invalid| invalid.to_string()));
+        let roster =
+            decode(&bytes).and_then(|text| file::parse(&text).map_err(|invalid| invalid.to_string()));
         self.last_bytes = Some(bytes);
         roster.map(Some)
     }
@@ -130,6 +131,13 @@ mod tests {
         fs::write(&path, utf16).unwrap();
         assert!(source.poll().unwrap_err().contains("UTF-16"));
         assert_eq!(source.poll(), Ok(None));
+        let marked = format!("\u{feff}{text}");
+        fs::write(
+            &path,
+            Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes)),
+        )
+        .unwrap();
+        assert_eq!(source.poll().unwrap().unwrap().members.len(), 1);
         fs::write(&path, static_roster(&["n1", "n2", "n3"])).unwrap();
         assert_eq!(source.poll().unwrap().unwrap().members.len(), 3);
     }

@@ -1,21 +1,20 @@
 //! IO: reads kubeconfig files as kubectl does. kube parses them, but is stricter than kubectl about some spellings.
 
-mod gcp;
 mod yaml;
 
 use std::env;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{MAIN_SEPARATOR, Path, PathBuf};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use kube::Config;
+use kube::client::ConfigExt as _;
 use kube::client::middleware::AuthLayer;
-use kube::client::{AuthError, ConfigExt as _};
 use kube::config::{AuthInfo, Cluster, Kubeconfig};
 use secrecy::{ExposeSecret as _, SecretString};
 
 use crate::bounded::{self, MAX_CREDENTIAL};
-use crate::encoding::decode_any;
+use crate::encoding::{decode_any, utf8};
 use crate::tls;
 pub use yaml::documents;
 
@@ -127,34 +126,20 @@ fn current_cluster(file: &mut Kubeconfig) -> Option<&mut Cluster> {
 pub fn auth_layer(config: &Config) -> anyhow::Result<Option<AuthLayer>> {
     let mut config = config.clone();
     config.auth_info.exec = None;
-    // kube panics if a token without an expiry is no valid header.
-    if let Some(provider) = &mut config.auth_info.auth_provider {
+    if let Some(provider) = &config.auth_info.auth_provider {
+        // kube would run its command without a limit on the output, and quote secrets in its errors.
+        ensure!(
+            provider.name != "gcp",
+            "the auth-provider gcp is not supported, as in kubectl; use the credential plugin gke-gcloud-auth-plugin"
+        );
+        // kube panics if a token without an expiry is no valid header.
         let token = provider.config.get("id-token");
         ensure!(
             token.is_none_or(|token| !token.contains(char::is_control)),
             "the id-token has a line break or another control character; allowed: one line"
         );
-        // With these defaults of kubectl, the token of a `cmd-path` always has an expiry.
-        for (key, field) in [
-            ("token-key", "{.access_token}"),
-            ("expiry-key", "{.token_expiry}"),
-        ] {
-            provider.config.entry(key.to_owned()).or_insert(field.to_owned());
-        }
-        if provider.name == "gcp" {
-            gcp::fetch_token(&mut provider.config)?;
-        }
     }
-    config.auth_layer().map_err(|error| match error {
-        // kube's message would quote the command's arguments and output.
-        kube::Error::Auth(AuthError::AuthExecRun { out, .. }) => {
-            anyhow!("the cmd-path of the auth-provider failed ({})", out.status)
-        }
-        kube::Error::Auth(AuthError::ParseTokenKey(error)) => {
-            anyhow!("the cmd-path of the auth-provider must print JSON: {error}")
-        }
-        other => other.into(),
-    })
+    Ok(config.auth_layer()?)
 }
 
 fn mend_cluster(cluster: &mut Cluster, directory: &Path) {
@@ -210,8 +195,8 @@ fn mend_user(user: &mut AuthInfo, directory: &Path) {
     }
 }
 
-/// Somebody renews the token in the file, so it wins. kube reads the file again every minute, but fails on a line end,
-/// and would find a pipe empty. Such a file is therefore read only once.
+/// Somebody renews the token in the file, so it wins. kube reads the file again every minute, but fails on a line end
+/// or a byte order mark, and would find a pipe empty. Such a file is therefore read only once.
 fn read_token_file(user: &mut AuthInfo) -> anyhow::Result<()> {
     let Some(file) = &user.token_file else {
         return Ok(());
@@ -223,9 +208,9 @@ fn read_token_file(user: &mut AuthInfo) -> anyhow::Result<()> {
         // kube reports any other error, unless the user has another credential.
         bytes => bytes.unwrap_or_default(),
     };
-    let text = String::from_utf8(bytes).unwrap_or_default();
+    let text = io::read_to_string(utf8(bytes.as_slice())).unwrap_or_default();
     if let Some(token) = unwrapped(&text) {
-        user.token = (token != text || !Path::new(file).is_file()).then(|| token.into());
+        user.token = (token.as_bytes() != bytes || !Path::new(file).is_file()).then(|| token.into());
     }
     Ok(())
 }

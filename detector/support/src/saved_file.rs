@@ -3,27 +3,17 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
 
-use encoding_rs::{UTF_16BE, UTF_16LE};
-use encoding_rs_io::DecodeReaderBytesBuilder;
-use flate2::read::MultiGzDecoder;
+use compcol::factory;
+use compcol::io::DecoderReader;
 
-use crate::bounded;
+use crate::{bounded, encoding};
 
 /// The name of standard input.
 pub const STANDARD_INPUT: &str = "-";
 
 /// Number of bytes that tell the format of a file.
 const HEAD: u64 = 4096;
-
-/// First bytes of rarer kinds of compression, and their programs. The binary of the agents does not carry their code.
-const PROGRAMS: [(&[u8], &str); 4] = [
-    (b"\xfd7zXZ\0", "xz"),
-    (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"BZh", "bzip2"),
-    (b"\x04\x22\x4d\x18", "lz4"),
-];
 
 /// Files that are no text: a position, the bytes there, and the advice.
 const NO_TEXT: [(usize, &[u8], &str); 3] = [
@@ -36,7 +26,7 @@ const NO_TEXT: [(usize, &[u8], &str); 3] = [
     ),
 ];
 
-type Stream = Box<dyn Read + Send>;
+type Stream = Box<dyn Read>;
 
 /// Opens a file. Bytes that are not UTF-8 stay as they are, unless the file is in UTF-16.
 ///
@@ -54,18 +44,7 @@ pub fn open(path: &Path) -> io::Result<impl BufRead + use<>> {
             return Err(io::Error::other(format!("this is {advice}")));
         }
     }
-    // Windows saves the output of commands in UTF-16, and not always with a byte order mark.
-    let encoding = match head[..] {
-        [1..=0xfd, 0, 1..=0xff, 0, ..] => Some(UTF_16LE),
-        [0, 1..=0xff, 0, 1..=0xff, ..] => Some(UTF_16BE),
-        _ => None,
-    };
-    let decoder = DecodeReaderBytesBuilder::new()
-        .encoding(encoding)
-        .utf8_passthru(true)
-        .strip_bom(true)
-        .build(text);
-    Ok(BufReader::new(decoder))
+    Ok(BufReader::new(encoding::utf8(text)))
 }
 
 /// Reads a whole file. `limit` holds for the file and for its text, in bytes.
@@ -84,11 +63,12 @@ pub fn read(path: &Path, limit: u64) -> io::Result<String> {
 /// Returns a line without the colours of a terminal, and without the special spaces of a web page.
 #[must_use]
 pub fn plain(line: &str) -> String {
-    let mut parts = line.split('\u{1b}');
-    let first = parts.next().unwrap_or_default();
-    let is_last_of_sequence = |c: char| c.is_ascii_alphabetic();
-    let rest = parts.map(|part| part.split_once(is_last_of_sequence).map_or("", |(_, text)| text));
-    let text: String = std::iter::once(first).chain(rest).collect();
+    // The library also drops other control characters, which show that a file is damaged.
+    let text = if line.contains('\u{1b}') {
+        anstream::adapter::strip_str(line).to_string()
+    } else {
+        line.to_owned()
+    };
     if text.is_ascii() {
         return text;
     }
@@ -105,69 +85,10 @@ fn peek(mut stream: Stream) -> io::Result<(Vec<u8>, Stream)> {
 
 fn decompress(file: Stream) -> io::Result<Stream> {
     let (head, file) = peek(file)?;
-    if head.starts_with(b"\x1f\x8b") {
-        return Ok(Box::new(MultiGzDecoder::new(file)));
-    }
-    match PROGRAMS.iter().find(|(start, _)| head.starts_with(start)) {
-        Some((_, program)) => Ok(Box::new(Decompressor::start(program, file)?)),
-        None => Ok(file),
-    }
-}
-
-/// The output of a program that decompresses a file.
-struct Decompressor {
-    program: &'static str,
-    process: Child,
-    output: ChildStdout,
-}
-
-impl Decompressor {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a thread feeds the program while the caller reads its output"
-    )]
-    fn start(program: &'static str, mut file: Stream) -> io::Result<Self> {
-        let mut process = Command::new(program)
-            .arg("-dc")
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|error| {
-                io::Error::other(format!(
-                    "this file needs the program {program} ({error}); install it, or decompress the file first"
-                ))
-            })?;
-        let pipes = process.stdin.take().zip(process.stdout.take());
-        let (mut input, output) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
-        // After an error, the input ends too early, and the program fails.
-        std::thread::Builder::new().spawn(move || io::copy(&mut file, &mut input))?;
-        Ok(Self {
-            program,
-            process,
-            output,
-        })
-    }
-}
-
-impl Read for Decompressor {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.output.read(buffer)?;
-        if length == 0 && !buffer.is_empty() && !self.process.wait()?.success() {
-            let program = self.program;
-            return Err(io::Error::other(format!(
-                "{program} cannot decompress it, so it is damaged or incomplete"
-            )));
-        }
-        Ok(length)
-    }
-}
-
-impl Drop for Decompressor {
-    fn drop(&mut self) {
-        // Usually the program has already ended.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
+    Ok(match factory::detect(&head).and_then(factory::decoder_by_name) {
+        Some(decoder) => Box::new(DecoderReader::new(file, decoder)),
+        None => file,
+    })
 }
 
 #[cfg(test)]
@@ -176,6 +97,7 @@ mod tests {
     use std::io::{self, ErrorKind};
     use std::process::Command;
 
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
     use tempfile::NamedTempFile;
 
     use super::read;
@@ -192,63 +114,67 @@ mod tests {
         read(file(bytes).path(), 1_000)
     }
 
-    fn compressed(program: &str, bytes: &[u8]) -> Vec<u8> {
+    fn gzip(bytes: &[u8]) -> Vec<u8> {
         let file = file(bytes);
-        let output = Command::new(program).arg("-c").arg(file.path()).output();
+        let output = Command::new("gzip").arg("-c").arg(file.path()).output();
         output.unwrap().stdout
     }
 
-    /// Whether this test has to skip itself. A minimal system has gzip, but no xz.
-    fn lacks_xz() -> bool {
-        let is_missing = Command::new("xz").arg("--version").output().is_err();
-        if is_missing {
-            detector_test_support::skip::skipped("xz", "it is not installed").unwrap();
-        }
-        is_missing
+    /// The output of gzip, xz, zstd, bzip2 and lz4 for 100 copies of the text.
+    fn samples() -> [Vec<u8>; 5] {
+        [
+        "H4sIAAAAAAAAA0vLLCou4eWKOrynKDM5g5crbZQ/yh/lj/JH+aN8IvgAeJWIq0AGAAA=",
+        "/Td6WFoAAATm1rRGAgAhARYAAAB0L+Wj4AY/AB9dADMaSqwMci55a1WYjTQx69dmcCyJ0rMqxblQ0W/jG74AAB/ojRw9tQ+WAAE7wAwAAADQdCsOscRn+wIAAAAABFla",
+        "KLUv/QRYxQAAgGZpcnN0DQpaw7xyaWNoDQoBAFqcfy4BcutrMg==",
+        "QlpoOTFBWSZTWe1I+/MAAV3DjAASABAJYBwAAAQIACAAcEDQNAKVJo00GBF4RaIskXZFgi0RbItkXpF0RZIvSL4i+IvxdyRThQkO1I+/MA==",
+        "BCJNGGRApyEAAAD/AWZpcnN0DQpaw7xyaWNoDQoQAP///////x5QaWNoDQoAAAAA+NXM0Q==",
+]
+        .map(|sample| BASE64_STANDARD.decode(sample).unwrap())
     }
 
     #[test]
     fn each_encoding_and_compression_gives_the_same_text() {
-        if lacks_xz() {
-            return;
-        }
         let marked = format!("\u{feff}{TEXT}");
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
         let (first, second) = TEXT.as_bytes().split_at(3);
-        let forms: [Vec<u8>; 8] = [
+        let forms: [Vec<u8>; 6] = [
             TEXT.into(),
             marked.clone().into(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(TEXT, u16::to_le_bytes),
-            compressed("gzip", &utf16(TEXT, u16::to_be_bytes)),
-            [compressed("gzip", first), compressed("gzip", second)].concat(),
-            compressed("xz", TEXT.as_bytes()),
+            gzip(&utf16(&marked, u16::to_be_bytes)),
+            [gzip(first), gzip(second)].concat(),
         ];
         for bytes in forms {
             assert_eq!(text(&bytes).unwrap(), TEXT, "{bytes:x?}");
         }
         assert_eq!(text(b"Z\xfcrich").unwrap(), "Z\u{fffd}rich");
+        for bytes in samples() {
+            for parts in [1, 2] {
+                let text = read(file(&bytes.repeat(parts)).path(), 10_000);
+                assert_eq!(text.unwrap(), TEXT.repeat(100 * parts), "{bytes:x?}");
+            }
+        }
     }
 
     #[test]
     fn incomplete_file_and_archive_are_errors() {
-        if lacks_xz() {
-            return;
-        }
-        for program in ["gzip", "xz"] {
-            let bytes = compressed(program, TEXT.as_bytes());
-            assert!(text(&bytes[..bytes.len() - 9]).is_err(), "{program}");
+        for bytes in samples() {
+            for missing in [1, 9] {
+                let cut = file(&bytes[..bytes.len() - missing]);
+                assert!(read(cut.path(), 10_000).is_err(), "{bytes:x?}");
+            }
         }
         let tar = [&[b'a'; 257][..], b"ustar"].concat();
-        let error = text(&compressed("gzip", &tar)).unwrap_err();
+        let error = text(&gzip(&tar)).unwrap_err();
         assert!(error.to_string().contains("tar archive"), "{error}");
     }
 
     #[test]
     fn limit_holds_before_and_after_decompression() {
-        let bomb = compressed("gzip", &[b'a'; 1_001]);
-        assert_eq!(text(&bomb).unwrap_err().kind(), ErrorKind::FileTooLarge);
+        for bomb in samples().into_iter().chain([gzip(&[b'a'; 1_001])]) {
+            assert_eq!(text(&bomb).unwrap_err().kind(), ErrorKind::FileTooLarge);
+        }
         // Its first bytes would give another error, if they were read.
         let huge = file(b"PK\x03\x04");
         huge.as_file().set_len(1_001).unwrap();

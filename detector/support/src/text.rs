@@ -2,8 +2,10 @@
 //! they must not move the cursor, add a row, or turn the direction of a line. This module does no IO.
 
 use std::error::Error;
+use std::io::Write as _;
 
 use detector_core::verdict::Hold;
+use tabwriter::TabWriter;
 
 /// Maximum number of names in one line.
 const MAX_NAMES: usize = 5;
@@ -83,21 +85,14 @@ fn changes_terminal(c: char) -> bool {
 /// Aligns the cells of a table. The first row is the header.
 #[must_use]
 pub fn table(rows: &[impl AsRef<[String]>]) -> String {
-    let rows = Vec::from_iter(rows.iter().map(AsRef::as_ref));
-    let columns = rows.first().map_or(0, |header| header.len());
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or_default()
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let mut text = String::new();
+    let mut writer = TabWriter::new(Vec::new()).minwidth(0).padding(2);
     for row in rows {
-        let cells = row.iter().zip(&widths);
-        let cells = cells.map(|(cell, width)| format!("{:<width$}", printable(cell)));
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
+        let cells = Vec::from_iter(row.as_ref().iter().map(|cell| printable(cell)));
+        let _vector_cannot_fail = writeln!(writer, "{}", cells.join("\t"));
     }
-    text
+    let aligned = writer.into_inner().unwrap_or_default();
+    let aligned = String::from_utf8_lossy(&aligned);
+    aligned.lines().flat_map(|line| [line.trim_end(), "\n"]).collect()
 }
 
 /// The first names, and the number of the others.

@@ -21,6 +21,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, Error, InconsistentKeys, RootCertStore};
 
 use crate::bounded::{self, MAX_CREDENTIAL};
+use crate::encoding::decode_any;
 
 const NO_CERTIFICATE: &str = "has no certificate; allowed: PEM, with the line BEGIN CERTIFICATE";
 
@@ -114,7 +115,8 @@ pub(crate) fn load(name: &str, data: Option<&str>, file: Option<&str>) -> anyhow
             (BASE64_STANDARD.decode(data).ok()).with_context(|| format!("{name}-data is not base64"))
         }
         (None, Some(file)) => {
-            bounded::read_file(file, MAX_CREDENTIAL).with_context(|| format!("{name} {file}"))
+            let bytes = bounded::read_file(file, MAX_CREDENTIAL).with_context(|| format!("{name} {file}"));
+            bytes.map(|bytes| decode_any(&bytes).into_bytes())
         }
         (None, None) => return Ok(None),
     };

@@ -75,10 +75,6 @@ fn endless_credential_is_refused_with_its_limit() {
         ),
         ("", plugin("/bin/cat /dev/zero")),
         ("", plugin("/bin/cat /dev/zero >&2")),
-        (
-            "",
-            json!({"auth-provider": {"name": "gcp", "config": {"cmd-path": "/bin/cat", "cmd-args": "/dev/zero"}}}),
-        ),
     ] {
         for words in WITH_KUBECONFIG {
             assert_refused(words, &kubeconfig(authority, &user), "up to 4194304");

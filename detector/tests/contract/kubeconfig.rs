@@ -61,8 +61,8 @@ fn bad_credentials_are_an_error_without_secrets() {
         (with_plugin("secret", "exit 3"), "\"/bin/sh\" failed"),
         (with_plugin("secret\n", ""), "line break"),
         (oidc, "line break"),
-        (gcp("/bin/cat", "/gone/secret"), "cmd-path"),
-        (gcp("/bin/echo", "secret"), "must print JSON"),
+        (gcp("/bin/cat", "/gone/secret"), "gke-gcloud-auth-plugin"),
+        (gcp("/bin/echo", "secret"), "gcp is not supported"),
     ] {
         let (error, lines) = plan(&user);
         assert!(error.contains(cause) && !error.contains("secret"), "{error}");

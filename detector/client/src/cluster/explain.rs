@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::api::{ClusterApi, NamedIncident};
 use super::incident_list::{IncidentList, from};
-use super::paragraph::{hang, wrap};
+use super::paragraph::hang;
 use super::status::is_stale;
 use super::story::{Advice, PodGroup, Story, aligned, date, duration, is_back};
 use super::{host_reports, outage, output, print, taints, warn};
@@ -209,7 +209,7 @@ fn explain(incident: &NamedIncident, is_back: bool, is_whole: bool) -> String {
     let report = &incident.report;
     let story = Story::new(report, is_back, is_whole);
     let mut text = format!("{}  {}\n\n", incident.name(), date(report.started_ms));
-    text.push_str(&wrap(&story.summary.join(" "), ""));
+    text.push_str(&hang("", &story.summary.join(" ")));
     for (title, lines) in [
         ("WORKLOADS", &story.workloads),
         ("LEASES THAT THE NODE HELD", &story.leases),
@@ -257,7 +257,7 @@ fn explain(incident: &NamedIncident, is_back: bool, is_whole: bool) -> String {
 fn pods(group: &PodGroup) -> String {
     let mut text = String::new();
     if let Some(Advice { why, cure }) = &group.advice {
-        text.push_str(&wrap(&format!("{why} {cure}"), "    "));
+        text.push_str(&hang("    ", &format!("{why} {cure}")));
     }
     for (pod, times) in &group.pods {
         text.push_str(format!("    - {pod}  {times}").trim_end());

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use super::api::ClusterApi;
-use super::paragraph::{hang, wrap};
+use super::paragraph::hang;
 use super::story::duration;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::names;
@@ -43,7 +43,7 @@ pub(super) async fn read(
         Ok(events) => sections(incident, &events, node, newest),
         Err(error) => {
             let remark = printable(&format!("The Events of the host cannot be read: {error:#}"));
-            format!("{}\n{}", sections(incident, &[], node, newest), wrap(&remark, ""))
+            format!("{}\n{}", sections(incident, &[], node, newest), hang("", &remark))
         }
     }
 }
@@ -94,7 +94,7 @@ fn sections(incident: &NodeIncident, events: &[Value], node: &NodeView, newest: 
         .min_by_key(|crash| ms(crash.at).abs_diff(started));
     if let Some(crash) = crash {
         output.push_str("\nTHE KERNEL CRASHED\n");
-        output.push_str(&wrap(&printable(&crash.cause), "  "));
+        output.push_str(&hang("  ", &printable(&crash.cause)));
         output.push_str("  The host has the whole log in /sys/fs/pstore or /var/lib/systemd/pstore.\n");
     }
     output

@@ -1,35 +1,20 @@
 //! Breaks text into lines for a terminal.
 
+use textwrap::{Options, WordSplitter};
+
 /// Width of the text, in characters.
 const WIDTH: usize = 100;
 
-/// Writes a paragraph after a mark. Its other lines are below its first word.
+/// Writes a paragraph after a mark or an indent. Its other lines are below its first word.
 pub(super) fn hang(mark: &str, text: &str) -> String {
     let indent = " ".repeat(mark.chars().count());
-    let paragraph = wrap(text, &indent);
-    format!("{mark}{}", paragraph.strip_prefix(&indent).unwrap_or(&paragraph))
-}
-
-/// Breaks a paragraph into lines.
-pub(super) fn wrap(text: &str, indent: &str) -> String {
-    let mut lines = String::new();
-    let mut length = 0;
-    for word in text.split_whitespace() {
-        let word_length = word.chars().count();
-        if length == 0 || length + 1 + word_length > WIDTH {
-            lines.push_str(if length == 0 { indent } else { "\n" });
-            if length > 0 {
-                lines.push_str(indent);
-            }
-            length = indent.len();
-        } else {
-            lines.push(' ');
-            length += 1;
-        }
-        lines.push_str(word);
-        length += word_length;
-    }
-    lines + "\n"
+    let options = Options::new(WIDTH)
+        .initial_indent(mark)
+        .subsequent_indent(&indent)
+        // Names and commands stay whole, so that a user can copy them.
+        .word_splitter(WordSplitter::NoHyphenation)
+        .break_words(false);
+    textwrap::fill(&Vec::from_iter(text.split_whitespace()).join(" "), options) + "\n"
 }
 
 #[cfg(test)]
