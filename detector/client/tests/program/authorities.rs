@@ -13,7 +13,7 @@ use crate::{Laptop, run};
 type Pair = CertifiedKey<KeyPair>;
 
 /// A certificate with `CA:TRUE`, as `openssl req -x509` makes it.
-fn self_signed(change: fn(&mut CertificateParams)) -> Pair {
+pub(crate) fn self_signed(change: fn(&mut CertificateParams)) -> Pair {
     let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     change(&mut params);

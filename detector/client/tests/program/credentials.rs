@@ -13,7 +13,7 @@ use crate::servers::Server;
 use crate::{Laptop, run};
 
 /// A plugin that prints this status, and ends with this exit code.
-fn plugin(status: &Value, code: u8) -> Value {
+pub(crate) fn plugin(status: &Value, code: u8) -> Value {
     let version = "client.authentication.k8s.io/v1";
     let credential = json!({"apiVersion": version, "kind": "ExecCredential", "status": status});
     json!({"apiVersion": version, "interactiveMode": "Never", "command": "/bin/sh",
@@ -89,7 +89,7 @@ fn empty_token_file_does_not_hide_the_token() {
 }
 
 /// A plugin that runs this script, in which `answer` prints the status, and `$RUNS` is the number of this run.
-fn counting_plugin(status: &Value, script: &str) -> (Value, tempfile::NamedTempFile) {
+pub(crate) fn counting_plugin(status: &Value, script: &str) -> (Value, tempfile::NamedTempFile) {
     let (mut exec, runs) = (plugin(status, 0), tempfile::NamedTempFile::new().unwrap());
     let start = r#"echo >> "$0"; RUNS=$(wc -l < "$0"); answer() { printf %s "$CREDENTIAL" | sed "s/NUMBER/$((RUNS))/"; }"#;
     *exec.get_mut("args").unwrap() = json!(["-c", format!("{start}; {script}"), runs.path()]);
@@ -147,7 +147,7 @@ fn plugin_is_asked_again_for_a_rejected_token() {
 }
 
 /// The certificate without its version and extensions, as X.509 version 1 has it. Its signature is then wrong.
-fn as_version_1(der: &[u8]) -> Vec<u8> {
+pub(crate) fn as_version_1(der: &[u8]) -> Vec<u8> {
     let fields = |der: &[u8]| {
         yasna::parse_der(der, |reader| reader.collect_sequence_of(|field| field.read_der())).unwrap()
     };

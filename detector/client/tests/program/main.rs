@@ -17,6 +17,7 @@ mod oidc;
 mod old_state;
 mod plan;
 mod proxy;
+mod repairs;
 mod servers;
 mod spellings;
 mod uninstall;
