@@ -1,12 +1,12 @@
 //! The commands of `kubectl detector`. This crate builds for Linux, macOS and Windows, so it uses nothing of one system alone.
 //! Agents and stewards use nothing of it. The library is internal to this repository.
 //!
-//! | module | has |
-//! |---|---|
-//! | [`cluster`] | the commands |
-//! | `access` | their way to the API server: kubeconfig, proxy, OIDC, impersonation |
-//! | [`kube`] | `plan` and `give-back`, which also run in a steward's pod |
+//! Each module is a layer, and `README.md` describes them. [`cluster`] has the subcommands.
 
 mod access;
 pub mod cluster;
-pub mod kube;
+mod read;
+mod tell;
+mod terminal;
+#[cfg(test)]
+mod tests;

@@ -205,7 +205,7 @@ pub fn command() -> Command {
         )
         .subcommand(
             Command::new("give-back")
-                .about(detector_client::kube::give_back::ABOUT)
+                .about(cluster::give_back::ABOUT)
                 .args(flags(|option| GIVE_BACK.contains(&option.name))),
         )
         .subcommand(plan::command())

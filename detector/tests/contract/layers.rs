@@ -1,4 +1,4 @@
-//! The controller, the daemon and xtask keep the structure that their documentation describes.
+//! The controller, the client, the daemon and xtask keep the structure that their documentation describes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use regex::Regex;
 
+const CLIENT: &str = "client/src";
 const CONTROLLER: &str = "controller/src";
 const DAEMON: &str = "src";
 const XTASK: &str = "../xtask/src";
@@ -22,6 +23,7 @@ const LAYERS: [&str; 8] = [
     "report",
     "remediator",
 ];
+const CLIENT_LAYERS: [&str; 5] = ["terminal", "access", "read", "tell", "cluster"];
 const XTASK_LAYERS: [&str; 7] = ["command", "host", "tools", "builds", "checks", "tasks", "main"];
 
 type Module = Vec<String>;
@@ -82,6 +84,7 @@ fn uses(directory: &str) -> Result<BTreeSet<(String, String)>> {
 fn each_layer_uses_only_those_below_it() -> Result<()> {
     for (directory, layers, example) in [
         (CONTROLLER, &LAYERS[..], ("rules", "context")),
+        (CLIENT, &CLIENT_LAYERS, ("tell", "read")),
         (XTASK, &XTASK_LAYERS, ("tasks", "tools")),
     ] {
         let rank = |name: &str| layers.iter().position(|layer| *layer == name);
@@ -96,7 +99,7 @@ fn each_layer_uses_only_those_below_it() -> Result<()> {
 
 #[test]
 fn no_modules_use_each_other_in_a_circle() -> Result<()> {
-    for directory in [CONTROLLER, DAEMON, XTASK] {
+    for directory in [CONTROLLER, CLIENT, DAEMON, XTASK] {
         let mut uses = uses(directory)?;
         assert!(!uses.is_empty(), "{directory}");
         while !uses.is_empty() {

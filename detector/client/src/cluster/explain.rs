@@ -6,12 +6,13 @@ use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
-use super::api::{ClusterApi, NamedIncident};
-use super::incident_list::{IncidentList, from};
-use super::paragraph::hang;
-use super::status::is_stale;
-use super::story::{Advice, PodGroup, Story, aligned, date, duration, is_back};
-use super::{host_reports, outage, output, print, taints, warn};
+use crate::read::api::{ClusterApi, NamedIncident};
+use crate::read::incident_list::{IncidentList, from};
+use crate::read::installation::is_stale;
+use crate::tell::story::{Advice, PodGroup, Story, aligned, date, duration, is_back};
+use crate::tell::{host_reports, outage, taints};
+use crate::terminal::paragraph::hang;
+use crate::terminal::{output, print, warn};
 use detector_controller::node_incident::API_VERSION;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::Verdict;
@@ -272,8 +273,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::cluster::incident_list::tests::{incident, observed, with_defaults};
-    use crate::cluster::manual::assert_shown;
+    use crate::read::incident_list::tests::{incident, observed, with_defaults};
+    use crate::tests::manual::assert_shown;
     use detector_controller::decide::action::StayReason;
 
     fn explain(incident: &NamedIncident) -> String {
@@ -367,7 +368,7 @@ mod tests {
 
     #[test]
     fn dead_node_is_not_said_to_be_heard() {
-        let mut mesh = crate::cluster::fixture::mesh(3);
+        let mut mesh = crate::tests::fixture::mesh(3);
         let node = mesh.nodes.get_mut("n1").unwrap();
         (node.verdict, node.heard_by) = (Verdict::Dead, 2);
         assert_eq!(
@@ -378,7 +379,7 @@ mod tests {
 
     #[test]
     fn silent_node_without_an_incident_is_explained_by_the_hold() {
-        let mut mesh = crate::cluster::fixture::mesh(3);
+        let mut mesh = crate::tests::fixture::mesh(3);
         mesh.hold = Some(detector_core::verdict::Hold::Storm);
         assert_eq!(why_none(&mesh, "n1", &[]), None);
         let node = mesh.nodes.get_mut("n1").unwrap();

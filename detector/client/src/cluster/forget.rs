@@ -6,9 +6,9 @@ use anyhow::ensure;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::api::{ClusterApi, has_code};
-use super::print;
-use super::story::duration;
+use crate::read::api::{ClusterApi, has_code};
+use crate::tell::story::duration;
+use crate::terminal::print;
 use detector_core::move_after::{KEY, Pauses};
 use detector_core::names;
 use detector_k8s::http::{MERGE, config_map, node_path, patch};

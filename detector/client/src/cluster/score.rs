@@ -11,12 +11,12 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 use serde::Serialize;
 
-use super::api::{ClusterApi, NamedIncident};
-use super::gates::{self, Gates};
-use super::incident_list::{IncidentList, from};
-use super::paragraph::hang;
-use super::story::{count, date, duration};
-use super::{output, print};
+use crate::read::api::{ClusterApi, NamedIncident};
+use crate::read::incident_list::{IncidentList, from};
+use crate::tell::gates::{self, Gates};
+use crate::tell::story::{count, date, duration};
+use crate::terminal::paragraph::hang;
+use crate::terminal::{output, print, warn};
 use detector_controller::incident::Step;
 use detector_controller::node_incident::PodReport;
 use detector_core::mesh_status::{self, MeshStatus};
@@ -350,7 +350,7 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
     let (list, score) = Score::read(api, matches).await?;
     let remark = list.remark(&list.incidents);
     print(&if is_json(matches) {
-        super::warn(&remark);
+        warn(&remark);
         detector_support::text::json(&serde_json::to_string_pretty(&score)?) + "\n"
     } else {
         render(&score) + &remark
@@ -535,8 +535,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::cluster::incident_list::tests::{incident, observed, with_defaults};
-    use crate::cluster::manual::assert_shown;
+    use crate::read::incident_list::tests::{incident, observed, with_defaults};
+    use crate::tests::manual::assert_shown;
 
     fn score(reports: Vec<Value>) -> Score {
         Score::new(&IncidentList {

@@ -10,13 +10,14 @@ use anstyle_query::windows::enable_ansi_colors;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde::Serialize;
 
-use super::api::ClusterApi;
-use super::impact::{self, Impact};
-use super::incident_list::IncidentList;
-use super::installation::{Component, Installation, Workload};
-use super::paragraph::hang;
-use super::taints::{self, Situation, StayingTaint};
-use super::{gates, is_closed_pipe, outage, output, pause, print, print_error};
+use crate::read::api::ClusterApi;
+use crate::read::incident_list::IncidentList;
+use crate::read::installation::{Component, Installation, Workload, age, is_stale};
+use crate::tell::impact::{self, Impact};
+use crate::tell::taints::{self, Situation, StayingTaint};
+use crate::tell::{gates, outage};
+use crate::terminal::paragraph::hang;
+use crate::terminal::{is_closed_pipe, output, pause, print, print_error};
 use detector_core::long_window::WindowReason;
 use detector_core::mesh_status::{MemberStatus, MeshStatus, write_interval};
 use detector_core::mode::Mode;
@@ -35,9 +36,6 @@ const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
 
 /// A table with more nodes has only those with a problem.
 const MAX_HEALTHY: usize = 100;
-
-/// Time that the state may be late, as a steward may just have been replaced.
-const LATE: Duration = Duration::from_secs(20);
 
 /// A state that is later than this shows its verdicts as past. Its steward may have died with a node that it calls `Alive`.
 const PUNCTUAL: Duration = Duration::from_secs(3);
@@ -259,15 +257,6 @@ fn installation_problems(installation: &Installation, mesh: Option<&MeshStatus>)
         );
     }
     problems
-}
-
-pub(super) fn age(mesh: &MeshStatus, now_ms: u64) -> Duration {
-    Duration::from_millis(now_ms.saturating_sub(mesh.written_ms))
-}
-
-/// Whether the stewards have stopped to write the state of the mesh.
-pub(super) fn is_stale(mesh: &MeshStatus, now_ms: u64) -> bool {
-    age(mesh, now_ms) > write_interval(mesh.members) + LATE
 }
 
 fn mesh_problems(mesh: Option<&MeshStatus>, now_ms: u64) -> Vec<String> {

@@ -11,7 +11,7 @@ mod completion;
 mod credentials;
 mod impact;
 mod impersonation;
-#[path = "../../src/cluster/manual.rs"]
+#[path = "../../src/tests/manual.rs"]
 mod manual;
 mod oidc;
 mod old_state;

@@ -2,7 +2,7 @@
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::installation::Workload;
+use crate::read::installation::Workload;
 use detector_core::names;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::{SickCondition, Toleration};

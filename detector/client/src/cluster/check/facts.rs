@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::force::ForceFacts;
-use super::metallb::{Advertisement, Pool};
-use super::rehearsal::Rehearsal;
-use super::webhooks::ConfiguredWebhook;
-use crate::cluster::impact::Impact;
-use crate::cluster::installation::{Installation, Workload};
+use serde::Deserialize;
+
+use super::webhooks::{ConfiguredWebhook, Target};
+use crate::read::installation::{Installation, Workload};
+use crate::tell::impact::Impact;
+use detector_controller::rehearsal::report::Report;
 use detector_core::mesh_status::MeshStatus;
-use detector_k8s::objects::lease::Lease;
-use detector_k8s::view::NodeView;
+use detector_k8s::objects::lease::{Lease, LeaseName};
+use detector_k8s::objects::selector::Selector;
+use detector_k8s::view::{Meta, NodeView};
 
 /// All that the rules need.
 #[derive(Debug, Default)]
@@ -55,4 +56,53 @@ pub(super) struct Facts {
     pub(super) gate_webhooks: Vec<ConfiguredWebhook>,
     /// The last rehearsal, or why its result cannot be read. None: no steward has published one.
     pub(super) rehearsal: Option<Result<Rehearsal, String>>,
+}
+
+/// What is only read if the stewards have the option. What the user may not read is left out.
+#[derive(Debug, Default)]
+pub(super) struct ForceFacts {
+    /// Whether each installed CSI driver attaches its volumes. None: the user may not list them.
+    pub(super) drivers: Option<BTreeMap<String, bool>>,
+    /// The rights that the stewards lack.
+    pub(super) missing_rights: Vec<String>,
+    /// The policies that should have rules for the option, but lack them.
+    pub(super) strict_policies: Vec<String>,
+    /// The Leases of all elections, each with its duration in seconds.
+    pub(super) leases: Vec<(LeaseName, u64)>,
+}
+
+/// The last rehearsal.
+#[derive(Debug)]
+pub(super) struct Rehearsal {
+    pub(super) report: Report,
+    /// Time since its end.
+    pub(super) age_s: u64,
+    /// The labels of the object of each problem, in the same order.
+    pub(super) targets: Vec<Target>,
+    /// All webhooks of the cluster. None: the user may not read them.
+    pub(super) webhooks: Option<Vec<ConfiguredWebhook>>,
+}
+
+/// An `L2Advertisement`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Advertisement {
+    pub(super) metadata: Meta,
+    pub(super) spec: AdvertisementSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct AdvertisementSpec {
+    /// A Node must match one of them, if there are any.
+    pub(super) node_selectors: Vec<Selector>,
+    /// With neither names nor selectors, it is for all pools.
+    pub(super) ip_address_pools: Vec<String>,
+    pub(super) ip_address_pool_selectors: Vec<Selector>,
+}
+
+/// An `IPAddressPool`.
+#[derive(Debug, Default, Deserialize)]
+pub(super) struct Pool {
+    pub(super) metadata: Meta,
 }

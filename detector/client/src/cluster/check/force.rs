@@ -1,8 +1,6 @@
 //! Rules about the option `force`, and about Nodes that are fenced.
 
-use std::collections::BTreeMap;
-
-use super::facts::Facts;
+use super::facts::{Facts, ForceFacts};
 use super::finding::Finding;
 use detector_controller::Force;
 use detector_k8s::objects::Node;
@@ -27,19 +25,6 @@ const ATTACHER_LEASE: &str = "external-attacher-leader-";
 
 /// Duration of that Lease by default, in seconds.
 const USUAL_LEASE_S: u64 = 15;
-
-/// What is only read if the stewards have the option. What the user may not read is left out.
-#[derive(Debug, Default)]
-pub(super) struct ForceFacts {
-    /// Whether each installed CSI driver attaches its volumes. None: the user may not list them.
-    pub(super) drivers: Option<BTreeMap<String, bool>>,
-    /// The rights that the stewards lack.
-    pub(super) missing_rights: Vec<String>,
-    /// Those of [`POLICIES`] that exist without the rules for the option.
-    pub(super) strict_policies: Vec<String>,
-    /// The Leases of all elections, each with its duration in seconds.
-    pub(super) leases: Vec<(LeaseName, u64)>,
-}
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     match facts.installation.settings().map(|settings| settings.force) {

@@ -4,7 +4,7 @@ use std::ptr;
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::gates;
+use crate::tell::gates;
 use detector_core::gate::Label;
 use detector_core::names;
 use detector_k8s::objects::gate_webhooks::{AGENTS_EXEMPTION, blocking_webhooks};

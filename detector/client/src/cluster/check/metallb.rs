@@ -1,12 +1,10 @@
 //! Whether MetalLB moves its addresses when stewards withdraw a node.
 
-use serde::Deserialize;
 use serde_json::json;
 
-use super::facts::Facts;
+use super::facts::{Advertisement, Facts, Pool};
 use super::finding::Finding;
 use detector_core::names::WITHDRAWN;
-use detector_k8s::objects::selector::Selector;
 use detector_k8s::view::Meta;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
@@ -19,30 +17,6 @@ pub(super) const POOLS: &str = "/apis/metallb.io/v1beta1/ipaddresspools";
 
 /// MetalLB announces nothing from a Node with this label, unless it is told to ignore it.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-
-/// An `L2Advertisement`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Advertisement {
-    metadata: Meta,
-    spec: Spec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Spec {
-    /// A Node must match one of them, if there are any.
-    node_selectors: Vec<Selector>,
-    /// With neither names nor selectors, it is for all pools.
-    ip_address_pools: Vec<String>,
-    ip_address_pool_selectors: Vec<Selector>,
-}
-
-/// An `IPAddressPool`.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct Pool {
-    metadata: Meta,
-}
 
 impl Advertisement {
     fn has_selector(&self) -> bool {

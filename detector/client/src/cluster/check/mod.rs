@@ -24,8 +24,8 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 
-use super::api::ClusterApi;
-use super::{output, print};
+use crate::read::api::ClusterApi;
+use crate::terminal::{output, print};
 use detector_options::is_json;
 use facts::Facts;
 use finding::{Finding, render, worst};

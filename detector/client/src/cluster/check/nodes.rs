@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::installation::Workload;
 use crate::cluster::status::long_windows;
-use crate::kube::platform;
+use crate::read::installation::Workload;
+use crate::read::platform;
 use detector_core::long_window::WindowReason;
 use detector_core::names;
 use detector_k8s::objects::fence::BootTaint;
@@ -311,7 +311,7 @@ mod tests {
     use serde_json::json;
 
     use super::{Facts, Level, findings};
-    use crate::cluster::fixture::mesh;
+    use crate::tests::fixture::mesh;
 
     fn windows(facts: &Facts) -> Vec<(Level, String)> {
         let found = findings(facts)

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::installation::option_value;
+use crate::read::installation::option_value;
 use detector_core::pod_ranges::PodRanges;
 use detector_k8s::view::NodeView;
 use detector_options::choices::RefusalChoice;

@@ -1,6 +1,6 @@
 //! Rules about the stewards' last rehearsal: who would refuse or delay a remediation.
 
-use super::facts::Facts;
+use super::facts::{Facts, Rehearsal};
 use super::finding::Finding;
 use super::webhooks::{ConfiguredWebhook, EXEMPTION, Target};
 use detector_controller::rehearsal::report::{Fault, Problem, Report, Write};
@@ -13,18 +13,6 @@ use detector_support::text::list;
 const CHECK: &str = "rehearsal";
 const DOCS: &str = "deploy/cluster.md#rehearsals";
 const WEBHOOKS: &str = "deploy/remediation.md#webhooks";
-
-/// The last rehearsal.
-#[derive(Debug)]
-pub(super) struct Rehearsal {
-    pub(super) report: Report,
-    /// Time since its end.
-    pub(super) age_s: u64,
-    /// The labels of the object of each problem, in the same order.
-    pub(super) targets: Vec<Target>,
-    /// All webhooks of the cluster. None: the user may not read them.
-    pub(super) webhooks: Option<Vec<ConfiguredWebhook>>,
-}
 
 /// One finding for each problem, or one that says what was rehearsed.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {

@@ -1,8 +1,8 @@
 use super::{check, describe, describe_evacuation, has_result, is_back, is_of_drill, too_short};
-use crate::cluster::fixture::{WRITTEN_MS, mesh};
-use crate::cluster::incident_list::tests::with_defaults;
-use crate::cluster::installation::Installation;
-use crate::cluster::manual::assert_shown;
+use crate::read::incident_list::tests::with_defaults;
+use crate::read::installation::Installation;
+use crate::tests::fixture::{WRITTEN_MS, mesh};
+use crate::tests::manual::assert_shown;
 use detector_controller::node_incident::{NodeIncident, SickReport};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::mode::Mode;

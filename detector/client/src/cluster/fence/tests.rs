@@ -1,10 +1,10 @@
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use super::*;
-use crate::cluster::fixture::{WRITTEN_MS, mesh, stewards};
-use crate::cluster::incident_list::tests::incident;
-use crate::cluster::manual::assert_shown;
-use crate::kube::answers::Answers;
+use crate::read::incident_list::tests::incident;
+use crate::tests::answers::Answers;
+use crate::tests::fixture::{WRITTEN_MS, mesh, stewards};
+use crate::tests::manual::assert_shown;
 use detector_core::verdict::Hold;
 use detector_k8s::scope::Labels;
 

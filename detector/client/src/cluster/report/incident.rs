@@ -6,9 +6,9 @@ use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 
 use super::html::Html;
-use crate::cluster::api::NamedIncident;
 use crate::cluster::score::{Comparison, Death, PodState};
-use crate::cluster::story::{Advice, Story, aligned, count, date, duration, is_back};
+use crate::read::api::NamedIncident;
+use crate::tell::story::{Advice, Story, aligned, count, date, duration, is_back};
 
 /// Left and right edge of the drawing, as powers of ten in ms: 10 ms and 1,000 s.
 const EDGES: (f64, f64) = (1.0, 6.0);

@@ -6,7 +6,7 @@ use detector_core::verdict::Verdict;
 
 use super::heat_map::{self, LOSSY, loss, round_trip};
 use super::html::Html;
-use crate::cluster::story::count;
+use crate::tell::story::count;
 
 /// Maximum number of hosts, and of links, in the tables.
 const MAX_ROWS: usize = 20;

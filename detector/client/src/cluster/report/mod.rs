@@ -13,12 +13,13 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Arg, ArgMatches, Command};
 
-use super::api::ClusterApi;
-use super::incident_list::{IncidentList, from};
-use super::incident_parts;
 use super::score::{Score, totals};
-use super::story::{date, duration};
-use super::{outage, print};
+use crate::read::api::ClusterApi;
+use crate::read::incident_list::{IncidentList, from};
+use crate::read::incident_parts;
+use crate::tell::outage;
+use crate::tell::story::{date, duration};
+use crate::terminal::print;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use html::Html;

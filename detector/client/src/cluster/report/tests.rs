@@ -6,9 +6,9 @@ use detector_core::verdict::Verdict;
 use serde_json::json;
 
 use super::*;
-use crate::cluster::fixture;
-use crate::cluster::incident_list::tests::{incident, observed};
 use crate::cluster::score::windows::tests::history;
+use crate::read::incident_list::tests::{incident, observed};
+use crate::tests::fixture;
 
 /// Text that is markup if it is not escaped.
 const HOSTILE: &str = "</title></style><script>alert(1)</script>\"'><img src=x onerror=y>";

@@ -3,7 +3,7 @@
 use super::html::Html;
 use crate::cluster::score::windows::{nodes, option_value, rows, sentences};
 use crate::cluster::score::{Score, move_after};
-use crate::cluster::story::duration;
+use crate::tell::story::duration;
 
 /// Writes the part about the windows.
 pub(super) fn write(score: &Score) -> Html {

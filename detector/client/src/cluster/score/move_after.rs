@@ -1,8 +1,8 @@
 //! The part of the score that says which `move-after` covers the pauses of a cluster.
 
 use super::Score;
-use crate::cluster::api::NamedIncident;
-use crate::cluster::story::duration;
+use crate::read::api::NamedIncident;
+use crate::tell::story::duration;
 use detector_core::steward::silences::{MARGIN, OUTAGE_MS, WindowAdvice};
 use detector_options::MAX_MOVE_AFTER;
 

@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use serde_json::Value;
 
 use super::{Score, move_after};
-use crate::cluster::api::ClusterApi;
-use crate::cluster::incident_list::IncidentList;
-use crate::cluster::paragraph::hang;
-use crate::cluster::story::{count, date, duration};
+use crate::read::api::ClusterApi;
+use crate::read::incident_list::IncidentList;
+use crate::tell::story::{count, date, duration};
+use crate::terminal::paragraph::hang;
 use detector_core::names;
 use detector_core::steward::silences::{KEY, MARGIN, OUTAGE_MS, SilenceHistory, WindowAdvice, WindowScore};
 use detector_k8s::http::config_map;

@@ -3,9 +3,9 @@ mod manual;
 use serde_json::json;
 
 use super::{StatusReport, are_on_dead_nodes, installation_problems, mesh_problems, missing_pods};
-use crate::cluster::fixture::{WRITTEN_MS, mesh};
-use crate::cluster::impact::Impact;
-use crate::cluster::installation::{Component, Installation, Workload};
+use crate::read::installation::{Component, Installation, Workload};
+use crate::tell::impact::Impact;
+use crate::tests::fixture::{WRITTEN_MS, mesh};
 use detector_core::long_window::{LongWindow, WindowReason};
 use detector_core::mesh_status::MeshStatus;
 use detector_core::verdict::{Cause, Causes, Hold, Verdict};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::{hosts, nodes, objects, undo};
-use crate::cluster::api::ClusterApi;
-use crate::cluster::{pause, print, print_error};
+use crate::read::api::ClusterApi;
+use crate::terminal::{pause, print, print_error};
 use detector_core::names;
 use detector_support::text::failure;
 

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::nodes::{PATH, has_key, name};
 use super::objects::remove_workloads;
-use crate::cluster::api::ClusterApi;
-use crate::cluster::installation::{Component, Workload};
-use crate::cluster::{pause, print};
+use crate::read::api::ClusterApi;
+use crate::read::installation::{Component, Workload};
+use crate::terminal::{pause, print};
 use detector_core::names;
 use detector_k8s::http::with_body;
 use detector_k8s::view::{NodeView, PodView};

@@ -14,11 +14,11 @@ use std::process::ExitCode;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
-use super::api::ClusterApi;
 use super::fence::untaint_command;
-use super::installation::Component;
-use super::{confirm, print, print_error, yes};
-use crate::kube::give_back;
+use super::give_back;
+use crate::read::api::ClusterApi;
+use crate::read::installation::Component;
+use crate::terminal::{confirm, print, print_error, yes};
 use detector_controller::verdicts::PAUSED;
 use detector_core::names;
 use detector_k8s::http::{MERGE, config_map, patch};

@@ -6,8 +6,8 @@ use anyhow::bail;
 use futures::future::try_join_all;
 use serde_json::{Map, Value, json};
 
-use crate::cluster::api::{ClusterApi, has_code};
-use crate::cluster::print;
+use crate::read::api::{ClusterApi, has_code};
+use crate::terminal::print;
 use detector_core::identity::BootId;
 use detector_core::names;
 use detector_k8s::http::{Http, MERGE, STRATEGIC, node_path, patch};

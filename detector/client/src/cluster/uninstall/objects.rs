@@ -7,9 +7,9 @@ use anyhow::bail;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use crate::cluster::api::ClusterApi;
-use crate::cluster::installation::{Component, Named};
-use crate::cluster::{pause, print};
+use crate::read::api::ClusterApi;
+use crate::read::installation::{Component, Named};
+use crate::terminal::{pause, print};
 use detector_core::names;
 use detector_k8s::http::{Http, config_map, with_body};
 use detector_k8s::view::{Meta, PodView};

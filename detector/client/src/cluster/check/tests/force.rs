@@ -1,5 +1,5 @@
 use super::*;
-use crate::cluster::fixture::stewards;
+use crate::tests::fixture::stewards;
 use detector_core::identity::BootId;
 use detector_k8s::objects::fence::BootTaint;
 use detector_k8s::objects::lease::LeaseName;

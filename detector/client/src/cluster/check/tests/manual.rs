@@ -1,7 +1,7 @@
 //! The clusters whose findings the guides show.
 
 use super::*;
-use crate::cluster::fixture::stewards;
+use crate::tests::fixture::stewards;
 use detector_core::gate::{GateState, GateStatus, Obstacle};
 use detector_core::mode::Mode;
 

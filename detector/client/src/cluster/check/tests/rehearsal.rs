@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::{Facts, Finding, Level, diagnose, healthy};
-use crate::cluster::check::rehearsal::Rehearsal;
+use crate::cluster::check::facts::Rehearsal;
 use crate::cluster::check::webhooks::{ConfiguredWebhook, EXEMPTION, Target};
 use detector_controller::rehearsal::report::{Fault, Problem, Report, Write};
 use detector_k8s::objects::webhook::Phase;

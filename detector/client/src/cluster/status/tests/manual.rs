@@ -1,9 +1,9 @@
 //! The clusters whose status the guides show.
 
 use super::*;
-use crate::cluster::manual::assert_shown;
-use crate::cluster::outage;
-use crate::cluster::taints::Situation;
+use crate::tell::outage;
+use crate::tell::taints::Situation;
+use crate::tests::manual::assert_shown;
 use detector_core::gate::{GateState, GateStatus, Obstacle};
 use detector_core::mesh_status::MemberStatus;
 use detector_core::mode::Mode;
