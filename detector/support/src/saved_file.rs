@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
-use compcol::factory;
 use compcol::io::DecoderReader;
+use compcol::{Decoder, factory, xz};
 
 use crate::{bounded, encoding};
 
@@ -14,6 +14,9 @@ pub const STANDARD_INPUT: &str = "-";
 
 /// Number of bytes that tell the format of a file.
 const HEAD: u64 = 4096;
+
+/// The largest dictionary that xz writes, in bytes. The library would stop at 128 MiB.
+const MAX_DICTIONARY: u64 = 1536 << 20;
 
 /// Files that are no text: a position, the bytes there, and the advice.
 const NO_TEXT: [(usize, &[u8], &str); 3] = [
@@ -85,7 +88,14 @@ fn peek(mut stream: Stream) -> io::Result<(Vec<u8>, Stream)> {
 
 fn decompress(file: Stream) -> io::Result<Stream> {
     let (head, file) = peek(file)?;
-    Ok(match factory::detect(&head).and_then(factory::decoder_by_name) {
+    let decoder: Option<Box<dyn Decoder>> = match factory::detect(&head) {
+        Some("xz") => {
+            let config = xz::DecoderConfig::with_max_dict_size(MAX_DICTIONARY);
+            Some(Box::new(xz::Decoder::with_config(config)))
+        }
+        name => name.and_then(factory::decoder_by_name),
+    };
+    Ok(match decoder {
         Some(decoder) => Box::new(DecoderReader::new(file, decoder)),
         None => file,
     })
@@ -120,14 +130,15 @@ mod tests {
         output.unwrap().stdout
     }
 
-    /// The output of gzip, xz, zstd, bzip2 and lz4 for 100 copies of the text.
-    fn samples() -> [Vec<u8>; 5] {
+    /// The output of gzip, xz, xz with a dictionary of 256 MiB, zstd, bzip2 and lz4 for 100 copies of the text.
+    fn samples() -> [Vec<u8>; 6] {
         [
-        "H4sIAAAAAAAAA0vLLCou4eWKOrynKDM5g5crbZQ/yh/lj/JH+aN8IvgAeJWIq0AGAAA=",
-        "/Td6WFoAAATm1rRGAgAhARYAAAB0L+Wj4AY/AB9dADMaSqwMci55a1WYjTQx69dmcCyJ0rMqxblQ0W/jG74AAB/ojRw9tQ+WAAE7wAwAAADQdCsOscRn+wIAAAAABFla",
-        "KLUv/QRYxQAAgGZpcnN0DQpaw7xyaWNoDQoBAFqcfy4BcutrMg==",
-        "QlpoOTFBWSZTWe1I+/MAAV3DjAASABAJYBwAAAQIACAAcEDQNAKVJo00GBF4RaIskXZFgi0RbItkXpF0RZIvSL4i+IvxdyRThQkO1I+/MA==",
-        "BCJNGGRApyEAAAD/AWZpcnN0DQpaw7xyaWNoDQoQAP///////x5QaWNoDQoAAAAA+NXM0Q==",
+            "H4sIAAAAAAAAA0vLLCou4eWKOrynKDM5g5crbZQ/yh/lj/JH+aN8IvgAeJWIq0AGAAA=",
+            "/Td6WFoAAATm1rRGAgAhARYAAAB0L+Wj4AY/AB9dADMaSqwMci55a1WYjTQx69dmcCyJ0rMqxblQ0W/jG74AAB/ojRw9tQ+WAAE7wAwAAADQdCsOscRn+wIAAAAABFla",
+            "/Td6WFoAAATm1rRGAgAhASAAAAAJiKV24AY/AB9dADMaSqwMci55a1WYjTQx69dmcCyJ0rMqxblQ0W/jG74AAB/ojRw9tQ+WAAE7wAwAAADQdCsOscRn+wIAAAAABFla",
+            "KLUv/QRYxQAAgGZpcnN0DQpaw7xyaWNoDQoBAFqcfy4BcutrMg==",
+            "QlpoOTFBWSZTWe1I+/MAAV3DjAASABAJYBwAAAQIACAAcEDQNAKVJo00GBF4RaIskXZFgi0RbItkXpF0RZIvSL4i+IvxdyRThQkO1I+/MA==",
+            "BCJNGGRApyEAAAD/AWZpcnN0DQpaw7xyaWNoDQoQAP///////x5QaWNoDQoAAAAA+NXM0Q==",
 ]
         .map(|sample| BASE64_STANDARD.decode(sample).unwrap())
     }
