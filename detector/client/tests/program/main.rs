@@ -11,12 +11,13 @@ mod completion;
 mod credentials;
 mod impact;
 mod impersonation;
-#[path = "../../src/cluster/manual.rs"]
+#[path = "../../src/tests/manual.rs"]
 mod manual;
 mod oidc;
 mod old_state;
 mod plan;
 mod proxy;
+mod repairs;
 mod servers;
 mod spellings;
 mod uninstall;
@@ -90,6 +91,16 @@ fn version_is_printed() {
     let output = Command::new(PROGRAM).arg("--version").output().unwrap();
     let expected = format!("kubectl-detector {}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+}
+
+#[test]
+fn lack_of_descriptors_is_an_error() {
+    for descriptors in 4..=12 {
+        let script = format!("ulimit -n {descriptors}; exec \"$0\" status --kubeconfig /gone");
+        let mut shell = Command::new("/bin/sh");
+        let error = run(shell.args(["-c", &script, PROGRAM]).env_clear()).unwrap_err();
+        assert!(error.starts_with("error: "), "with {descriptors}: {error}");
+    }
 }
 
 #[test]

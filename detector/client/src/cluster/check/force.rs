@@ -1,8 +1,6 @@
 //! Rules about the option `force`, and about Nodes that are fenced.
 
-use std::collections::BTreeMap;
-
-use super::facts::Facts;
+use super::facts::{Facts, ForceFacts};
 use super::finding::Finding;
 use detector_controller::Force;
 use detector_k8s::objects::Node;
@@ -28,26 +26,10 @@ const ATTACHER_LEASE: &str = "external-attacher-leader-";
 /// Duration of that Lease by default, in seconds.
 const USUAL_LEASE_S: u64 = 15;
 
-/// What is only read if the stewards have the option. What the user may not read is left out.
-#[derive(Debug, Default)]
-pub(super) struct ForceFacts {
-    /// Whether each installed CSI driver attaches its volumes. None: the user may not list them.
-    pub(super) drivers: Option<BTreeMap<String, bool>>,
-    /// The rights that the stewards lack.
-    pub(super) missing_rights: Vec<String>,
-    /// Those of [`POLICIES`] that exist without the rules for the option.
-    pub(super) strict_policies: Vec<String>,
-    /// The Nodes of the stewards that would not keep a fence.
-    pub(super) older_stewards: Vec<String>,
-    /// The Leases of all elections, each with its duration in seconds.
-    pub(super) leases: Vec<(LeaseName, u64)>,
-}
-
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     match facts.installation.settings().map(|settings| settings.force) {
         Ok(Some(options)) => {
             let mut findings = vec![rights(&facts.force)];
-            findings.extend(older_stewards(&facts.force));
             findings.extend(drivers(&facts.force, &options));
             findings.extend(attachers(&facts.force, &options));
             findings.extend(fenced_nodes(facts));
@@ -88,21 +70,6 @@ fn rights(facts: &ForceFacts) -> Finding {
          Only the chart grants the rights for force-lease-namespaces",
         DOCS,
     )
-}
-
-fn older_stewards(facts: &ForceFacts) -> Option<Finding> {
-    (!facts.older_stewards.is_empty()).then(|| {
-        Finding::new(
-            "force",
-            Level::Degraded,
-            format!(
-                "no host is fenced while older stewards are listed, on {}",
-                list(&facts.older_stewards)
-            ),
-            "finish the upgrade. A steward that has ended leaves the list within 5 min",
-            DOCS,
-        )
-    })
 }
 
 fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {

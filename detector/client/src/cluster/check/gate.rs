@@ -4,7 +4,7 @@ use std::ptr;
 
 use super::facts::Facts;
 use super::finding::Finding;
-use crate::cluster::gates;
+use crate::tell::gates;
 use detector_core::gate::Label;
 use detector_core::names;
 use detector_k8s::objects::gate_webhooks::{AGENTS_EXEMPTION, blocking_webhooks};
@@ -43,7 +43,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 "the stewards report no gate for {}, in spite of the label",
                 list(&unreported)
             ),
-            "wait 40 s after you set the label; stewards of an older version know no gate",
+            "wait 40 s after you set the label",
             DOCS,
         ));
     }

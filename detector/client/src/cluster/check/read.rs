@@ -7,16 +7,15 @@ use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::facts::Facts;
-use super::force::{self, ForceFacts};
+use super::facts::{Facts, ForceFacts, Rehearsal};
+use super::force;
 use super::gate;
 use super::metallb;
-use super::rehearsal::Rehearsal;
 use super::webhooks::{ConfiguredWebhook, Target, admission};
-use crate::cluster::api::{ClusterApi, has_code};
-use crate::cluster::impact;
-use crate::cluster::installation::{Installation, Named, Workload, older_stewards};
-use crate::cluster::taints::Situation;
+use crate::read::api::{ClusterApi, has_code};
+use crate::read::installation::{Installation, Named, Workload};
+use crate::tell::impact;
+use crate::tell::taints::Situation;
 use detector_controller::Force;
 use detector_controller::rehearsal::report::{self, Problem, Report};
 use detector_core::names;
@@ -266,11 +265,10 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
     let Some(options) = installation.settings().ok().and_then(|settings| settings.force) else {
         return Ok(ForceFacts::default());
     };
-    let (drivers, missing_rights, policies, older_stewards, leases) = tokio::try_join!(
+    let (drivers, missing_rights, policies, leases) = tokio::try_join!(
         async { if_allowed(api.list::<Driver>(DRIVERS).await) },
         missing_rights(api, &options),
         async { if_allowed(api.list::<Policy>(POLICIES).await) },
-        older_stewards(api),
         async { if_allowed(api.list::<LeaseView>(LIST_PATH).await) },
     )?;
     let is_strict = |policy: &Policy| {
@@ -289,7 +287,6 @@ async fn force_facts(api: &ClusterApi, installation: &Installation) -> anyhow::R
             .filter(is_strict)
             .map(|policy| policy.metadata.name)
             .collect(),
-        older_stewards,
         leases: leases.into_iter().flatten().map(duration).collect(),
     })
 }

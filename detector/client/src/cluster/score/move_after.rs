@@ -1,8 +1,8 @@
 //! The part of the score that says which `move-after` covers the pauses of a cluster.
 
 use super::Score;
-use crate::cluster::api::NamedIncident;
-use crate::cluster::story::duration;
+use crate::read::api::NamedIncident;
+use crate::tell::story::duration;
 use detector_core::steward::silences::{MARGIN, OUTAGE_MS, WindowAdvice};
 use detector_options::MAX_MOVE_AFTER;
 
@@ -53,7 +53,7 @@ pub(in crate::cluster) fn advice(score: &Score) -> Option<(String, Option<String
         score.longest_outage_ms,
     );
     let present = score.move_after_ms.map_or_else(
-        || "Stewards have the option move-after since 0.4.0.".to_owned(),
+        || "The present value of the option move-after is not known.".to_owned(),
         |ms| format!("The option move-after is {} now.", duration(ms)),
     );
     let pauses = format!("each pause below {} that was seen", duration(LIMIT_MS));

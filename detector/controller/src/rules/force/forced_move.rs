@@ -414,7 +414,8 @@ impl ForcedMove {
                 writes.extend(pods.filter_map(|assessed| {
                     // A pod with a replacement has no volume to itself.
                     let may_fail = assessed.moves_by_force();
-                    self.rounds.ending
+                    self.rounds
+                        .ending
                         .begin(&assessed.pod, may_fail, not_after, incident, context)
                 }));
                 writes.extend(plan.leases.iter().map(vacate_lease));
