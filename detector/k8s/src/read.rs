@@ -10,6 +10,7 @@ use crate::objects::lease::{Heartbeat, LIST_PATH, Lease, NODE_LEASES};
 use crate::objects::ledger::LedgerObject;
 use crate::objects::{
     Attachment, Deployment, EndpointSlice, Labels, Node, Pod, Releases, ReplicaSet, TEMPLATE_HASH, Volume,
+    WorkloadKind,
 };
 use crate::scope::Scope;
 use crate::view::{
@@ -177,6 +178,19 @@ pub enum Answer {
 }
 
 impl Read {
+    /// The read of a workload. None: stewards read none of this kind.
+    #[must_use]
+    pub fn workload(kind: WorkloadKind, namespace: String, name: String) -> Option<Self> {
+        Some(match kind {
+            WorkloadKind::ReplicaSet => Self::ReplicaSet { namespace, name },
+            WorkloadKind::ReplicationController => Self::ReplicationController { namespace, name },
+            WorkloadKind::Deployment => Self::Deployment { namespace, name },
+            WorkloadKind::Rollout => Self::Rollout { namespace, name },
+            WorkloadKind::Job => Self::Job { namespace, name },
+            _ => return None,
+        })
+    }
+
     /// The Node with this name.
     #[must_use]
     pub fn node(name: &str) -> Self {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::read::api::{ClusterApi, NamedIncident};
 use crate::read::incident_list::{IncidentList, from};
 use crate::read::installation::is_stale;
-use crate::tell::story::{Advice, PodGroup, Story, aligned, date, duration, is_back};
+use crate::tell::story::{Advice, PodGroup, Story, date, duration, is_back};
 use crate::tell::{host_reports, outage, taints};
 use crate::terminal::paragraph::hang;
 use crate::terminal::{output, print, warn};
@@ -87,7 +87,7 @@ pub(super) async fn run(api: anyhow::Result<ClusterApi>, matches: &ArgMatches) -
         let title = if now.is_empty() { "" } else { "\nTHE NODE NOW\n" };
         // The Node only adds to the answer, so a user need not have the right to read it.
         let object = api.get(&node_path(node)).await.ok().flatten().unwrap_or_default();
-        let reports = host_reports::read(&api, &aligned(incident).report, &object, is_whole).await;
+        let reports = host_reports::read(&api, &incident.report, &object, is_whole).await;
         let is_back = is_back(&incident.report, mesh.as_ref(), Some(&object));
         explain(incident, is_back, is_whole) + &reports + title + &now
     } else {
@@ -206,7 +206,6 @@ fn to_json(incident: &NamedIncident) -> anyhow::Result<String> {
 
 /// Tells the incident as text for a terminal: the whole story, or what fits on one screen.
 fn explain(incident: &NamedIncident, is_back: bool, is_whole: bool) -> String {
-    let incident = aligned(incident);
     let report = &incident.report;
     let story = Story::new(report, is_back, is_whole);
     let mut text = format!("{}  {}\n\n", incident.name(), date(report.started_ms));

@@ -20,6 +20,7 @@ pub(crate) fn read(mut object: Value) -> serde_json::Result<NamedIncident> {
     }
     let mut incident = NamedIncident::deserialize(&object)?;
     incident.unread = unread;
+    incident.report.migrate();
     Ok(incident)
 }
 

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::listed::Listed;
 use detector_k8s::call::{Call, build_request};
+use detector_k8s::objects::WorkloadKind;
 use detector_k8s::objects::placement::HOSTNAME;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::read::Answer;
@@ -393,13 +394,12 @@ fn read_call(object: &ObjectType, namespace: String, name: String) -> Option<Cal
         ("v1", "Namespace") => Call::Read(Read::Namespace { name }),
         ("v1", "PersistentVolumeClaim") => Call::Read(Read::Claim { namespace, name }),
         ("v1", "PersistentVolume") => Call::Read(Read::Volume { name }),
-        ("v1", "ReplicationController") => Call::Read(Read::ReplicationController { namespace, name }),
-        ("apps/v1", "ReplicaSet") => Call::Read(Read::ReplicaSet { namespace, name }),
-        ("apps/v1", "Deployment") => Call::Read(Read::Deployment { namespace, name }),
-        ("argoproj.io/v1alpha1", "Rollout") => Call::Read(Read::Rollout { namespace, name }),
-        ("batch/v1", "Job") => Call::Read(Read::Job { namespace, name }),
         ("storage.k8s.io/v1", "CSIDriver") => Call::Read(Read::Driver { name }),
-        _ => return None,
+        (api_version, kind) => Call::Read(Read::workload(
+            WorkloadKind::of(api_version, kind),
+            namespace,
+            name,
+        )?),
     })
 }
 

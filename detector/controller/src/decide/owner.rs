@@ -54,12 +54,11 @@ impl PodOwner {
 
 /// The read of a controller that replaces a pod as soon as it is terminating.
 pub(super) fn read_of(namespace: &str, owner: &Owner) -> Option<Read> {
-    let (namespace, name) = (namespace.to_owned(), owner.name.clone());
-    match owner.kind() {
-        WorkloadKind::ReplicaSet => Some(Read::ReplicaSet { namespace, name }),
-        WorkloadKind::ReplicationController => Some(Read::ReplicationController { namespace, name }),
-        _ => None,
-    }
+    let is_set = matches!(
+        owner.kind(),
+        WorkloadKind::ReplicaSet | WorkloadKind::ReplicationController
+    );
+    Read::workload(owner.kind(), namespace.to_owned(), owner.name.clone()).filter(|_| is_set)
 }
 
 /// The read of a pod's ReplicaSet, and that of the Deployment which its name suggests.
@@ -77,12 +76,8 @@ pub(super) fn read_of_deployment(read: &Read, set: &ReplicaSet) -> Option<Read> 
     let (Read::ReplicaSet { namespace, .. }, Some(owner)) = (read, &set.owner) else {
         return None;
     };
-    let (namespace, name) = (namespace.clone(), owner.name.clone());
-    match owner.kind() {
-        WorkloadKind::Deployment => Some(Read::Deployment { namespace, name }),
-        WorkloadKind::Rollout => Some(Read::Rollout { namespace, name }),
-        _ => None,
-    }
+    let is_deployment = matches!(owner.kind(), WorkloadKind::Deployment | WorkloadKind::Rollout);
+    Read::workload(owner.kind(), namespace.clone(), owner.name.clone()).filter(|_| is_deployment)
 }
 
 #[cfg(test)]

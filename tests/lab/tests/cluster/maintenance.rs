@@ -152,7 +152,7 @@ fn check_names_what_disturbs_maintenance() -> Result<()> {
         for part in [
             "default/driver",
             "AKS",
-            "3 of 3 agents have no real-time",
+            "3 of 3 agents have neither real-time",
             "Ready=True",
         ] {
             ensure!(text.contains(part), "no {part:?} in {text}");

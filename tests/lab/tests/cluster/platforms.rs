@@ -92,7 +92,7 @@ fn connections_end_with_only_ipv6() -> Result<()> {
     let lab = start(Stack::V6, &[])?;
     assert_eq!(
         pod_addresses(&lab, "found")?,
-        "global; agents and stewards learn their ranges"
+        "global; agents and stewards learn their ranges, except on nodes without pods of their own"
     );
     std::thread::sleep(LEARNING);
     assert_eq!(cut(&lab)?, [true]);

@@ -310,7 +310,7 @@ fn realtime(facts: &Facts, mesh: &MeshStatus) -> Option<Finding> {
         )
     };
     let found = format!(
-        "{} of {} agents have no real-time priority, such as on {}. With busy CPUs, verdicts come late or not at all",
+        "{} of {} agents have neither real-time priority nor a higher CPU weight, such as on {}. With busy CPUs, verdicts come late or not at all",
         mesh.without_realtime,
         mesh.members,
         list(&mesh.first_without_realtime)

@@ -29,7 +29,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
     if agents.learns() && stewards.learns() {
         return Some(Finding::fine(
             CHECK,
-            "global; agents and stewards learn their ranges",
+            "global; agents and stewards learn their ranges, except on nodes without pods of their own",
             DOCS,
         ));
     }

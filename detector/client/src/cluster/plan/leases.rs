@@ -81,6 +81,7 @@ fn bearers<'a, 'b>(
     let (bearers, suffix) = splits.find_map(|(name, suffix)| Some((names.get(name)?, suffix)))?;
     let is_uuid = suffix.split('-').map(str::len).eq([0, 8, 4, 4, 4, 12]);
     let mut owners = bearers.iter().filter_map(|(_, pod)| pod.as_ref()?.owner.as_ref());
-    let is_generated = owners.any(|owner| owner.is(WorkloadKind::ReplicaSet) || owner.kind == "DaemonSet");
+    let is_generated =
+        owners.any(|owner| matches!(owner.kind(), WorkloadKind::ReplicaSet | WorkloadKind::DaemonSet));
     (is_uuid || is_generated || lease.id.name == CILIUM_OPERATOR).then_some(bearers)
 }

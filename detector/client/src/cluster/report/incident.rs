@@ -8,7 +8,7 @@ use detector_core::verdict::Verdict;
 use super::html::Html;
 use crate::cluster::score::{Comparison, Death, PodState};
 use crate::read::api::NamedIncident;
-use crate::tell::story::{Advice, Story, aligned, count, date, duration, is_back};
+use crate::tell::story::{Advice, Story, count, date, duration, is_back};
 
 /// Left and right edge of the drawing, as powers of ten in ms: 10 ms and 1,000 s.
 const EDGES: (f64, f64) = (1.0, 6.0);
@@ -28,7 +28,6 @@ const MAX_PODS: usize = 12;
 
 /// Writes an incident. Only its first line is visible until a reader opens it.
 pub(super) fn write(incident: &NamedIncident, mesh: Option<&MeshStatus>, is_open: bool) -> Html {
-    let incident = &aligned(incident);
     let report = &incident.report;
     let story = Story::new(report, is_back(report, mesh, None), true);
     let (class, word) = label(report);

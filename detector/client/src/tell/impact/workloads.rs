@@ -15,7 +15,7 @@ use crate::tell::taints::Situation;
 use detector_controller::node_incident::{Obstacle, PodOutcome, ReplacementState};
 use detector_core::mode::Mode;
 use detector_core::names;
-use detector_k8s::objects::Pod;
+use detector_k8s::objects::{Pod, WorkloadKind};
 
 /// The fix for an overdue pod.
 pub(crate) const GIVE_BACK: &str = "Run `kubectl detector give-back`. It also returns the pods of dead nodes, so wait until their replacements are Ready. If stewards run, their log says what stopped them.";
@@ -47,7 +47,10 @@ pub(super) fn count(seen: &Seen, impact: &Impact, situation: &Situation<'_>) -> 
     for (pod, reason) in old.filter(|(pod, _)| !pod.is_static && pod.id.namespace != names::NAMESPACE) {
         let (kind, name) =
             (pod.own_controller()).map_or(("Pod", &pod.id.name), |owner| (&owner.kind, &owner.name));
-        if !matches!(kind, "DaemonSet" | "Node") {
+        if !pod
+            .own_controller()
+            .is_some_and(|owner| owner.kind().is_per_node())
+        {
             by_owner
                 .entry((&pod.id.namespace, name, kind))
                 .or_default()
@@ -102,7 +105,10 @@ fn count_one(
 ) -> Option<AffectedWorkload> {
     let (first, _) = *old.first()?;
     // Only a StatefulSet and an operator wait until a terminating pod is gone.
-    let is_awaited = |pod: &Pod| !pod.terminating || kind == "StatefulSet" || pod.has_operator();
+    let is_stateful = first
+        .own_controller()
+        .is_some_and(|owner| owner.is(WorkloadKind::StatefulSet));
+    let is_awaited = |pod: &Pod| !pod.terminating || is_stateful || pod.has_operator();
     let lost = old
         .iter()
         .filter(|(pod, reason)| reason.is_none() && is_awaited(pod));

@@ -17,7 +17,6 @@ use detector_core::verdict::{Hold, Verdict};
 use detector_k8s::view::NodeView;
 use jiff::Timestamp;
 
-use crate::read::api::NamedIncident;
 pub(crate) use advice::Advice;
 use advice::{NOTHING, explain_hold, explain_sick_stay, explain_stay, explain_vote};
 pub(crate) use results::name_obstacle_of;
@@ -119,13 +118,6 @@ fn start(report: &NodeIncident) -> &'static str {
         Some(step) if step.step == Step::Suspected => "the first suspicion",
         _ => "the first step",
     }
-}
-
-/// The incident with times that count from the first lost probe, also if an earlier version has written it.
-pub(crate) fn aligned(incident: &NamedIncident) -> NamedIncident {
-    let mut incident = incident.clone();
-    incident.report.count_from_first_loss();
-    incident
 }
 
 /// Formats a time span as people say it.

@@ -97,7 +97,7 @@ pub struct NodeIncident {
     /// The same boot was heard again after `Dead`. So the host was only paused or cut off.
     pub mistaken: bool,
     /// Whether it was heard again before any steward gave its pods up. None: it is still silent, or the stewards are
-    /// older than 0.4.0. Read it through [`Self::is_short_pause`].
+    /// older than 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub short_pause: Option<bool>,
     /// An operator asked for this silence or sickness, see [`detector_core::names::DRILL`].
@@ -226,9 +226,16 @@ impl NodeIncident {
         }
     }
 
+    /// Gives an object of an earlier release today's meaning. Its times may count from the first suspicion, and a steward of 0.3.0
+    /// has left `shortPause` as it was when it added its own moves. Stewards need not call this, because each merge does the same.
+    pub fn migrate(&mut self) {
+        self.count_from_first_loss();
+        self.merge_short_pause(None);
+    }
+
     /// Counts all times from the first lost probe, if the first verdict shows that it was before the start. A steward that starts
-    /// while the node is dead sees it long after that. Objects of earlier versions count from the first suspicion.
-    pub fn count_from_first_loss(&mut self) {
+    /// while the node is dead sees it long after that.
+    fn count_from_first_loss(&mut self) {
         let mut steps = self.timeline.iter();
         let earlier =
             steps.find_map(|step| Some(timeline::silence_ms(&step.step)?.saturating_sub(step.at_ms)));

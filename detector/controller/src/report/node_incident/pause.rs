@@ -33,11 +33,10 @@ impl Silence {
 }
 
 impl NodeIncident {
-    /// Whether this was a pause that moved nothing. The field alone does not tell, because a steward of 0.3.0 leaves it as it is
-    /// when it adds its own moves.
+    /// Whether this was a pause that moved nothing.
     #[must_use]
     pub fn is_short_pause(&self) -> bool {
-        self.short_pause == Some(true) && self.heard_again_ms.is_some() && !self.has_given_up()
+        self.short_pause == Some(true)
     }
 
     /// Whether the node is dead, but may still turn out to have paused.
