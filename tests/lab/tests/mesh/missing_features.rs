@@ -1,6 +1,8 @@
 //! Agent, steward, status and doctor report what a host lacks. No node is declared dead because of a missing
 //! feature or a firewall.
 
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,6 +13,7 @@ use detector_core::verdict::{Cause, Verdict};
 use detector_lab::mesh::load::Kind;
 use detector_lab::mesh::{Delay, Family, Mesh, MeshOptions, MissingFeature};
 use detector_lab::progress::Progress;
+use detector_lab::skip::skipped;
 use detector_lab::wait::until;
 
 use crate::{VERDICT_LIMIT, WAIT_LIMIT, cut_and_check_verdicts, options};
@@ -211,5 +214,42 @@ fn firewalls_on_the_port_are_reported_before_an_incident() -> Result<()> {
     inside(&mesh, "node-2", "nft delete table inet wall")?;
     mesh.await_ready(WAIT_LIMIT)?;
     assert_eq!(mesh.false_verdicts()?, []);
+    mesh.down()
+}
+
+/// Shell command that starts two more pods with the name of our program. Only the first has the host's network.
+const TWO_PODS: &str = r#"own=/sys/fs/cgroup/cpu$(grep -E '[:,]cpu[:,]' /proc/self/cgroup | cut -d: -f3) &&
+    start() { pod=$own-$1; shift; mkdir $pod && echo 51 >$pod/cpu.shares && { "$@" sh -c \
+        'echo $$ >$0/cgroup.procs; echo detector >/proc/$$/comm; echo; sleep 600; :' $pod & } | read -r ready; } &&
+    start steward env && start stranger unshare --net"#;
+
+#[test]
+fn agent_without_real_time_priority_raises_the_weight_of_our_pods() -> Result<()> {
+    let root = "/sys/fs/cgroup/cpu";
+    if !Path::new(root).join("cpu.rt_runtime_us").exists() {
+        return skipped("RT_GROUP_SCHED", "this needs it with cgroups of version 1");
+    }
+    let wanted = MeshOptions {
+        missing_features: [("node-1".to_owned(), MissingFeature::after(TWO_PODS))].into(),
+        has_cpu_group: true,
+        request: Some(20),
+        ..options(3)?
+    };
+    let mesh = Mesh::up(&wanted, &mut Progress::terminal())?;
+    let scheduling = mesh.agent("node-1")?.scheduling;
+    ensure!(scheduling.starts_with("nice -20"), "{scheduling}");
+    let agent = mesh.agent_processes()?.remove("node-1").context("no agent")?;
+    let groups = fs::read_to_string(format!("/proc/{}/cgroup", agent.as_raw_nonzero()))?;
+    let mut groups = groups.lines().filter_map(|line| line.rsplit(':').next());
+    let own = groups
+        .find(|group| group.contains("kubepods-pod"))
+        .context("no pod")?;
+    for (pod, shares) in [("", "4096\n"), ("-steward", "4096\n"), ("-stranger", "51\n")] {
+        assert_eq!(
+            fs::read_to_string(format!("{root}{own}{pod}/cpu.shares"))?,
+            shares,
+            "{pod}"
+        );
+    }
     mesh.down()
 }
