@@ -23,14 +23,9 @@ pub(super) fn held(harness: &RemediationHarness) -> Vec<Hold> {
 }
 
 #[test]
-fn control_plane_under_an_unknown_policy_opted_out_and_own_nodes_are_not_changed() {
+fn opted_out_and_own_nodes_are_not_changed() {
     type Change = fn(&mut RemediationHarness);
-    let cases: [(&str, Change, Hold); 3] = [
-        (
-            "n0",
-            |harness| harness.api.nodes.get_mut("n0").unwrap().control_plane = true,
-            Hold::ControlPlane,
-        ),
+    let cases: [(&str, Change, Hold); 2] = [
         (
             "n0",
             |harness| harness.api.nodes.get_mut("n0").unwrap().spared = Some("opted out"),

@@ -134,7 +134,11 @@ fn pod_whose_mark_is_refused_gets_a_plain_one() {
     harness.run(ms(30_000));
     let pods = harness.api.pods.values().filter(|pod| pod.node == "n0");
     assert_eq!(pods.filter(|pod| pod.marked && !pod.ready).count(), 3);
-    assert_eq!(harness.count("mark"), 6, "one refusal for each pod");
+    let marks = harness
+        .tries
+        .iter()
+        .filter(|(.., call)| matches!(call, Call::Mark { .. }));
+    assert_eq!(marks.count(), 6, "one refusal for each pod");
 }
 
 #[test]

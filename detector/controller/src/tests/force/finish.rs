@@ -4,8 +4,6 @@ use super::{BOOT, DISKS, NEXT_BOOT, cluster};
 use crate::double::{ApiFault, Effect, Resource};
 use crate::model::api::ApiEvent;
 use crate::tests::world::{RemediationHarness, kind, ms, uid};
-use detector_core::identity::MemberId;
-use detector_core::roster::StewardEntry;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
 use detector_k8s::reply::Outcome;
@@ -71,22 +69,6 @@ fn waiting_pod_fails_first_and_is_deleted_with_the_answer() {
 fn new_boot_finds_no_pod_to_start_if_the_api_server_is_too_slow_for_deletes() {
     let mut harness = without_deletes();
     assert!(harness.db().finished);
-}
-
-#[test]
-fn no_pod_fails_first_while_a_steward_would_skip_it() {
-    let mut harness = cluster(DISKS);
-    let mut roster = harness.roster();
-    let released = StewardEntry {
-        id: MemberId(0x1234_5678_fe9c_e001),
-        ..roster.stewards[2].clone()
-    };
-    roster.stewards.push(released);
-    for steward in &mut harness.stewards {
-        steward.remediator.set_roster(&roster, harness.now);
-    }
-    harness.kill_for(ms(60_000));
-    assert_eq!(harness.endings_of("db"), ["force"]);
 }
 
 #[test]

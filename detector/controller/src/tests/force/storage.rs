@@ -134,7 +134,9 @@ fn no_commit_comes_until_the_roster_lists_a_steward() {
     let mut harness = cluster(DISKS);
     let mut roster = harness.roster();
     roster.stewards.clear();
-    harness.stewards[0].remediator.set_roster(&roster, harness.now);
+    for steward in &mut harness.stewards {
+        steward.remediator.set_roster(&roster, harness.now);
+    }
     harness.kill_for(ms(20_000));
     assert_eq!(harness.forcing(), [""; 0]);
     assert!(harness.missing().contains("lists no steward"));
