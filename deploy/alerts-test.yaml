@@ -12,7 +12,7 @@ tests:
         values: 3x30
       - series: node_failure_detector_key_alarm{instance="n1"}
         values: 0x30
-      - series: node_failure_detector_mistaken_verdicts_total{instance="s1"}
+      - series: node_failure_detector_mistaken_moves_total{instance="s1"}
         values: 2x30
       - series: node_failure_detector_writes_total{write="taint", result="failed", instance="s1"}
         values: 1x30
@@ -43,7 +43,7 @@ tests:
         values: 0x25 1x5
       - series: node_failure_detector_key_alarm{instance="n1"}
         values: 1x30
-      - series: node_failure_detector_mistaken_verdicts_total{instance="s1"}
+      - series: node_failure_detector_mistaken_moves_total{instance="s1"}
         values: 0x25 1x5
       - series: node_failure_detector_writes_total{write="taint", result="failed", instance="s1"}
         values: 0x25 1x5
@@ -204,7 +204,7 @@ tests:
         values: _x20 1x80
       - series: node_failure_detector_alarms_total
         values: 0x15 1x85
-      - series: node_failure_detector_mistaken_verdicts_total
+      - series: node_failure_detector_mistaken_moves_total
         values: 0x15 1x85
       - series: node_failure_detector_writes_total{write="taint", result="failed"}
         values: 0x15 1x85
