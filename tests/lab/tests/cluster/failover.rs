@@ -567,10 +567,13 @@ pub(crate) fn rights(lab: &Lab, former_logs: &[String]) -> Result<()> {
     let logs = [former_logs, &audit_logs(lab)?].concat();
     let comparison = lab.with_cluster(|cluster| Comparison::of(cluster, &logs))?;
     eprintln!("{comparison}");
-    ensure!(
-        comparison.unused().is_empty(),
-        "granted and not used: {:#?}",
-        comparison.unused()
+    // Only stewards of 0.5.0 read their policy, and they must be able to restart during an upgrade.
+    let policy =
+        "admissionregistration.k8s.io/validatingadmissionpolicies (node-failure-detector-steward-nodes)";
+    assert_eq!(
+        Vec::from_iter(comparison.unused().iter().map(ToString::to_string)),
+        ["list", "watch"].map(|verb| format!("steward {verb} {policy}")),
+        "granted and not used"
     );
     ensure!(
         comparison.not_ours().is_empty() && comparison.refused.is_empty(),
