@@ -91,8 +91,11 @@ pub(super) struct DeadState {
     partial_at: Option<Instant>,
     /// Until then, one-sided losses belong to a silence that has just ended.
     returns_until: Instant,
-    /// Until then, so does the annotation `alive`.
+    /// Until then, so does the annotation `alive`, if the host has answered a probe since that silence began.
     late_writes_until: Instant,
+    /// When that silence began.
+    last_silence_at: Instant,
+    last_echo: Option<Instant>,
 }
 
 impl DeadState {
@@ -131,7 +134,9 @@ impl DeadState {
     #[must_use]
     pub(super) fn is_partial(&self, now: Instant) -> bool {
         // An annotation that arrives after a return was sent in the silence, and has waited for TCP to repeat it.
-        let is_vouched = self.is_alive_by_api(now) && now >= self.late_writes_until;
+        // Only an echo shows a return, because single packets of a steward on the host may pass a firewall.
+        let is_late = now < self.late_writes_until && self.last_echo > Some(self.last_silence_at);
+        let is_vouched = self.is_alive_by_api(now) && !is_late;
         self.held_back_at.is_some() || is_vouched || self.has_partial_cause(now)
     }
 
@@ -173,9 +178,10 @@ impl DeadState {
         self.alive_by_api = Some((now, known.unwrap_or(blocked)));
     }
 
-    /// Drops the annotation `alive` if the host has answered a probe more than `margin` after it. The annotation is
+    /// Notes the last echo, and drops the annotation `alive` if that came more than `margin` after it. The annotation is
     /// then no longer needed, and must not hide a death. Other packets prove less, as some may pass a firewall.
-    pub(super) fn drop_old_annotation(&mut self, last_echo: Option<Instant>, margin: Duration) {
+    pub(super) fn note_echo(&mut self, last_echo: Option<Instant>, margin: Duration) {
+        self.last_echo = last_echo;
         self.alive_by_api
             .take_if(|(at, _)| last_echo > Some(*at + margin));
     }
@@ -236,7 +242,7 @@ impl DeadState {
         let is_held_back =
             self.is_alive_by_api(now) || is_excused || matches!(hold, Some(Hold::Storm | Hold::Minority));
         if !is_rule_met && let Some(since) = self.held_back_at.take_if(|since| last_sign > *since) {
-            self.note_return(last_sign.since(since), &weighed.profile, now);
+            self.note_return(since, last_sign, &weighed.profile, now);
         }
         if weighed.is_one_sided && now >= self.returns_until {
             self.partial_at = Some(now);
@@ -247,10 +253,10 @@ impl DeadState {
             let is_heard = last_sign > verdict.last_sign;
             verdict.last_sign = verdict.last_sign.max(last_sign);
             if is_heard && !is_rule_met {
-                let silence = last_sign.since(verdict.silent_since);
+                let since = verdict.silent_since;
                 self.verdict = None;
-                self.note_return(silence, &weighed.profile, now);
-                return Some(silence);
+                self.note_return(since, last_sign, &weighed.profile, now);
+                return Some(last_sign.since(since));
             }
             if is_held_back {
                 self.held_back_at = Some(last_sign);
@@ -289,13 +295,13 @@ impl DeadState {
 
     /// Notes that the subject is heard after a silence for all observers. Their losses were no cause for `Partial`, which
     /// would keep its pods marked. They hear it one after the other, so each gets as much time as for a new silence.
-    fn note_return(&mut self, silence: Duration, profile: &Profile, now: Instant) {
+    fn note_return(&mut self, silent_since: Instant, heard_at: Instant, profile: &Profile, now: Instant) {
         let mut wait = profile.settling_time() * PARTIAL_WINDOWS;
-        if silence >= NEIGHBOUR_FORGOTTEN {
+        if heard_at.since(silent_since) >= NEIGHBOUR_FORGOTTEN {
             wait = wait.max(NEIGHBOUR_FOUND);
         }
         (self.partial_at, self.returns_until) = (None, now + wait);
-        self.late_writes_until = now + LONGEST_TRY;
+        (self.last_silence_at, self.late_writes_until) = (silent_since, now + LONGEST_TRY);
     }
 
     /// Ends the incident. `Partial` ends with it.

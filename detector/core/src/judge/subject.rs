@@ -359,7 +359,7 @@ impl Subject {
         self.awaited_since
             .take_if(|since| weighed.last_sign >= Some(*since));
         self.dead
-            .drop_old_annotation(self.records.last_echo(), profile.window.min(ALIVE_REPEAT / 4));
+            .note_echo(self.records.last_echo(), profile.window.min(ALIVE_REPEAT / 4));
         let is_gone = self.is_gone(weighed);
         if let Some(silence) = self.dead.update(weighed, is_excused, is_gone, hold, now) {
             self.recovery.note_survived_silence(silence, now);
