@@ -146,6 +146,20 @@ fn taints_of_all_silent_nodes_are_hard_while_the_pods_of_one_move() {
 }
 
 #[test]
+fn suspicion_in_a_recovery_makes_the_taint_hard_only_while_other_pods_move() {
+    for (other_silence, expected) in [(300, Soft), (800, Hard)] {
+        let mut harness = cluster(1_000);
+        harness.pause(400, 100);
+        harness.kill_node("n1");
+        harness.run(ms(other_silence));
+        assert_eq!(effect(&harness), Some(Soft));
+        harness.suspect_node("n0");
+        harness.run(ms(20));
+        assert_eq!(effect(&harness), Some(expected));
+    }
+}
+
+#[test]
 fn shutdown_waits_for_the_hard_taint_of_a_silent_node() {
     let mut harness = cluster(40_000);
     harness.kill_node("n1");

@@ -47,15 +47,20 @@ impl RemediationHarness {
         }
     }
 
-    /// Reports a suspicion and, 60 ms later, the verdict `Dead`.
-    pub(super) fn kill_node(&mut self, name: &str) {
-        self.silent.insert(id(name));
+    /// Reports a suspicion.
+    pub(super) fn suspect_node(&mut self, name: &str) {
         self.judge(&JudgeEvent::Suspected {
             subject: id(name),
             boot: BOOT,
             incident: INCIDENT,
             at: self.now,
         });
+    }
+
+    /// Reports a suspicion and, 60 ms later, the verdict `Dead`.
+    pub(super) fn kill_node(&mut self, name: &str) {
+        self.silent.insert(id(name));
+        self.suspect_node(name);
         self.run(ms(60));
         self.verdict(name, Verdict::Dead, None);
     }

@@ -35,6 +35,12 @@ fn is_always_hard(member: MemberId, context: &Context) -> bool {
     node.is_some_and(|node| node.fence.is_some() || is_gated(node))
 }
 
+/// Whether a node in its recovery has just been suspected again, while the pods of another one move. Its verdict may come after their replacements.
+fn is_silent_beside_moves(member: MemberId, context: &Context) -> bool {
+    let [_, is_any_hard] = taints::at_work(member, context);
+    is_any_hard && !context.reached(context.verdict_expected_until(member))
+}
+
 /// The write of the taint that a node in remediation needs now.
 pub(super) fn due_change(node: &FailedNode, context: &Context) -> TaintChange {
     let [_, is_any_hard] = taints::at_work(node.subject(), context);
@@ -68,7 +74,7 @@ impl Softening {
             self.due = None;
             return;
         }
-        let must_be_hard = is_always_hard(member, context);
+        let must_be_hard = is_always_hard(member, context) || is_silent_beside_moves(member, context);
         let turn = SLOW_TURN * context.mesh.rank_beside(&incident.node);
         if must_be_hard && !is_hard && context.reached(node.heard_again_at() + turn) {
             taints::write((OwnTaint::Dead, TaintChange::Harden), None, incident, context);
