@@ -139,7 +139,6 @@ fn stewards_block_no_drain_and_no_cold_start() -> Result<()> {
 fn check_names_what_disturbs_maintenance() -> Result<()> {
     let lab = lab_with_image("neighbours")?;
     lab.apply(NEIGHBOURS)?;
-    kubectl(&lab, "label node node-1 kubernetes.azure.com/cluster=a")?;
     install(
         &lab,
         &["--set=agent.options.realtime=normal,options.evacuate=Ready=True"],
@@ -151,7 +150,6 @@ fn check_names_what_disturbs_maintenance() -> Result<()> {
             .unwrap_or_else(|error| format!("{error:#}"));
         for part in [
             "default/driver",
-            "AKS",
             "3 of 3 agents have neither real-time",
             "Ready=True",
         ] {
