@@ -67,6 +67,8 @@ pub mod health {
     pub const NETWORK_LASTS: u32 = 0x2000;
     /// The thread that sends the probes has no real-time priority, and no higher CPU weight in its place. This is no problem of the host.
     pub const NO_REALTIME: u32 = 0x4000;
+    /// The agent answers a roll call through the API server, unless it has [`NO_API_SERVER`].
+    pub const ANSWERS_ROLL_CALL: u32 = 0x8000;
 
     /// Mask of the bits above. The upper half of the word holds a number, see [`stall_ms`].
     pub const BITS: u32 = 0xffff;

@@ -23,7 +23,7 @@ use crate::rules::table::ClusterRules;
 use crate::rules::{cold_start, force};
 use crate::write::queue::stalls::CallEnd;
 use crate::write::queue::{Delivery, Pending, Purpose};
-use detector_core::agent::alive::Announcement;
+use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::caps::CapCounts;
 use detector_core::identity::{BootId, IncidentId, MemberId};
 use detector_core::judge::{JudgeEvent, JudgeRequest};
@@ -32,6 +32,7 @@ use detector_core::move_after::MoveAfter;
 use detector_core::profile::{AGENT_STALE, HEARTBEAT_INTERVAL, WRITE_TIMEOUT};
 use detector_core::roster::Roster;
 use detector_core::time::{Instant, Wall};
+use detector_core::verdict::Verdict;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::objects::fence::FenceRequest;
 use detector_k8s::objects::{EndpointSlice, Node, OwnTaint, is_older};
@@ -196,6 +197,17 @@ impl Remediator {
             JudgeEvent::Changed { subject, .. } => self.remediations.verdict_of(*subject),
             _ => None,
         };
+        if let &JudgeEvent::Changed {
+            subject,
+            boot,
+            verdict,
+            ..
+        } = event
+            && !verdict.needs_remediation()
+            && self.context.verdicts.get(subject) == Some((boot, Verdict::Dead))
+        {
+            self.context.outage.handle_return(subject, now);
+        }
         // The writer may start a try at any time. So its verdicts come first.
         self.context.verdicts.note(event);
         self.set_now(now);
@@ -219,8 +231,12 @@ impl Remediator {
                     self.context.queue.record(&incident, Step::Held { hold }, *at);
                 }
             }
-            JudgeEvent::Outage { members, extent } => {
-                if self.context.outage.set(members, *extent, now) {
+            JudgeEvent::Outage {
+                members,
+                extent,
+                roll,
+            } => {
+                if self.context.outage.set(members, *extent, roll.clone(), now) {
                     for (member, _) in members {
                         self.remediations.touch(*member);
                     }
@@ -501,7 +517,10 @@ impl Remediator {
             self.start_again(subject);
         }
         if let Some(announcement) = announcement {
-            self.handle_announcement(subject, announcement);
+            self.context.outage.spoke_at.insert(subject, self.context.now);
+            if announcement.blocked != Blocked::Nothing && !self.context.outage.is_survived_by(subject) {
+                self.handle_announcement(subject, announcement);
+            }
         }
         if self.context.nodes.has_taint(subject, OwnTaint::Dead) != was_tainted {
             self.reported_members.check_again();
@@ -536,6 +555,7 @@ impl Remediator {
 
     fn handle_deleted_node(&mut self, subject: MemberId) {
         self.context.nodes.remove(subject);
+        self.context.outage.spoke_at.remove(&subject);
         if !self.context.is_dry_run() {
             // No label says any more that the node was only observed. An entry that is only in a dry run would then be
             // removed from the real ledger, again and again.

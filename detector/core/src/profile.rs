@@ -57,8 +57,8 @@ pub const MAX_CONFIRMATIONS: usize = 4;
 /// W/2.
 pub const TCP_PING_INTERVAL: Duration = ms(250);
 
-/// TCP pings in one [`TCP_PING_SERIES`]. They last as long as an answer can hold a verdict. Each answered
-/// ping adds a line to the log of that kubelet.
+/// TCP pings in one [`TCP_PING_SERIES`]. They last as long as a refusal can hold a verdict. Each accepted
+/// ping starts a new series.
 pub const TCP_PINGS: u32 = 5;
 
 /// Time from one series of TCP pings to the next, during one silence.
@@ -147,9 +147,12 @@ pub const NEW_STEWARD_WAIT: Duration = ms(10_000);
 /// ping should have arrived by then.
 pub const TCP_PING_FRESH: Duration = ms(400);
 
-/// Answers to TCP pings hold a verdict that the rule allows for at most this time. The host can use it to
+/// Refused TCP pings hold a verdict that the rule allows for at most this time. The host can use it to
 /// write to the API that it lives.
 pub const TCP_PING_HOLD: Duration = ms(1_000);
+
+/// An accepted TCP ping holds a verdict for this time. Each observer sends the next one after [`HEARTBEAT_INTERVAL`].
+pub const TCP_PING_ACCEPTED: Duration = ms(2_500);
 
 /// How long stewards believe the annotation `alive` of a host. The host writes it again while it is
 /// isolated. The time ends early if the host answers a probe more than W, or 0.5 s, after the annotation.
@@ -209,6 +212,18 @@ pub const STORM_DIVISOR: usize = 3;
 
 /// A steward that has heard less than half of the known members in this time is itself in the minority.
 pub const MAJORITY_WINDOW: Duration = ms(2_000);
+
+/// A silent host that lives has so long to say so through the API server.
+pub const ROLL_CALL: Duration = ms(1_500);
+
+/// An agent says that it lives when the host of a steward has sent it no echo for this time. Shorter pauses cause no write.
+pub const ROLL_CALL_DELAY: Duration = ms(350);
+
+/// If more members than this are silent, stewards send no request about one of them before its verdict.
+pub const WIDE_OUTAGE: usize = 8;
+
+/// Hosts whose last signs of life lie closer together than this fell silent together, perhaps behind the same firewall.
+pub const DIED_APART: Duration = ms(10_000);
 
 // Confirmation of a death, and recovery.
 

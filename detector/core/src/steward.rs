@@ -58,6 +58,8 @@ pub struct StewardRoster {
     /// The version that this steward signs. Its revision is 0 if the roster does not come from an API server.
     pub version: RosterVersion,
     rings: Rings,
+    /// The member on whose host this steward runs.
+    host: Option<MemberId>,
     /// Address and secret of each agent and of each other steward.
     channels: BTreeMap<MemberId, (SocketAddr, PairSecret)>,
     /// The other stewards.
@@ -80,7 +82,11 @@ impl StewardRoster {
                 .map(|steward| (steward.id, steward.address)),
         );
         let copy = RosterCopy::of(roster);
+        let entry = roster.stewards.iter().find(|steward| steward.id == own);
         Self {
+            host: entry
+                .and_then(|entry| roster.named(&entry.node))
+                .map(|(id, _)| id),
             hash: copy.hash(),
             version: RosterVersion {
                 revision: RosterRevision::default(),
@@ -210,6 +216,7 @@ impl Steward {
         self.agent_infos.retain(|agent, _| peers.contains(agent));
         self.gates.keep(&peers);
         self.news.set_roster(roster.version, &peers);
+        self.judge.host = roster.host;
         self.judge.set_rings(&roster.rings, roster.hash, now);
         self.execute_commands(now);
     }

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -78,13 +79,19 @@ impl OwnNode {
 pub struct AgentApi {
     servers: Arc<Servers>,
     node: String,
+    /// Whether the API server has refused the last write of the annotation `alive`.
+    is_alive_refused: Arc<AtomicBool>,
 }
 
 impl AgentApi {
     /// Prepares the calls of the agent on the Node with this name.
     #[must_use]
-    pub const fn new(servers: Arc<Servers>, node: String) -> Self {
-        Self { servers, node }
+    pub fn new(servers: Arc<Servers>, node: String) -> Self {
+        Self {
+            servers,
+            node,
+            is_alive_refused: Arc::default(),
+        }
     }
 
     /// Tells the request limit how many members the roster has.
@@ -96,6 +103,12 @@ impl AgentApi {
     #[must_use]
     pub fn is_server_reachable(&self) -> bool {
         self.servers.is_reachable()
+    }
+
+    /// Whether a write of the annotation `alive` would arrive, as far as the agent knows.
+    #[must_use]
+    pub fn can_write_alive(&self) -> bool {
+        self.is_server_reachable() && !self.is_alive_refused.load(Ordering::Relaxed)
     }
 
     /// Reads the own Node.
@@ -165,8 +178,8 @@ impl AgentApi {
         Ok(own.key)
     }
 
-    /// Writes the annotation `alive` for each announcement of a boot, until the channel is closed. One write is in
-    /// flight at a time, and all announcements during it cause only one more.
+    /// Writes the annotation `alive` for each announcement of a boot, until the channel is closed. One value is written
+    /// at a time, and all announcements meanwhile cause only one more.
     pub async fn write_announcements(
         &self,
         uid: &str,
@@ -179,15 +192,18 @@ impl AgentApi {
                 while let Ok(Ok(())) = tokio::time::timeout(alive::GIVE_UP_AFTER, later.changed()).await {}
             };
             tokio::select! {
-                written = self.write_alive(uid, announcement, clock::now().0) => if let Err(error) = written {
-                    tracing::warn!(error = error.to_string(), "cannot write the `alive` annotation to the Node");
-                },
+                written = self.write_alive(uid, announcement, clock::now().0) => {
+                    self.is_alive_refused.store(written.is_err(), Ordering::Relaxed);
+                    if let Err(error) = written {
+                        tracing::warn!(error = error.to_string(), "cannot write the `alive` annotation to the Node");
+                    }
+                }
                 () = cease => announcements.mark_unchanged(),
             }
         }
     }
 
-    /// Writes the annotation `alive` to the own Node. An agent does so if it is isolated. The annotation
+    /// Writes the annotation `alive` to the own Node. An agent does so if it is isolated, and in a roll call. The annotation
     /// tells the stewards that this boot of the host is alive.
     ///
     /// A failed write is repeated as the request limit allows, because the stewards may soon declare the host dead. The
@@ -204,11 +220,17 @@ impl AgentApi {
         let http = self.annotation(uid, names::ALIVE, announcement.annotation(nonce));
         loop {
             let (turn, pause) = self.servers.turn_in(&alive::flow()).await?;
-            let reply = self
-                .servers
-                .pick(0)
-                .send(turn, &http, alive::time_limit(pause))
-                .await;
+            let (server, limit) = (self.servers.pick(0), alive::time_limit(pause));
+            let anew = async {
+                tokio::time::sleep(alive::NEW_CONNECTION_AFTER).await;
+                let server = self.servers.pick(1).with_own_connections().ok()?;
+                let (turn, _) = self.servers.turn_in(&alive::flow()).await.ok()?;
+                server.send(turn, &http, limit).await.ok()
+            };
+            let reply = tokio::select! {
+                reply = server.send(turn, &http, limit) => reply,
+                Some(reply) = anew, if pause.is_zero() => Ok(reply),
+            };
             match reply.and_then(|reply| accepted(&http, reply)) {
                 Ok(_) => return Ok(()),
                 Err(error) if !error.is_transient() => return Err(error),

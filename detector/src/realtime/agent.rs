@@ -253,7 +253,8 @@ impl AgentLoop {
             self.report_failure(stamped);
             for ping in self.kubelet_pinger.take_ended(now) {
                 if ping.is_answered_in_time(now) {
-                    self.agent.handle_tcp_ping_answer(ping.subject, ping.sent, now);
+                    self.agent
+                        .handle_tcp_ping_answer(ping.subject, ping.sent, ping.is_accepted, now);
                 }
             }
             for ping in self

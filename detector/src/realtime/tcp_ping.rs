@@ -31,6 +31,8 @@ pub struct TcpPing {
     pub sent: Instant,
     /// Whether it was answered.
     pub is_answered: bool,
+    /// Whether the answer was no refusal.
+    pub is_accepted: bool,
 }
 
 impl TcpPing {
@@ -62,6 +64,7 @@ impl TcpPinger {
             to,
             sent: now,
             is_answered: false,
+            is_accepted: false,
         };
         self.0.push((ping, socket));
     }
@@ -69,23 +72,23 @@ impl TcpPinger {
     /// Closes and returns the pings that have ended since the last call.
     pub fn take_ended(&mut self, now: Instant) -> Vec<TcpPing> {
         let ended = self.0.extract_if(.., |(ping, socket)| {
-            let result = socket.as_ref().map_or(Some(false), result_of);
-            ping.is_answered = result == Some(true);
+            let result = socket.as_ref().map_or(Some(Err(None)), result_of);
+            ping.is_accepted = result == Some(Ok(()));
+            ping.is_answered = ping.is_accepted || result == Some(Err(Some(Errno::CONNREFUSED)));
             result.is_some() || now.since(ping.sent) >= ANSWER_TIMEOUT
         });
         ended.map(|(ping, _)| ping).collect()
     }
 }
 
-/// Whether this connection was answered. None: it is still waiting.
-fn result_of(socket: &Socket) -> Option<bool> {
+/// How this connection has ended. None: it is still waiting.
+fn result_of(socket: &Socket) -> Option<Result<(), Option<Errno>>> {
     let mut sockets = [PollFd::new(socket, PollFlags::OUT)];
     // After an interrupted call, the next one checks it again.
     let is_over = poll(&mut sockets, Some(&Timespec::default())) == Ok(1);
     is_over.then(|| match socket.take_error() {
-        Ok(None) => true,
-        Ok(Some(error)) => Errno::from_io_error(&error) == Some(Errno::CONNREFUSED),
-        Err(_) => false,
+        Ok(None) => Ok(()),
+        Ok(Some(error)) | Err(error) => Err(Errno::from_io_error(&error)),
     })
 }
 
@@ -111,8 +114,8 @@ mod tests {
     use crate::clock;
     use detector_core::identity::MemberId;
 
-    /// Returns the numbers of pings to this address that have ended, and of those that were answered.
-    fn ping(to: SocketAddr) -> (usize, usize) {
+    /// Returns the numbers of pings to this address that have ended, that were answered, and that were accepted.
+    fn ping(to: SocketAddr) -> (usize, usize, usize) {
         let mut pinger = TcpPinger::default();
         let began = clock::now();
         for subject in 1..40 {
@@ -123,7 +126,12 @@ mod tests {
             ended.extend(pinger.take_ended(clock::now()));
         }
         assert!(ended.iter().all(|ping| (ping.to, ping.sent) == (to, began)));
-        (ended.len(), ended.iter().filter(|ping| ping.is_answered).count())
+        let accepted = ended.iter().filter(|ping| ping.is_accepted).count();
+        (
+            ended.len(),
+            ended.iter().filter(|ping| ping.is_answered).count(),
+            accepted,
+        )
     }
 
     #[test]
@@ -132,11 +140,11 @@ mod tests {
         let address = listener.local_addr().unwrap();
         assert_eq!(
             ping(address),
-            (MAX_OPEN, MAX_OPEN),
+            (MAX_OPEN, MAX_OPEN, MAX_OPEN),
             "the limit of pings at a time"
         );
         drop(listener);
-        assert_eq!(ping(address), (MAX_OPEN, MAX_OPEN));
+        assert_eq!(ping(address), (MAX_OPEN, MAX_OPEN, 0));
     }
 
     #[test]
@@ -161,6 +169,6 @@ mod tests {
         listener.listen(0).unwrap();
         let address = listener.local_addr().unwrap().as_socket().unwrap();
         let _first = std::net::TcpStream::connect(address).unwrap();
-        assert_eq!(ping(address), (MAX_OPEN, 0));
+        assert_eq!(ping(address), (MAX_OPEN, 0, 0));
     }
 }

@@ -398,6 +398,7 @@ fn ability_keeps_its_numbers() {
         (Ability::MostSilent, "04"),
         (Ability::NotObserver, "05"),
         (Ability::Starved, "06"),
+        (Ability::Alone, "07"),
     ] {
         let ids = "03 1111111111111111 2222222222222222 3333333333333333 4444444444444444 5555555555555555";
         let rest = "ffffffffffffffff ffffffffffffffff 3fd0000000000000 00";
@@ -593,6 +594,15 @@ fn tcp_ping_answer_keeps_its_bytes() {
         &Message::TcpPingAnswer(answer),
         "0a 1111111111111111 0000000001312d00",
     );
+    check_message(
+        &Message::TcpPingAccepted(answer),
+        "20 1111111111111111 0000000001312d00",
+    );
+}
+
+#[test]
+fn roll_call_keeps_its_byte() {
+    check_message(&Message::RollCall, "1f");
 }
 
 #[test]

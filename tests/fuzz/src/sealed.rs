@@ -392,6 +392,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         }),
         Message::Ping(1),
         Message::Pong(1),
+        Message::RollCall,
         Message::TcpPingAnswer(TcpPingAnswer {
             subject: MemberId(7),
             age: Duration::from_millis(3),

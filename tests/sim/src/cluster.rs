@@ -9,6 +9,7 @@
 //! During the run, the simulation checks the rule for `Dead`, the limits of rates and queues, that a return settles the
 //! pods, and that all which stewards put on a healthy node ends. A run that breaks one of them panics.
 
+mod alive;
 mod checks;
 mod expiry;
 mod fault;
@@ -85,6 +86,7 @@ enum ScheduledAction {
         event: JudgeEvent,
     },
     TcpPingAnswer(TcpPingAnswer),
+    WriteAlive(alive::AliveWrite),
     PodPingEnd(PodPingEnd),
     Call(Box<Attempt>, Box<CallStep>),
     Answer {
@@ -118,6 +120,10 @@ pub struct Cluster {
     refusals: Vec<HostRefusals>,
     /// The hosts that had a [`Fault::PodReach`].
     pod_reach: BTreeMap<u32, PodReach>,
+    /// The hosts that had a [`Fault::FreezeConnections`].
+    frozen_connections: Vec<u32>,
+    /// The time from a change to its watch event, in nanoseconds.
+    watch_lag: u64,
     /// The hosts of [`Setup::gated`].
     gated: BTreeMap<u32, GatedHost>,
     /// Whether the last step may have changed an object or the refusals of a host.
@@ -219,6 +225,8 @@ impl Cluster {
                 .map(|host| (host, GatedHost::new(host)))
                 .collect(),
             pod_reach: BTreeMap::new(),
+            frozen_connections: Vec::new(),
+            watch_lag: kubernetes::WATCH,
             has_changed: false,
             returns: returns::Returns::default(),
             traces: expiry::Traces::default(),
@@ -378,6 +386,7 @@ impl Cluster {
                 event,
             } => self.deliver_judge_event(steward, restarts, event),
             ScheduledAction::TcpPingAnswer(answer) => self.deliver_tcp_ping_answer(answer),
+            ScheduledAction::WriteAlive(write) => self.write_alive(write),
             ScheduledAction::PodPingEnd(end) => self.end_pod_ping(end),
             ScheduledAction::Call(attempt, step) => self.continue_call(attempt, *step, now),
             ScheduledAction::Answer {
@@ -421,18 +430,7 @@ impl Cluster {
             } => self.refuse_connections(from.host, steward, sent_at, list),
             ProgramEvent::TcpPing(subject) => self.send_tcp_ping(from.host, subject),
             ProgramEvent::PingPod(subject, to) => self.ping_pod(from.host, subject, to),
-            ProgramEvent::AnnounceAlive(announcement) => {
-                let host = from.host;
-                self.results.announcements.push((at, host));
-                if self.reaches_api(host)
-                    && let Some(api) = &mut self.api
-                {
-                    let count = &mut self.results.received_announcements;
-                    *count += 1;
-                    api.announce_alive(&members::name(host), announcement.annotation(*count));
-                    self.send_watch_events();
-                }
-            }
+            ProgramEvent::AnnounceAlive(announcement) => self.announce(from.host, announcement, at),
         }
     }
 

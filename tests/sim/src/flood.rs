@@ -99,7 +99,7 @@ impl Flood {
         };
         for index in 0..self.agents {
             let mut isolation = IsolationDetector::new(&Profile::LAN);
-            isolation.set_own_observers((0..8).map(MemberId).collect(), Instant(0));
+            isolation.set_own_observers((0..8).map(MemberId).collect(), self.agents, Instant(0));
             let mut limiter = Limiter::new(self.limit);
             limiter.set_members(self.agents);
             run.agents.push(Agent {

@@ -140,6 +140,13 @@ impl Context {
         !self.reached(self.mesh.cut_off_until(&self.config.own_node))
     }
 
+    /// Whether this member may live on the larger side of a split, until Kubernetes has lost it too. Its traffic shifts, but only
+    /// the most urgent of its pods are replaced.
+    pub(crate) fn is_outnumbered_by(&self, member: MemberId) -> bool {
+        !self.reached(self.outage.outnumbered_until())
+            && self.nodes.get(member).is_some_and(|node| !node.is_lost)
+    }
+
     /// The nodes that are suspected or still in the ledger, as the rules about `viewer` may see it. A pod there is no substitute
     /// for another, as a write may be about to take it away too.
     pub(crate) fn doubtful_nodes(&self, viewer: MemberId) -> BTreeSet<&str> {
@@ -316,6 +323,8 @@ impl Context {
     /// Handles that the API server was restored from a backup.
     pub(crate) fn handle_restored_api(&mut self) {
         self.nodes.handle_restored_api();
+        // The backup may lack a word of life.
+        self.outage.has_doubts = true;
         self.cache.clear();
         self.ledger.read_again();
     }

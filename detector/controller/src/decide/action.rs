@@ -58,6 +58,9 @@ impl DeleteWait {
     pub const FOR_ROOM: &'static str =
         "its replacement could preempt other pods, so it waits until Kubernetes has noticed the death";
 
+    /// The same while more than half of the nodes are silent.
+    pub const OUTNUMBERED: &'static str = "more than half of the nodes are silent, and its workload has a pod on a heard node or finds no room there, so it waits until Kubernetes has noticed the death";
+
     /// Why the pod stays for now, in incident records and `NodeIncident` objects. These are stored, so a text must not
     /// change. None: the wait is too short to report.
     #[must_use]

@@ -331,8 +331,8 @@ impl Remediations {
             self.start(id, subject, boot, at, context);
         }
         // The API server is busy in a storm, and no verdict follows soon.
-        let may_read =
-            self.count_open_lists() < (context.mesh.size.members / STORM_DIVISOR).clamp(1, MAX_OPEN_LISTS);
+        let may_read = !context.outage.is_wide()
+            && self.count_open_lists() < (context.mesh.size.members / STORM_DIVISOR).clamp(1, MAX_OPEN_LISTS);
         if let Some(remediation) = self.by_member.get_mut(&subject) {
             context
                 .queue

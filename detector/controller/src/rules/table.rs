@@ -14,6 +14,7 @@ use crate::rules::force::gate_notices::GateNotices;
 use crate::rules::force::{self, ForcedMove, PodRelease, Unfence};
 use crate::rules::group::kubelets::Kubelets;
 use crate::rules::group::pace::ReplacementCount;
+use crate::rules::group::roll_call::RollCall;
 use crate::rules::health::{condition, degraded, living_kubelet, ready_node, retire, shutdown, unheard};
 use crate::rules::returns::handovers::Handovers;
 use crate::rules::returns::rebalance::Rebalancer;
@@ -92,6 +93,8 @@ fn cluster_rules() -> Vec<(Runs, Box<dyn ClusterRule>)> {
         (Runs::Always, Box::<UnreplacedPods>::default()),
         (Runs::Always, Box::<GateNotices>::default()),
         (Runs::Always, Box::<PingTargets>::default()),
+        // The next rule tells the judge what both have found.
+        (Runs::Always, Box::<RollCall>::default()),
         (Runs::Always, Box::<Kubelets>::default()),
         (Runs::Always, Box::<ReplacementCount>::default()),
     ]

@@ -5,7 +5,7 @@ use super::slow_api::handed_over;
 use super::webhooks::{add_backend, add_webhook};
 use super::world::{RemediationHarness, SET, START, id, kind, ms};
 use crate::double::{ApiFault, Effect, Resource, key};
-use detector_core::judge::{Extent, JudgeEvent};
+use detector_core::judge::{Extent, JudgeEvent, Roll};
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
 use detector_k8s::call::Call;
@@ -262,6 +262,7 @@ fn nobody_waits_for_the_leases_of_deleted_nodes() {
         harness.judge(&JudgeEvent::Outage {
             members: silent.map(|name| (id(name), START)).into(),
             extent: Extent::UpToHalf,
+            roll: Roll::default(),
         });
         harness.run(ms(1_000));
         let mut calls = harness.tries.iter().map(|(.., call)| call);
@@ -281,6 +282,7 @@ fn survivor_of_half_the_nodes_is_not_cut_off_and_keeps_its_rank() {
         harness.judge(&JudgeEvent::Outage {
             members: silent.map(|node| (id(node), START)).into(),
             extent: Extent::UpToHalf,
+            roll: Roll::default(),
         });
         harness.run(ms(100));
         harness.change_node("n5", |node| node.alive = Some(format!("{BOOT} 1")));

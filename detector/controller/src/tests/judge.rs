@@ -130,6 +130,7 @@ impl RemediationHarness {
             | JudgeRequest::SendGateNotices(_)
             | JudgeRequest::InRemediation(_)
             | JudgeRequest::Gone(_)
+            | JudgeRequest::RollCall(_)
             | JudgeRequest::Lost(_)
             | JudgeRequest::Departing(_)
             | JudgeRequest::Kubelet { .. }

@@ -6,7 +6,7 @@ use super::judge::{BOOT, INCIDENT};
 use super::world::{RemediationHarness, START, id, ms};
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use detector_core::identity::MemberId;
-use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
+use detector_core::judge::{Extent, JudgeEvent, JudgeRequest, Roll};
 use detector_core::mode::Mode;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
@@ -67,7 +67,11 @@ impl Outage {
         while ms(100) * u32::try_from(self.tenths).unwrap() < time {
             if self.tenths.is_multiple_of(10) {
                 let (members, extent) = (self.members.clone(), self.extent);
-                self.harness.judge(&JudgeEvent::Outage { members, extent });
+                self.harness.judge(&JudgeEvent::Outage {
+                    members,
+                    extent,
+                    roll: Roll::default(),
+                });
             }
             if self.tenths % 10 == 2
                 && let Some(node) = self.renewing.get(self.tenths / 10 % 10).cloned()

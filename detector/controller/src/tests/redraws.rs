@@ -7,7 +7,7 @@ use super::world::{RemediationHarness, START, id, ms, uid};
 use crate::model::api::{ApiEvent, Watch};
 use detector_core::caps::Cap;
 use detector_core::identity::MemberId;
-use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
+use detector_core::judge::{Extent, JudgeEvent, JudgeRequest, Roll};
 use detector_core::message::refusal_list::ListKind;
 use detector_core::mode::Mode;
 use detector_core::verdict::Verdict;
@@ -162,6 +162,7 @@ fn only_as_many_nodes_get_a_list_as_a_steward_can_send() {
         harness.judge(&JudgeEvent::Outage {
             members: silent.map(|member| (member, START)).collect(),
             extent: Extent::UpToAThird,
+            roll: Roll::default(),
         });
         harness.kill_node("n0");
         harness.run(ms(1));

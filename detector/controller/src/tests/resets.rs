@@ -8,7 +8,7 @@ use crate::Force;
 use crate::double::{ApiFault, Effect, Resource, Verb};
 use crate::model::api::ApiEvent;
 use detector_core::identity::BootId;
-use detector_core::judge::{Extent, JudgeEvent, JudgeRequest};
+use detector_core::judge::{Extent, JudgeEvent, JudgeRequest, Roll};
 use detector_core::message::refusal_list::{ListKind, RefusalScope, RefusedAddress};
 use detector_core::mode::Mode;
 use detector_core::names;
@@ -32,6 +32,7 @@ pub(super) const LARGE_OUTAGE: Change = |harness| {
     harness.judge(&JudgeEvent::Outage {
         members: ["n0", "n3", "n4", "n5"].map(|name| (id(name), START)).into(),
         extent: Extent::UpToHalf,
+        roll: Roll::default(),
     });
 };
 

@@ -1,4 +1,4 @@
-//! The annotation `alive`, and how it is written. An agent has one such write in flight, and repeats a failed one as the
+//! The annotation `alive`, and how it is written. An agent writes one value at a time, and repeats a failed write as the
 //! [limit](crate::limit) allows. The daemon and the simulation follow these rules.
 
 use std::time::Duration;
@@ -17,6 +17,8 @@ pub enum Blocked {
     Inbound,
     /// Probes arrive, but the echoes do not.
     Outbound,
+    /// None. The host only answers a roll call.
+    Nothing,
     /// Nobody can tell, as when only its kubelet says that the host lives.
     #[serde(other)]
     Unknown,
@@ -29,17 +31,21 @@ impl Blocked {
         match self {
             Self::Inbound => "inbound",
             Self::Outbound => "outbound",
+            Self::Nothing => "nothing",
             Self::Unknown => "unknown",
         }
     }
 }
 
-/// The statement that a boot lives, although its observers do not hear it.
+/// Begins an answer to a roll call. Stewards of 0.5.0 cannot read such a value, or they would take the host for firewalled.
+const PRESENT: &str = "present ";
+
+/// The statement that a boot lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Announcement {
     /// The boot.
     pub boot: BootId,
-    /// Why they do not.
+    /// Why its observers do not hear it.
     pub blocked: Blocked,
 }
 
@@ -47,16 +53,21 @@ impl Announcement {
     /// The value of the annotation. `nonce` must differ each time, as stewards react only to a change.
     #[must_use]
     pub fn annotation(self, nonce: u64) -> String {
-        format!("{} {nonce} {}", self.boot, self.blocked.name())
+        match self.blocked {
+            Blocked::Nothing => format!("{PRESENT}{} {nonce}", self.boot),
+            blocked => format!("{} {nonce} {}", self.boot, blocked.name()),
+        }
     }
 
     /// Reads the annotation. Earlier agents write no direction, and earlier stewards read only the boot.
     #[must_use]
     pub fn parse(annotation: &str) -> Option<Self> {
-        let mut words = annotation.split_whitespace();
+        let present = annotation.strip_prefix(PRESENT);
+        let mut words = present.unwrap_or(annotation).split_whitespace();
         let (boot, direction) = (words.next()?.parse().ok()?, words.nth(1));
         let mut known = [Blocked::Inbound, Blocked::Outbound].into_iter();
         let blocked = known.find(|blocked| Some(blocked.name()) == direction);
+        let blocked = blocked.or(present.map(|_| Blocked::Nothing));
         let blocked = blocked.unwrap_or(Blocked::Unknown);
         Some(Self { boot, blocked })
     }
@@ -64,6 +75,10 @@ impl Announcement {
 
 /// The tries end if the agent has announced nothing for this time, because its observers then hear it again.
 pub const GIVE_UP_AFTER: Duration = ALIVE_BY_API_VALID;
+
+/// If the first try has no answer after this time, it is also sent over a new connection. The fault that has silenced the
+/// host may have frozen the open ones.
+pub const NEW_CONNECTION_AFTER: Duration = Duration::from_millis(150);
 
 /// The flow of these writes. No other request shares it, so no other can make it back off.
 #[must_use]
@@ -92,7 +107,12 @@ mod tests {
     #[test]
     fn annotation_of_any_version_names_its_boot() {
         let boot = BootId(0xb007);
-        for blocked in [Blocked::Inbound, Blocked::Outbound, Blocked::Unknown] {
+        for blocked in [
+            Blocked::Inbound,
+            Blocked::Outbound,
+            Blocked::Nothing,
+            Blocked::Unknown,
+        ] {
             let announcement = Announcement { boot, blocked };
             assert_eq!(
                 Announcement::parse(&announcement.annotation(7)),

@@ -19,6 +19,10 @@ const ANNOUNCEMENT_BURST: u32 = 3;
 /// An echo has this number of slots to be acknowledged. Observers with losses send at least four probes in that time.
 const ACKNOWLEDGEMENT_SLOTS: u32 = 2;
 
+/// If half of a cluster is cut off, a third of the hosts miss the probes of four slots in a row. With more members than this,
+/// their writes would be a flood, so a host waits for the slots of all its observers.
+const LARGE_CLUSTER: usize = 64;
+
 /// Checks when the observers of this host last sent a probe, and what it has acknowledged.
 #[derive(Clone, Debug)]
 pub struct IsolationDetector {
@@ -33,7 +37,8 @@ pub struct IsolationDetector {
     silence_limit: Duration,
     /// When the isolation was last announced. None after its end.
     announced_at: Option<Instant>,
-    is_isolated: bool,
+    blocked: Option<Blocked>,
+    is_large: bool,
     lost_echoes: LostEchoes,
     announcements: Bucket,
     due_at: Instant,
@@ -50,7 +55,8 @@ impl IsolationDetector {
             min_silence_limit: profile.isolation_time(),
             silence_limit: profile.isolation_time(),
             announced_at: None,
-            is_isolated: false,
+            blocked: None,
+            is_large: false,
             lost_echoes: LostEchoes::default(),
             announcements: Bucket::new(ALIVE_REPEAT, ANNOUNCEMENT_BURST),
             due_at: Instant::NEVER,
@@ -63,17 +69,23 @@ impl IsolationDetector {
         self.due_at
     }
 
-    /// Sets the members that probe this host.
-    pub fn set_own_observers(&mut self, mut own_observers: Vec<MemberId>, now: Instant) {
+    /// Sets the members that probe this host, and the size of the cluster.
+    pub fn set_own_observers(&mut self, mut own_observers: Vec<MemberId>, members: usize, now: Instant) {
         own_observers.sort_unstable();
+        self.is_large = members > LARGE_CLUSTER;
         // This many observers can be dead without the loss of the quorum. Their slots can follow each other,
         // and then no probe arrives for that time. This is normal, and no sign of a closed port.
-        let gone = own_observers.len() - quorum(own_observers.len()).min(own_observers.len());
+        let left = if self.is_large {
+            1
+        } else {
+            quorum(own_observers.len())
+        };
+        let gone = own_observers.len().saturating_sub(left);
         let skipped_slots = self.slot * u32::try_from(gone + 1).unwrap_or(u32::MAX) + self.slot / 2;
         self.silence_limit = self.min_silence_limit.max(skipped_slots);
         self.own_observers = own_observers;
         self.due_at = if self.own_observers.is_empty() {
-            (self.announced_at, self.is_isolated) = (None, false);
+            (self.announced_at, self.blocked) = (None, None);
             Instant::NEVER
         } else {
             now
@@ -143,13 +155,13 @@ impl IsolationDetector {
             Echoes::Doubtful => self.due_at = self.due_at.min(now + patience),
             Echoes::Arrive => {}
         }
-        (self.announced_at, self.is_isolated) = (None, false);
+        (self.announced_at, self.blocked) = (None, None);
         None
     }
 
     /// Notes the isolation. Returns it if an announcement is due.
     fn announce(&mut self, blocked: Blocked, now: Instant) -> Option<Blocked> {
-        self.is_isolated = true;
+        self.blocked = Some(blocked);
         let announced_lately = self.announced_at.is_some_and(|at| now.since(at) < ALIVE_REPEAT);
         if announced_lately || now < self.announcements.ready_at(0) {
             return None;
@@ -171,7 +183,18 @@ impl IsolationDetector {
 
     /// Whether a check has found the isolation, and none its end.
     pub(super) const fn is_isolated(&self) -> bool {
-        self.is_isolated
+        self.blocked.is_some()
+    }
+
+    /// What an answer to a roll call says. It must not replace an announcement that is not written yet.
+    pub(super) fn blocked(&self) -> Blocked {
+        self.blocked.unwrap_or(Blocked::Nothing)
+    }
+
+    /// In a large cluster, the time after which no packet should have arrived at an isolated host.
+    pub(super) fn isolated_since(&self, now: Instant) -> Option<Instant> {
+        self.is_large
+            .then(|| now.before(self.silence_limit) + self.slot * 2)
     }
 
     /// Time since the newest probe of any observer, in ms, for the status. None if no probe ever arrived.
@@ -221,7 +244,7 @@ mod tests {
         let slot = nanos(Profile::LAN.slot);
         let start = 1_000 * slot;
         let mut detector = IsolationDetector::new(&Profile::LAN);
-        detector.set_own_observers((0..OBSERVERS).map(MemberId).collect(), Instant(start));
+        detector.set_own_observers((0..OBSERVERS).map(MemberId).collect(), 9, Instant(start));
         let mut arrivals = Slots {
             slot,
             now: start,
@@ -243,7 +266,7 @@ mod tests {
     fn check_runs_at_the_last_wakeup_before_it_is_due() {
         let slot = nanos(Profile::LAN.slot);
         let mut detector = IsolationDetector::new(&Profile::LAN);
-        detector.set_own_observers((0..OBSERVERS).map(MemberId).collect(), Instant(1_000 * slot));
+        detector.set_own_observers((0..OBSERVERS).map(MemberId).collect(), 9, Instant(1_000 * slot));
         let mut reads = 0;
         for now in (1_000..1_100).map(|number| number * slot) {
             let arrivals = Slots {

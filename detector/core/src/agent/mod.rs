@@ -24,6 +24,7 @@ mod isolation;
 mod lost_echoes;
 mod outage;
 mod pod_pings;
+mod roll_call;
 mod roster;
 mod status;
 
@@ -47,7 +48,7 @@ use crate::rings::Rings;
 use crate::roster::Roster;
 use crate::time::Instant;
 
-use alive::Announcement;
+use alive::{Announcement, Blocked};
 use control_paths::ControlPaths;
 use drill::DrillState;
 use gossip::LostSubjects;
@@ -55,6 +56,7 @@ use heartbeats::Heartbeats;
 use info::InfoSender;
 use outage::Outage;
 use pod_pings::PodPings;
+use roll_call::RollCall;
 use roster::StewardHost;
 
 pub use command::{AgentCommand, AgentEvent};
@@ -71,6 +73,7 @@ pub struct Agent {
     control: Control,
     heartbeats: Heartbeats,
     isolation: IsolationDetector,
+    roll_call: RollCall,
     control_paths: ControlPaths,
     outage: Outage,
     drill: DrillState,
@@ -113,6 +116,7 @@ impl Agent {
             control: Control::new(own, incarnation),
             heartbeats: Heartbeats::new(boot, profile, now),
             isolation: IsolationDetector::new(&profile),
+            roll_call: RollCall::default(),
             control_paths: ControlPaths::default(),
             outage: Outage::None,
             drill: DrillState::default(),
@@ -151,7 +155,7 @@ impl Agent {
         self.members = roster.members;
         self.gate.set_observers(roster.zone, roster.gate_observers);
         self.isolation
-            .set_own_observers(roster.own_observers.clone(), now);
+            .set_own_observers(roster.own_observers.clone(), roster.members, now);
         self.control_paths.set_own_observers(&roster.own_observers);
         self.observer
             .set_subjects(roster.subjects, &roster.own_observers, now);
@@ -208,6 +212,7 @@ impl Agent {
                     .send(from, &Message::Pong(*number), Delivery::Once, now);
             }
             Message::Heartbeat(_) if steward.is_some() => {}
+            Message::RollCall if steward.is_some() => self.announce(self.isolation.blocked()),
             Message::Stuck(pods) if steward.is_some() => self.log(AgentEvent::PodsStuck(*pods)),
             Message::Drill(drill) if steward.is_some() => self.handle_drill(*drill, now),
             Message::PodPing(ping) if steward.is_some() => self.begin_pod_ping(*ping, now),
@@ -248,10 +253,20 @@ impl Agent {
             .handle_unsent(MemberId(packet.subject.get()), packet.sequence.get(), now);
     }
 
-    /// Handles the answer to a TCP ping that was sent to this subject's kubelet at `sent`.
-    pub fn handle_tcp_ping_answer(&mut self, subject: MemberId, sent: Instant, now: Instant) {
+    /// Handles the answer to a TCP ping that was sent to this subject's kubelet at `sent`. It is accepted or refused.
+    pub fn handle_tcp_ping_answer(
+        &mut self,
+        subject: MemberId,
+        sent: Instant,
+        is_accepted: bool,
+        now: Instant,
+    ) {
         let age = now.since(sent);
         self.send_to_stewards(&Message::TcpPingAnswer(TcpPingAnswer { subject, age }), now);
+        if is_accepted {
+            self.observer.handle_accepted_ping(subject);
+            self.send_to_stewards(&Message::TcpPingAccepted(TcpPingAnswer { subject, age }), now);
+        }
     }
 
     /// Handles a change of the carrier. `up` says whether the link that probes use has one.
@@ -377,11 +392,7 @@ impl Agent {
             self.heartbeats.due_at = now;
         }
         self.tick_gate(arrivals, now);
-        if let Some(blocked) = self.isolation.check(now, self.observer.poll_timeout(), arrivals) {
-            let boot = self.boot;
-            self.commands
-                .push_back(AgentCommand::AnnounceAlive(Announcement { boot, blocked }));
-        }
+        self.announce_if_due(arrivals, now);
         if self.heartbeats.extra_due_at(self.isolation.is_isolated()) <= now {
             let heartbeat = self.heartbeats.take_extra(now);
             self.send_to_stewards(&heartbeat, now);
@@ -400,6 +411,28 @@ impl Agent {
         self.control.handle_timeout(now);
         self.stamp_due_at = now + STAMP_INTERVAL;
         self.execute_commands(now);
+    }
+
+    /// Says through the API server that this host lives, if its observers or a steward may miss it.
+    fn announce_if_due(&mut self, arrivals: &impl PeerStates, now: Instant) {
+        let isolation = self.isolation.check(now, self.observer.poll_timeout(), arrivals);
+        // By chance, all observers of some hosts are on the other side of a split.
+        let is_split = |since| self.observer.sees_split(since);
+        let is_isolated = isolation.is_some() && !self.isolation.isolated_since(now).is_some_and(is_split);
+        if is_isolated {
+            self.roll_call.isolated_at = now;
+        }
+        let has_steward = |id| self.stewards.iter().any(|steward| steward.host == Some(id));
+        let missed = self.observer.missed_subjects().filter(|(id, _)| has_steward(*id));
+        if self.roll_call.take_due(missed, now) || is_isolated {
+            self.announce(self.isolation.blocked());
+        }
+    }
+
+    fn announce(&mut self, blocked: Blocked) {
+        let boot = self.boot;
+        self.commands
+            .push_back(AgentCommand::AnnounceAlive(Announcement { boot, blocked }));
     }
 
     /// Sends a heartbeat and the list of heard subjects to each steward, and tests the control paths to these

@@ -32,7 +32,7 @@ pub struct AgentRoster {
     /// Its newest resource version. 0: it does not come from an API server.
     pub revision: u64,
     /// Number of members in the roster.
-    pub(super) members: usize,
+    pub members: usize,
     pub(super) subjects: Vec<SubjectConfig>,
     /// The observers of this host.
     pub(super) own_observers: Vec<MemberId>,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use crate::agent::alive::Blocked;
 use crate::identity::MemberId;
+use crate::judge::life::Life;
 use crate::judge::records::{ObserverRecord, ObserverRecords};
 use crate::judge::thresholds::{SilenceTotals, Threshold};
 use crate::judge::weigh::WeighedEvidence;
 use crate::profile::{
-    ALIVE_BY_API_VALID, CONFIRM_REPEAT_DIVISOR, CONFIRM_WINDOWS, LONGEST_TRY, NEIGHBOUR_FORGOTTEN,
-    NEIGHBOUR_FOUND, PARTIAL_LINGER, PARTIAL_WINDOWS, Profile, TCP_PING_FRESH, TCP_PING_HOLD,
+    CONFIRM_REPEAT_DIVISOR, CONFIRM_WINDOWS, LONGEST_TRY, NEIGHBOUR_FORGOTTEN, NEIGHBOUR_FOUND,
+    PARTIAL_LINGER, PARTIAL_WINDOWS, Profile, quorum,
 };
 use crate::time::Instant;
 use crate::verdict::{Evidence, Hold};
@@ -59,8 +59,8 @@ struct DeadVerdict {
     silent_since: Instant,
     /// The evidence when the verdict was first given.
     evidence: Evidence,
-    /// Whether it rests on the silence of the host's kubelet.
-    is_by_kubelet: bool,
+    /// Whether it rests on the host's silence at the API server.
+    is_by_api: bool,
 }
 
 /// Whether the evidence meets the rule for `Dead`, and what holds the verdict back.
@@ -76,15 +76,11 @@ pub(super) struct DeadState {
     /// The last sign of life when a `Dead` was held back. The subject is `Partial` until a later sign of
     /// life.
     held_back_at: Option<Instant>,
-    /// When a single observer last met the rule. One observer cannot decide.
-    too_few_at: Option<Instant>,
-    /// When the API server last heard the host, and why the observers do not. It prevents `Dead` for
-    /// [`ALIVE_BY_API_VALID`].
-    alive_by_api: Option<(Instant, Blocked)>,
-    /// Latest time at which the newest answered TCP ping can have been sent.
-    tcp_ping_sent_at: Option<Instant>,
-    /// Until then, answered TCP pings do not count.
-    tcp_pings_ignored_until: Instant,
+    /// Whether it has such losses, but too few observers are left for a quorum.
+    pub(super) lacks_quorum: bool,
+    /// Whether nothing but that holds the verdict.
+    is_held_by_few: bool,
+    pub(super) life: Life,
     /// The rule is met, but a TCP ping to the host was answered.
     is_tcp_ping_answered: bool,
     /// When another cause for `Partial` was last there.
@@ -104,18 +100,18 @@ impl DeadState {
         self.verdict.is_some()
     }
 
-    /// Whether a `Dead` was held back, and the subject has not been heard since.
+    /// Whether it is `Dead` or such a verdict was held back, and this sign of life is no later one. That also holds while its
+    /// observers rest.
     #[must_use]
-    pub(super) const fn is_held_back(&self) -> bool {
-        self.held_back_at.is_some()
+    pub(super) fn is_unheard(&self, last_sign: Instant) -> bool {
+        let judged = self.verdict.as_ref().map(|verdict| verdict.last_sign);
+        judged.or(self.held_back_at) >= Some(last_sign)
     }
 
     /// Whether the subject is `Dead` by the reports of a quorum alone.
     #[must_use]
     pub(super) fn is_dead_by_quorum(&self) -> bool {
-        self.verdict
-            .as_ref()
-            .is_some_and(|verdict| !verdict.is_by_kubelet)
+        self.verdict.as_ref().is_some_and(|verdict| !verdict.is_by_api)
     }
 
     /// Whether the evidence meets the rule, but the subject is not `Dead`.
@@ -136,14 +132,14 @@ impl DeadState {
         // An annotation that arrives after a return was sent in the silence, and has waited for TCP to repeat it.
         // Only an echo shows a return, because single packets of a steward on the host may pass a firewall.
         let is_late = now < self.late_writes_until && self.last_echo > Some(self.last_silence_at);
-        let is_vouched = self.is_alive_by_api(now) && !is_late;
+        let is_vouched = self.life.is_alive_by_api(now) && !is_late;
         self.held_back_at.is_some() || is_vouched || self.has_partial_cause(now)
     }
 
     /// Whether the state can change as time passes.
     #[must_use]
     pub(super) fn can_change(&self, now: Instant) -> bool {
-        self.is_alive_by_api(now) || self.has_partial_cause(now)
+        self.life.is_alive_by_api(now) || self.has_partial_cause(now)
     }
 
     fn has_partial_cause(&self, now: Instant) -> bool {
@@ -152,76 +148,21 @@ impl DeadState {
 
     /// Why a `Dead` of this subject alone is on hold.
     #[must_use]
-    pub(super) fn hold(&self, now: Instant) -> Option<Hold> {
-        let has_too_few = self.too_few_at.is_some_and(|at| now.since(at) < PARTIAL_LINGER);
-        if has_too_few {
-            Some(Hold::TooFewObservers)
-        } else {
-            self.is_tcp_ping_answered.then_some(Hold::Answered)
-        }
+    pub(super) fn hold(&self) -> Option<Hold> {
+        let has_too_few = self.lacks_quorum && self.is_held_by_few && !self.is_dead();
+        let too_few = has_too_few.then_some(Hold::TooFewObservers);
+        self.is_tcp_ping_answered.then_some(Hold::Answered).or(too_few)
     }
 
-    fn is_alive_by_api(&self, now: Instant) -> bool {
-        self.blocked(now).is_some()
-    }
-
-    /// What is blocked, while the API server hears the host.
-    #[must_use]
-    pub(super) fn blocked(&self, now: Instant) -> Option<Blocked> {
-        let (at, blocked) = self.alive_by_api?;
-        (now.since(at) < ALIVE_BY_API_VALID).then_some(blocked)
-    }
-
-    /// Notes that the API server hears the host. Its kubelet knows less than its agent.
-    pub(super) fn note_alive_by_api(&mut self, blocked: Blocked, now: Instant) {
-        let known = self.blocked(now).filter(|_| blocked == Blocked::Unknown);
-        self.alive_by_api = Some((now, known.unwrap_or(blocked)));
-    }
-
-    /// Notes the last echo, and drops the annotation `alive` if that came more than `margin` after it. The annotation is
-    /// then no longer needed, and must not hide a death. Other packets prove less, as some may pass a firewall.
+    /// Notes the last echo, see [`Life::note_echo`].
     pub(super) fn note_echo(&mut self, last_echo: Option<Instant>, margin: Duration) {
         self.last_echo = last_echo;
-        self.alive_by_api
-            .take_if(|(at, _)| last_echo > Some(*at + margin));
-    }
-
-    /// When the newest answered TCP ping was sent, at the latest.
-    #[must_use]
-    pub(super) const fn tcp_ping_sent_at(&self) -> Option<Instant> {
-        self.tcp_ping_sent_at
-    }
-
-    /// Notes an answered TCP ping. An observer sends a TCP ping (a SYN) to a host that falls silent. Returns
-    /// whether this ping is the newest.
-    ///
-    /// An answer shows that something is there at the host's address. It may be the host itself, whose mesh
-    /// port has just been closed. It then has time to write the annotation `alive` through the API. It may
-    /// also be a kernel that saves a crash dump, or an installer. Or a firewall answers for a dead host. So an
-    /// answer holds a verdict for one second, and revokes none.
-    pub(super) fn note_tcp_ping(&mut self, sent_at: Instant) -> bool {
-        let is_newest = self.tcp_ping_sent_at < Some(sent_at);
-        self.tcp_ping_sent_at = self.tcp_ping_sent_at.max(Some(sent_at));
-        is_newest
-    }
-
-    /// Ignores answered TCP pings until then, as an operator tests the detection.
-    pub(super) const fn ignore_tcp_pings(&mut self, until: Instant) {
-        self.tcp_pings_ignored_until = until;
-    }
-
-    /// Whether an answered TCP ping holds the verdict that the rule allows. The SYN must have been sent after
-    /// the last sign of life.
-    fn is_held_by_tcp_ping(&self, last_sign: Instant, now: Instant) -> bool {
-        let is_fresh = |sent_at: Instant| sent_at > last_sign && now.since(sent_at) < TCP_PING_FRESH;
-        now >= self.tcp_pings_ignored_until
-            && self.tcp_ping_sent_at.is_some_and(is_fresh)
-            && self.rule_met_at.is_some_and(|at| now.since(at) < TCP_PING_HOLD)
+        self.life.note_echo(last_echo, margin);
     }
 
     /// Starts or ends `Dead`. It needs the whole evidence, and ends with a later sign of life. Returns the
     /// length of the silence if such a sign has ended it. `is_excused` means that a goodbye explains the
-    /// silence, and `is_gone` that the host's kubelet is silent too.
+    /// silence, and `is_gone` that the API server does not hear the host either.
     pub(super) fn update(
         &mut self,
         weighed: &WeighedEvidence,
@@ -230,17 +171,26 @@ impl DeadState {
         hold: Option<Hold>,
         now: Instant,
     ) -> Option<Duration> {
-        let is_rule_met = weighed.has_enough_losses() && weighed.is_complete && weighed.last_sign.is_some();
+        let is_rule_met = weighed.has_enough_losses()
+            && weighed.is_complete
+            && weighed.last_sign.is_some()
+            && weighed.observers > 1;
         let last_sign = weighed.last_sign.unwrap_or_default();
         self.rule_met_at = is_rule_met.then(|| self.rule_met_at.unwrap_or(now));
-        let gone = Threshold::gone(&weighed.profile);
+        let gone = Threshold::gone(weighed.reporters, &weighed.profile);
         let is_current = |losses: &SilenceTotals| losses.between.is_some_and(|(_, last)| last > last_sign);
         let losses = self.first_losses.filter(is_current).unwrap_or(weighed.storm);
         self.first_losses = Some(losses).filter(|losses| losses.meets(&gone) && weighed.last_sign.is_some());
-        self.is_tcp_ping_answered =
-            is_rule_met && !self.is_dead() && self.is_held_by_tcp_ping(last_sign, now);
-        let is_held_back =
-            self.is_alive_by_api(now) || is_excused || matches!(hold, Some(Hold::Storm | Hold::Minority));
+        self.lacks_quorum = self.first_losses.is_some()
+            && !is_rule_met
+            && weighed.reporters < quorum(weighed.observers).max(2);
+        self.is_held_by_few = hold.is_none() || weighed.observers < 2;
+        let is_answered = (self.first_losses.is_some() || is_rule_met) && self.life.accepts(last_sign, now)
+            || (self.rule_met_at).is_some_and(|at| self.life.answers(last_sign, at, now));
+        self.is_tcp_ping_answered = is_answered && !self.is_dead();
+        let is_held_back = self.life.is_alive_by_api(now)
+            || is_excused
+            || matches!(hold, Some(Hold::Storm | Hold::Minority));
         if !is_rule_met && let Some(since) = self.held_back_at.take_if(|since| last_sign > *since) {
             self.note_return(since, last_sign, &weighed.profile, now);
         }
@@ -262,10 +212,7 @@ impl DeadState {
                 self.held_back_at = Some(last_sign);
                 self.verdict = None;
             }
-        } else if is_rule_met && weighed.observers < 2 {
-            self.held_back_at = Some(last_sign);
-            self.too_few_at = Some(now);
-        } else if is_rule_met && is_held_back {
+        } else if is_rule_met && is_held_back || self.lacks_quorum && !is_gone && !is_excused {
             self.held_back_at = Some(last_sign);
         } else if self.is_tcp_ping_answered {
             self.partial_at = Some(now);
@@ -283,13 +230,13 @@ impl DeadState {
         None
     }
 
-    fn declare(&mut self, last_sign: Instant, evidence: Evidence, is_by_kubelet: bool) {
+    fn declare(&mut self, last_sign: Instant, evidence: Evidence, is_by_api: bool) {
         self.held_back_at = None;
         self.verdict = Some(DeadVerdict {
             last_sign,
             silent_since: last_sign,
             evidence,
-            is_by_kubelet,
+            is_by_api,
         });
     }
 

@@ -8,7 +8,7 @@ use crate::identity::MemberId;
 use crate::judge::records::{MessageStamp, ObserverRecords};
 use crate::judge::status::LostPath;
 use crate::message::GoodbyeReason;
-use crate::profile::{AGENT_STALE, CONTROL_SILENT};
+use crate::profile::{AGENT_STALE, CONTROL_SILENT, HEARTBEAT_INTERVAL, STAMP_INTERVAL};
 use crate::time::Instant;
 use crate::verdict::{Cause, Causes};
 
@@ -222,6 +222,17 @@ impl HostHealth {
     pub(super) fn has_recent_heartbeat(&self, now: Instant) -> bool {
         self.heartbeat
             .is_some_and(|heartbeat| now.since(heartbeat.stamp.arrived) < AGENT_STALE)
+    }
+
+    /// Whether the agent ran until this last sign of life, and could write to the API server. If its socket sends the echoes,
+    /// its own crash looks like a death.
+    pub(super) fn answers_roll_call(&self, records: &ObserverRecords, last_sign: Instant) -> bool {
+        let is_able = |heartbeat: ReceivedHeartbeat| {
+            heartbeat.health & (health::ANSWERS_ROLL_CALL | health::NO_API_SERVER)
+                == health::ANSWERS_ROLL_CALL
+                && last_sign.since(heartbeat.stamp.arrived) < HEARTBEAT_INTERVAL + STAMP_INTERVAL
+        };
+        self.heartbeat.is_some_and(is_able) && self.goodbye.is_none() && !Self::echoes_by_socket(records)
     }
 
     /// The newest health of the host, and its time. It comes from the agent's heartbeat, or from later echoes

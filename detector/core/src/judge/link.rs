@@ -1,5 +1,6 @@
 //! The messages between the judge and the controller. They cross the channel between the real-time thread and tokio.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -25,15 +26,16 @@ pub struct ObserverReport {
     pub heard: Option<Duration>,
 }
 
-/// The share of all members that is silent. Those in remediation count, whenever they fell silent.
+/// The share of all members that is silent. Those in remediation count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Extent {
     /// At most a third. The observers alone decide.
     #[default]
     UpToAThird,
-    /// At most half. A firewall looks the same, so a new `Dead` also needs [`JudgeRequest::Gone`].
+    /// More, but at most half fell silent together. A firewall looks the same, so a new `Dead` also needs [`JudgeRequest::Gone`].
     UpToHalf,
-    /// More than half, or this steward hears less than half. Nothing is decided.
+    /// More than half fell silent together, or this steward hears less than half. It may be the one that is cut off, so only the
+    /// most urgent pods are replaced.
     Most,
 }
 
@@ -49,6 +51,19 @@ impl Extent {
             Self::UpToAThird
         }
     }
+}
+
+/// The roles of the members in a roll call.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roll {
+    /// The silent members that have too few observers left for a quorum.
+    pub undecided: BTreeSet<MemberId>,
+    /// The silent members that observe this steward's host. If they live, they miss it, and say so unasked.
+    pub speakers: BTreeSet<MemberId>,
+    /// The members, silent or not, whose agents would not answer.
+    pub mute: BTreeSet<MemberId>,
+    /// The members that are not reported as silent, but were not heard during the silence either.
+    pub unheard: BTreeSet<MemberId>,
 }
 
 /// A pod that observers may [ping](crate::message::pod_ping).
@@ -143,12 +158,15 @@ pub enum JudgeEvent {
         /// Time of the event, by this steward's clock.
         at: Instant,
     },
-    /// Several members are silent. The event comes with each change, and every second.
+    /// Several members are silent, or one about which the observers cannot decide. The event comes with each change, and every
+    /// second.
     Outage {
-        /// These members, each with its last sign of life. Empty: at most one is silent again.
+        /// These members, each with its last sign of life. Empty: that is over.
         members: Vec<(MemberId, Instant)>,
         /// Their share.
         extent: Extent,
+        /// What a roll call must know.
+        roll: Roll,
     },
     /// This steward hears less than half of the members, although they are not silent: a firewall may close its port. The
     /// event comes every second while that lasts, and once with `false` at its end.
@@ -217,9 +235,11 @@ pub enum JudgeRequest {
     },
     /// The members in remediation, according to the ledger. The storm guard does not count them.
     InRemediation(Vec<MemberId>),
-    /// The silent members whose kubelets have not renewed their Leases since these times, for a whole period. Up to
-    /// [`Extent::UpToHalf`], no storm holds their `Dead`. The list replaces the last one.
+    /// The silent members that the API server has not heard since these times, in a roll call or by their Leases. Their `Dead`
+    /// needs no quorum, and no storm holds it. The list replaces the last one.
     Gone(Vec<(MemberId, Instant)>),
+    /// Ask the agent of this member to write the annotation `alive`.
+    RollCall(MemberId),
     /// The members that Kubernetes does not hear either, and whose remediation is complete. They are no observers any more.
     Lost(Vec<MemberId>),
     /// The members whose end was planned. While nobody hears one, it has left, and counts for no storm and no outage.

@@ -62,7 +62,8 @@ impl Judge {
             Message::Hint(hint) => self.handle_hint(*hint, now),
             Message::Report(report) => self.handle_report(from, stamp, report),
             Message::HeardSubjects(heard) => self.handle_heard_subjects(from, &stamp, heard),
-            Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, now),
+            Message::TcpPingAnswer(answer) => self.handle_tcp_ping_answer(from, *answer, false, now),
+            Message::TcpPingAccepted(answer) => self.handle_tcp_ping_answer(from, *answer, true, now),
             Message::Goodbye(goodbye) => self.handle_goodbye(from, stamp, *goodbye),
             Message::Losses(counts) => self.handle_losses(from, counts, now),
             Message::PodPingResult(result) => self.handle_pod_ping_result(from, *result, now),
@@ -71,6 +72,7 @@ impl Judge {
             // These messages are for agents only.
             Message::Confirm(_)
             | Message::Ping(_)
+            | Message::RollCall
             | Message::Stuck(_)
             | Message::PodPing(_)
             | Message::RefusalList(_)
@@ -290,12 +292,23 @@ impl Judge {
     }
 
     /// Notes an answered TCP ping. Only the subject's observers are believed.
-    fn handle_tcp_ping_answer(&mut self, from: MemberId, answer: TcpPingAnswer, now: Instant) {
+    fn handle_tcp_ping_answer(
+        &mut self,
+        from: MemberId,
+        answer: TcpPingAnswer,
+        is_accepted: bool,
+        now: Instant,
+    ) {
         let Some(subject) = self.find_subject(answer.subject) else {
             return;
         };
         let is_observer = subject.records.get_mut(from).is_some();
-        if is_observer && subject.dead.note_tcp_ping(now.before(answer.age)) {
+        if is_observer
+            && subject
+                .dead
+                .life
+                .note_tcp_ping(now.before(answer.age), is_accepted)
+        {
             self.evaluate(answer.subject, now);
         }
     }
@@ -322,10 +335,11 @@ impl Judge {
             }
             JudgeRequest::Gone(members) => {
                 let gone: BTreeMap<MemberId, Instant> = members.iter().copied().collect();
+                self.guard.has_gone = !gone.is_empty();
                 let mut changed = Vec::new();
                 for (id, MemberEntry { subject, .. }) in &mut self.members {
                     let since = gone.get(id).copied();
-                    if std::mem::replace(&mut subject.gone_since, since) != since {
+                    if std::mem::replace(&mut subject.dead.life.gone_since, since) != since {
                         changed.push(*id);
                     }
                 }
@@ -333,6 +347,10 @@ impl Judge {
                     self.evaluate(id, now);
                 }
             }
+            JudgeRequest::RollCall(member) => self.commands.push_back(Command::Send {
+                to: *member,
+                message: Message::RollCall,
+            }),
             JudgeRequest::Lost(members) => {
                 let is_heard = |id: &MemberId| {
                     let entry = self.members.get(id);
@@ -369,7 +387,7 @@ impl Judge {
             }),
             JudgeRequest::Drill { subject, drill, .. } => {
                 if let Some(subject) = self.find_subject(*subject) {
-                    subject.dead.ignore_tcp_pings(now + drill.length);
+                    subject.dead.life.pings_ignored_until = now + drill.length;
                     subject.silences.note_drill(now + drill.length);
                 }
                 self.commands.push_back(Command::Send {
@@ -388,7 +406,7 @@ impl Judge {
                 if let Some(subject) = self.find_subject(*id)
                     && subject.boot == announcement.boot
                 {
-                    subject.dead.note_alive_by_api(announcement.blocked, now);
+                    subject.dead.life.note_alive_by_api(announcement.blocked, now);
                     subject.deaf.note_alive_by_api(now);
                     self.evaluate(*id, now);
                 }

@@ -11,8 +11,8 @@
 //! sign of life, and `Deaf` until the next echo. Missing reports end neither, as observers may be cut off
 //! later, or may pause their frequent probes.
 //!
-//! Each file builds only on those before it: `thresholds`, `peer`, `lossy`, `records` and `weigh`; the states `dead`,
-//! `deaf`, `health`, `recovery` and `silences` of a subject; `subject`; and this file with the table of all members.
+//! Each file builds only on those before it: `thresholds`, `peer`, `lossy`, `records` and `weigh`; the states `life`,
+//! `dead`, `deaf`, `health`, `recovery` and `silences` of a subject; `subject`; and this file with the table of all members.
 //!
 //! # Why a healthy host is not declared dead
 //!
@@ -27,16 +27,16 @@
 //! | An observer is late, cut off or stalled. | It is not able. | `observer::self_check`, `weigh` |
 //! | The reports of an observer that hears the host are lost. | The verdict waits for it. | `weigh`, `dead` |
 //! | Reports are late, or the steward is. | Silence expires after 2.5 probe intervals, and at a late tick. | this file |
-//! | A firewall closes the mesh port, in either direction. | The host says through the API server that it lives. | `agent::isolation`, `dead` |
+//! | A firewall closes the mesh port, in either direction. | Its kubelet's port accepts connections, or the API server hears it. | `agent::isolation`, `life` |
 //! | The host can stall. | Its window is longer. | `subject` |
 //! | The host has a new key. | Losses with the old key do not count. | `weigh` |
 //! | The agent restarts, and its socket sent the echoes. | Its goodbye excuses the silence. | `health` |
-//! | More than a third of the hosts are silent. | A new `Dead` waits until their kubelets are silent too. | `storm_guard` |
-//! | More than half are silent, or the steward is cut off. | Every `Dead` is on hold. | `storm_guard` |
+//! | More than a third of the hosts are silent, or the steward is cut off. | `Dead` waits until the API server misses these hosts too. | `storm_guard`, `roll` |
 
 mod dead;
 mod deaf;
 mod health;
+mod life;
 mod link;
 mod lossy;
 mod messages;
@@ -45,6 +45,7 @@ mod pod_network;
 mod pod_pings;
 mod records;
 mod recovery;
+mod roll;
 mod silences;
 mod status;
 mod storm_guard;
@@ -57,7 +58,7 @@ use std::ops::Bound;
 
 use crate::identity::MemberId;
 use crate::message::{ConfirmRequest, Message};
-use crate::profile::{HEARTBEAT_INTERVAL, OBSERVERS, Profile, SWEEP, SWEEP_PARTS};
+use crate::profile::{DIED_APART, HEARTBEAT_INTERVAL, OBSERVERS, Profile, SWEEP, SWEEP_PARTS, WIDE_OUTAGE};
 use crate::rings::Rings;
 use crate::time::Instant;
 use crate::verdict::Hold;
@@ -65,7 +66,7 @@ use crate::verdict::Hold;
 use dead::Requester;
 pub(crate) use health::reported_causes;
 pub use link::{
-    Extent, JudgeEvent, JudgeRequest, KubeletReport, ObserverReport, PingTarget, PodSilence, PodTargets,
+    Extent, JudgeEvent, JudgeRequest, KubeletReport, ObserverReport, PingTarget, PodSilence, PodTargets, Roll,
 };
 use peer::Peer;
 use pod_pings::PodPings;
@@ -104,6 +105,8 @@ struct MemberEntry {
 pub struct Judge {
     /// Id of this steward.
     own: MemberId,
+    /// The member on whose host it runs.
+    pub(crate) host: Option<MemberId>,
     profile: Profile,
     /// Hash of the profile.
     config: u64,
@@ -122,8 +125,8 @@ pub struct Judge {
     /// Members that cannot be told from others, see [`crate::judge::JudgeRequest::SharedIdentity`].
     shared: BTreeSet<MemberId>,
     guard: StormGuard,
-    /// The members and the extent in the last [`JudgeEvent::Outage`], and when it was sent.
-    sent_outage: (Vec<MemberId>, Extent, Instant),
+    /// The content of the last [`JudgeEvent::Outage`], and when it was sent.
+    sent_outage: (Vec<MemberId>, Extent, Roll, Instant),
     /// While this steward is cut off: when it last said so.
     sent_cut_off_at: Option<Instant>,
     /// This steward has heard more than half of the members since this time.
@@ -150,6 +153,7 @@ impl Judge {
     pub fn new(own: MemberId, profile: Profile, now: Instant) -> Self {
         Self {
             own,
+            host: None,
             profile,
             config: profile.config_hash(),
             roster: 0,
@@ -300,7 +304,7 @@ impl Judge {
     fn count_members(&mut self, now: Instant) {
         (self.guard.known, self.guard.heard, self.guard.silent) = (0, 0, 0);
         self.guard.all = Census::default();
-        let mut silences = Vec::new();
+        let (mut silences, mut last_signs) = (Vec::new(), Vec::new());
         for (id, MemberEntry { peer, subject }) in &self.members {
             if subject.is_absence_planned() {
                 continue;
@@ -311,6 +315,7 @@ impl Judge {
             all.silent += usize::from(subject.is_silent);
             all.decided +=
                 usize::from(subject.is_silent && (subject.dead.is_dead() || subject.deaf.is_deaf()));
+            last_signs.extend(subject.is_silent.then(|| subject.last_sign()).flatten());
             let is_in_remediation = self.in_remediation.contains(id);
             silences.extend(subject.storm_silence.map(|silence| (silence, is_in_remediation)));
             if !is_in_remediation {
@@ -319,28 +324,13 @@ impl Judge {
                 self.guard.silent += usize::from(subject.is_silent);
             }
         }
+        let newest = last_signs.iter().max().copied().unwrap_or_default();
+        self.guard.all.earlier = last_signs
+            .iter()
+            .filter(|at| newest.since(**at) > DIED_APART)
+            .count();
         self.guard.find_hidden_storm(silences, self.members.len());
         self.update_guard(now);
-    }
-
-    /// Tells the remediation which members are silent, if there are several. The event is repeated, as it can get lost.
-    fn send_outage(&mut self, now: Instant) {
-        let subjects = self.members.iter().filter(|_| self.guard.all.silent > 0);
-        let silent = subjects.filter(|(_, entry)| entry.subject.is_unheard());
-        let mut members =
-            Vec::from_iter(silent.map(|(id, entry)| (*id, entry.subject.last_sign().unwrap_or_default())));
-        let mut extent = self.guard.extent(now);
-        if members.len() < 2 {
-            (members, extent) = (Vec::new(), Extent::UpToAThird);
-        }
-        let ids: Vec<MemberId> = members.iter().map(|(id, _)| *id).collect();
-        let (sent, sent_extent, sent_at) = &self.sent_outage;
-        let is_old = !ids.is_empty() && now.since(*sent_at) >= HEARTBEAT_INTERVAL;
-        if is_old || (sent, *sent_extent) != (&ids, extent) {
-            self.sent_outage = (ids, extent, now);
-            self.commands
-                .push_back(Command::Event(JudgeEvent::Outage { members, extent }));
-        }
     }
 
     /// Tells the remediation whether this steward is cut off.
@@ -465,7 +455,7 @@ impl Judge {
         };
         let hold = self
             .guard
-            .hold_of(subject.standing(&weighed), now)
+            .hold_of(subject.standing(&weighed, now), now)
             .or(subject.identity_hold());
         subject.update_verdicts(&weighed, &self.profile, hold, now);
         if let Some(silence) =
@@ -474,7 +464,7 @@ impl Judge {
             self.silences.push(silence);
         }
         subject.request_missing_reports(&weighed, hold, &mut self.rounds, now);
-        // The silence of kubelets confirms nothing, so it allows no write that cannot be undone.
+        // Silence at the API server confirms nothing, so it allows no write that cannot be undone.
         let by_quorum = if subject.dead.is_dead_by_quorum() {
             Standing::Decided
         } else {
@@ -487,14 +477,18 @@ impl Judge {
             subject.hold_event(now),
             subject.verdict_event(&weighed, now),
         ];
-        self.commands
-            .extend(events.into_iter().flatten().map(Command::Event));
         if subject.needs_tick(&self.profile, now) {
             self.ticking_subjects.insert(id);
             self.tick_at = self.tick_at.min(now + self.profile.slot);
         } else if self.ticking_subjects.remove(&id) && !subject.dead.is_dead() {
             subject.end_incident();
         }
+        if self.guard.all.silent > WIDE_OUTAGE && self.sent_outage.0.is_empty() && events[0].is_some() {
+            // The remediation must know of it before the suspicions, for each of which it would read the node's pods.
+            self.send_outage(now);
+        }
+        self.commands
+            .extend(events.into_iter().flatten().map(Command::Event));
         self.send_questions(id, now);
     }
 

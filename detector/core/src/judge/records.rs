@@ -61,6 +61,12 @@ impl SignOfLife {
         self.latest
     }
 
+    /// Whether this incarnation of the observer has reported it.
+    #[must_use]
+    pub(super) const fn is_by(&self, incarnation: u64) -> bool {
+        self.incarnation == incarnation
+    }
+
     /// The earliest such time. None if no round trip proves one.
     #[must_use]
     pub(super) fn earliest(&self, observer: &Peer, now: Instant) -> Option<Instant> {
@@ -348,7 +354,11 @@ impl ObserverRecords {
     pub(super) fn summary(&self, now: Instant) -> Vec<ObserverReport> {
         let summary = self.0.iter().map(|record| ObserverReport {
             observer: record.observer,
-            ability: record.report.as_ref().map(|report| report.ability),
+            // Incidents store it, and the plugin of 0.5.0 can read no new word.
+            ability: record.report.as_ref().map(|report| match report.ability {
+                Ability::Alone => Ability::MostSilent,
+                ability => ability,
+            }),
             losses: record.report.as_ref().map_or(0, |report| report.losses.len()),
             heard: record.last_sign.map(|sign| now.since(sign.latest())),
         });

@@ -26,7 +26,9 @@ pub(super) enum Standing {
     Undecided,
     /// A quorum gave it before so many were silent.
     Decided,
-    /// Its kubelet is silent too.
+    /// The same, and so long ago that the fault which begins now is another one.
+    Earlier,
+    /// The API server does not hear it either.
     Gone,
 }
 
@@ -39,6 +41,8 @@ pub(super) struct Census {
     pub(super) silent: usize,
     /// Number of the silent ones that are `Dead` or `Deaf`.
     pub(super) decided: usize,
+    /// Number of the silent ones that did not fall silent together with the last.
+    pub(super) earlier: usize,
 }
 
 impl Census {
@@ -63,6 +67,8 @@ pub(super) struct StormGuard {
     /// Number of these that were heard within [`crate::profile::MAJORITY_WINDOW`].
     pub(super) heard: usize,
     pub(super) all: Census,
+    /// Whether the API server misses some members too.
+    pub(super) has_gone: bool,
     /// When more than a third of all members were last silent.
     beyond_a_third_at: Option<Instant>,
     /// When this steward last missed most members.
@@ -98,6 +104,7 @@ impl StormGuard {
             silent: 0,
             heard: 0,
             all: Census::default(),
+            has_gone: false,
             beyond_a_third_at: None,
             most_unheard_at: now,
             several_silent_at: now,
@@ -211,8 +218,9 @@ impl StormGuard {
     #[must_use]
     pub(super) fn shown_hold(&self, now: Instant) -> Option<Hold> {
         let is_handled = self.all.decided > 0 && self.all.decided >= self.all.silent;
-        self.hold_of(Standing::Undecided, now)
-            .filter(|hold| *hold != Hold::Storm || !is_handled)
+        self.hold_of(Standing::Undecided, now).filter(|hold| {
+            *hold == Hold::LateTick || !is_handled || *hold == Hold::Minority && !self.has_gone
+        })
     }
 
     /// The reason why the verdict about a member with this standing is on hold.
@@ -223,11 +231,10 @@ impl StormGuard {
                 .beyond_a_third_at
                 .is_some_and(|at| now.since(at) < self.linger);
         match (self.hold(now), standing) {
+            (_, Standing::Gone) => self.is_late(now).then_some(Hold::LateTick),
             (Some(Hold::Minority), _) => Some(Hold::Minority),
-            (_, Standing::Gone) if self.extent(now) != Extent::Most => {
-                self.is_late(now).then_some(Hold::LateTick)
-            }
-            (_, Standing::Undecided | Standing::Gone) if is_rolling => Some(Hold::Storm),
+            (Some(Hold::Storm), Standing::Earlier) => None,
+            (_, Standing::Undecided) if is_rolling => Some(Hold::Storm),
             (hold, _) => hold,
         }
     }
@@ -236,14 +243,16 @@ impl StormGuard {
     /// that this steward does not hear count towards half.
     #[must_use]
     pub(super) fn extent(&self, now: Instant) -> Extent {
-        if self.is_minority(now) || self.all.is_beyond_half() {
-            Extent::Most
-        } else if !self.all.is_beyond_a_third() {
-            Extent::UpToAThird
-        } else if self.all.heard * 2 < self.all.members {
-            Extent::Most
-        } else {
-            Extent::UpToHalf
+        let Census { heard, earlier, .. } = self.all;
+        let (silent, members) = (
+            self.all.silent.saturating_sub(earlier),
+            self.all.members - earlier,
+        );
+        match self.all.is_beyond_a_third() {
+            false if self.is_minority(now) => Extent::Most,
+            false => Extent::UpToAThird,
+            true if Extent::of(silent, members) == Extent::Most || heard * 2 < members => Extent::Most,
+            true => Extent::UpToHalf,
         }
     }
 
@@ -264,12 +273,13 @@ impl StormGuard {
         lately.map(|(fault, _)| fault)
     }
 
-    /// Whether less than half of the members are heard, although few are silent for their observers. The fault then lies with
-    /// this steward, and its verdicts grow old.
+    /// Whether less than half of the members are heard, although few are silent for their observers or only one is left. The fault
+    /// then lies with this steward, unless the API server misses them too, and its verdicts grow old.
     #[must_use]
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
         self.heard * 2 < self.known
-            && !self.all.is_beyond_a_third()
+            && (!self.all.is_beyond_a_third() || self.heard <= 1)
+            && !self.has_gone
             && now.since(self.listens_since) >= MAJORITY_WINDOW
     }
 

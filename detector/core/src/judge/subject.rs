@@ -17,7 +17,8 @@ use crate::judge::{JudgeEvent, KubeletReport};
 use crate::long_window::LongWindow;
 use crate::message::GoodbyeReason;
 use crate::profile::{
-    AGENT_STALE, ALIVE_BY_API_VALID, ALIVE_REPEAT, MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT, Profile,
+    AGENT_STALE, ALIVE_BY_API_VALID, ALIVE_REPEAT, DIED_APART, MISSING_REPORT_HALF_WINDOWS, NEW_STEWARD_WAIT,
+    Profile,
 };
 use crate::time::{Instant, nanos};
 use crate::verdict::{Cause, Causes, Hold, Verdict, VerdictInputs};
@@ -65,8 +66,6 @@ pub(super) struct Subject {
     suspicion: Option<Suspicion>,
     /// The silence that the storm guard counts. It needs only two observers.
     pub(super) storm_silence: Option<StormSilence>,
-    /// Its kubelet has not renewed its Lease since this time, see [`crate::judge::JudgeRequest::Gone`].
-    pub(super) gone_since: Option<Instant>,
     /// Until when its kubelet's report of a shutdown counts.
     shuts_down_until: Instant,
     /// Whether the remediation knows of this suspicion.
@@ -124,7 +123,6 @@ impl Subject {
             link: LinkState::default(),
             suspicion: None,
             storm_silence: None,
-            gone_since: None,
             shuts_down_until: Instant(0),
             is_suspicion_sent: false,
             incident: None,
@@ -275,7 +273,8 @@ impl Subject {
         let threshold = Threshold::suspected(weighed.observers, &weighed.profile);
         let is_supported = self.boot != BootId(0) && weighed.suspicion.meets(&threshold);
         let storm_threshold = Threshold::storm_suspicion(weighed.observers, profile);
-        let is_reported = weighed.storm.meets(&storm_threshold);
+        let is_reported = weighed.storm.meets(&storm_threshold) && weighed.reporters > 1
+            || weighed.storm.meets(&Threshold::gone(weighed.reporters, profile));
         let heard_at = weighed.last_sign_of_any_boot;
         let old = self.suspicion;
         self.suspicion = Suspicion::follow(old, is_supported, last_sign, self.dead.is_dead(), profile, now);
@@ -292,8 +291,10 @@ impl Subject {
         }
         self.is_suspected = self.suspicion.is_some();
         self.has_said_goodbye = self.health.goodbye_reason(&self.records, now).is_some();
-        self.is_silent =
-            self.storm_silence.is_some() || self.is_suspected || self.deaf.is_possibly_deaf(weighed);
+        self.is_silent = self.storm_silence.is_some()
+            || self.is_suspected
+            || self.dead.is_unheard(last_sign)
+            || self.deaf.is_possibly_deaf(weighed);
         is_supported
     }
 
@@ -325,21 +326,29 @@ impl Subject {
         self.records.last_sign().max(self.other_sign)
     }
 
-    /// Whether it is silent without a goodbye. A `Dead` that is held back also counts while its observers rest.
+    /// Whether it is silent without a goodbye.
     pub(super) const fn is_unheard(&self) -> bool {
-        (self.is_silent || self.dead.is_held_back()) && !self.is_absence_planned()
+        self.is_silent && !self.is_absence_planned()
+    }
+
+    /// Whether its agent would answer a roll call.
+    pub(super) fn answers_roll_call(&self, now: Instant) -> bool {
+        let last_sign = self.last_sign().unwrap_or_default();
+        self.health.answers_roll_call(&self.records, last_sign) && !self.dead.life.accepts(last_sign, now)
     }
 
     /// Whether neither the observers nor the API server hear the host.
     fn is_gone(&self, weighed: &WeighedEvidence) -> bool {
         let is_unheard = |since: Instant| weighed.last_sign_of_any_boot < since;
-        self.is_silent && self.gone_since.is_some_and(is_unheard)
+        self.is_silent && self.dead.life.gone_since.is_some_and(is_unheard)
     }
 
     /// What speaks for a verdict about this subject while many members are silent.
-    pub(super) fn standing(&self, weighed: &WeighedEvidence) -> Standing {
+    pub(super) fn standing(&self, weighed: &WeighedEvidence, now: Instant) -> Standing {
         if self.is_gone(weighed) {
             Standing::Gone
+        } else if self.dead.is_dead_by_quorum() && now.since(weighed.last_sign_of_any_boot) > DIED_APART {
+            Standing::Earlier
         } else if self.dead.is_dead_by_quorum() || self.deaf.is_deaf() {
             Standing::Decided
         } else {
@@ -371,7 +380,7 @@ impl Subject {
         if self.dead.is_dead() {
             self.recovery.note_death(now);
         }
-        self.deaf.update(weighed, self.dead.tcp_ping_sent_at(), hold, now);
+        self.deaf.update(weighed, self.dead.life.answered_at, hold, now);
     }
 
     /// Returns a silence that has ended, unless no choice of `profile` would have made it a `Dead`. `losses` are the first
@@ -385,6 +394,8 @@ impl Subject {
         guard: &StormGuard,
         now: Instant,
     ) -> Option<Silence> {
+        // Without a quorum, only the verdict shows that nobody hears the subject.
+        let losses = losses.or(weighed.storm.between.filter(|_| self.dead.is_dead()));
         let is_held = hold.is_some() || self.health.excuses_silence(&self.records, now);
         let last_sign = weighed.last_sign.unwrap_or_default();
         let silence = (self.silences).update(self.id, losses, last_sign, &self.dead, is_held, guard)?;
@@ -465,7 +476,7 @@ impl Subject {
     /// Returns an event if the hold on this subject alone has changed.
     pub(super) fn hold_event(&mut self, now: Instant) -> Option<JudgeEvent> {
         let shared = self.identity_hold().filter(|_| self.dead.is_held_from_outside());
-        let hold = self.dead.hold(now).or(shared);
+        let hold = self.dead.hold().or(shared);
         let has_changed = hold != self.reported_hold;
         self.reported_hold = hold;
         has_changed.then_some(JudgeEvent::Held {
@@ -626,7 +637,7 @@ impl Subject {
             observers: self.records.len(),
             message_ms: peer.heard_at.map(|at| nanos(now.since(at)) / 1_000_000),
             other_profile: peer.has_other_profile,
-            blocked: self.dead.blocked(now),
+            blocked: self.dead.life.blocked(now),
             refuses_partly: self.health.refuses_partly(&self.records),
             lacks_realtime: self.health.lacks_realtime(&self.records),
         }

@@ -39,11 +39,12 @@ impl Threshold {
         }
     }
 
-    /// The threshold for `Dead` of a host whose kubelet is silent too. Half of its observers may have died with it.
+    /// The threshold for `Dead` of a host that the API server does not hear either. Most of its observers may have died with
+    /// it, and `reporters` are left.
     #[must_use]
-    pub(super) const fn gone(profile: &Profile) -> Self {
+    pub(super) fn gone(reporters: usize, profile: &Profile) -> Self {
         Self {
-            quorum: 2,
+            quorum: reporters.clamp(1, 2),
             span: profile.window,
             weight: EVIDENCE,
         }

@@ -124,6 +124,8 @@ impl WeighContext {
 pub(super) struct WeighedEvidence {
     /// Number of observers of the subject.
     pub(super) observers: usize,
+    /// Number of those that can report its silence: this steward hears them, and their present agents have heard its boot.
+    pub(super) reporters: usize,
     /// The profile for this subject.
     pub(super) profile: Profile,
     /// Latest time at which the newest sign of life can have happened.
@@ -134,7 +136,7 @@ pub(super) struct WeighedEvidence {
     /// The losses that count for a suspicion.
     pub(super) suspicion: SilenceTotals,
     /// The losses that count for the storm guard. They include those of all observers that miss most of
-    /// their subjects.
+    /// their subjects, and those of the last reporter even if it is [alone](Ability::Alone).
     pub(super) storm: SilenceTotals,
     /// The losses that count for `Dead`.
     pub(super) proof: SilenceTotals,
@@ -194,8 +196,19 @@ pub(super) fn weigh<'a>(
         .flat_map(|record| [&record.answer, &record.early_report]);
     let other_boots = others.flatten().filter_map(|report| report.other_heard);
     let last_sign_of_any_boot = other_boots.fold(since, Instant::max);
+    let can_report = |record: &&ObserverRecord| {
+        view(record.observer).is_some_and(|observer| {
+            let has_heard = record
+                .last_sign
+                .is_some_and(|sign| sign.is_by(observer.peer.incarnation));
+            (has_heard || records.heard_by() == 0)
+                && !observer.is_in_remediation
+                && !observer.is_gone(context.listens_since, now)
+        })
+    };
     let mut weighed = WeighedEvidence {
         observers: records.len(),
+        reporters: records.iter().filter(can_report).count(),
         profile: context.profile,
         last_sign,
         last_sign_of_any_boot,
@@ -226,7 +239,8 @@ pub(super) fn weigh<'a>(
             Some((early, early.suspected_since(last_sign_of_any_boot, &peer.offset)?))
         };
         if let Some((report, silence)) = report.zip(silence).or_else(early)
-            && matches!(report.ability, Ability::Able | Ability::MostSilent)
+            && (matches!(report.ability, Ability::Able | Ability::MostSilent)
+                || report.ability == Ability::Alone && weighed.reporters == 1)
             && !observer.is_in_remediation
         {
             weighed.storm.add(silence);

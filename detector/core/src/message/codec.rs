@@ -53,6 +53,8 @@ const REDRAW_LIST: u8 = 27;
 const SURPLUS_LIST: u8 = 28;
 const API_SERVER_LIST: u8 = 29;
 const RESET_LIST: u8 = 30;
+const ROLL_CALL: u8 = 31;
+const TCP_PING_ACCEPTED: u8 = 32;
 
 const POWER_OFF: u8 = 1;
 const REBOOT: u8 = 2;
@@ -117,6 +119,8 @@ impl Message {
             Self::Ping(number) => (PING, MemberId(0), *number),
             Self::Pong(number) => (PONG, MemberId(0), *number),
             Self::TcpPingAnswer(answer) => (TCP_PING_ANSWER, answer.subject, 0),
+            Self::TcpPingAccepted(answer) => (TCP_PING_ACCEPTED, answer.subject, 0),
+            Self::RollCall => (ROLL_CALL, MemberId(0), 0),
             Self::Stuck(_) => (STUCK, MemberId(0), 0),
             Self::Goodbye(_) => (GOODBYE, MemberId(0), 0),
             Self::RefusalList(list) => (type_of(list.kind), list.subject, u64::from(list.part)),
@@ -186,11 +190,12 @@ impl Message {
                 out.push(PONG);
                 put(out, *number);
             }
-            Self::TcpPingAnswer(answer) => {
-                out.push(TCP_PING_ANSWER);
+            Self::TcpPingAnswer(answer) | Self::TcpPingAccepted(answer) => {
+                out.push(self.topic().kind);
                 put(out, answer.subject.0);
                 put_age(out, Some(answer.age));
             }
+            Self::RollCall => out.push(ROLL_CALL),
             Self::Stuck(pods) => {
                 out.push(STUCK);
                 out.extend(pods.to_be_bytes());
@@ -257,10 +262,9 @@ impl Message {
             }),
             PING => Self::Ping(reader.u64()?),
             PONG => Self::Pong(reader.u64()?),
-            TCP_PING_ANSWER => Self::TcpPingAnswer(TcpPingAnswer {
-                subject: reader.member()?,
-                age: reader.age()?,
-            }),
+            TCP_PING_ANSWER => Self::TcpPingAnswer(decode_tcp_ping_answer(&mut reader)?),
+            TCP_PING_ACCEPTED => Self::TcpPingAccepted(decode_tcp_ping_answer(&mut reader)?),
+            ROLL_CALL => Self::RollCall,
             STUCK => Self::Stuck(reader.u32()?),
             GOODBYE => Self::Goodbye(Goodbye {
                 boot: BootId(reader.u64()?),
@@ -343,6 +347,13 @@ fn decode_report(reader: &mut Reader<'_>) -> Result<Report, DecodeError> {
         sign: reader.maybe_age()?,
         loss: fraction(f64::from_bits(reader.u64()?))?,
         losses: reader.list(MAX_LOSSES, Reader::age)?,
+    })
+}
+
+fn decode_tcp_ping_answer(reader: &mut Reader<'_>) -> Result<TcpPingAnswer, DecodeError> {
+    Ok(TcpPingAnswer {
+        subject: reader.member()?,
+        age: reader.age()?,
     })
 }
 
@@ -498,7 +509,7 @@ fn decode_loss_count(reader: &mut Reader<'_>) -> Result<(MemberId, LossCount), D
 }
 
 fn ability(byte: u8) -> Result<Ability, DecodeError> {
-    const ALL: [Ability; 7] = [
+    const ALL: [Ability; 8] = [
         Ability::Able,
         Ability::LateTick,
         Ability::LinkDown,
@@ -506,6 +517,7 @@ fn ability(byte: u8) -> Result<Ability, DecodeError> {
         Ability::MostSilent,
         Ability::NotObserver,
         Ability::Starved,
+        Ability::Alone,
     ];
     let known = ALL.into_iter().find(|ability| *ability as u8 == byte);
     known.ok_or(DecodeError::Value)

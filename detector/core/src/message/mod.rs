@@ -66,6 +66,10 @@ pub enum Message {
     Pong(u64),
     /// Observer → stewards: something answers at the address of a silent host.
     TcpPingAnswer(TcpPingAnswer),
+    /// Observer → stewards, after that message: the answer was not a refusal, so the kubelet's port is open.
+    TcpPingAccepted(TcpPingAnswer),
+    /// Steward → agent: a request to write the annotation `alive`, which shows that such a write would arrive.
+    RollCall,
     /// Steward → agent: this number of pods on its Node should be gone, but still exist.
     Stuck(u32),
     /// Agent → stewards: the agent ends, and perhaps its host too.
@@ -147,6 +151,9 @@ pub enum Ability {
     NotObserver = 5,
     /// Its own receive path stands still, or did so within the last window.
     Starved = 6,
+    /// It has heard no other host for a window, so its own receive path may be at fault. Only such a report has losses
+    /// without that proof.
+    Alone = 7,
 }
 
 /// The observations of one observer about a silent subject. They are numbers and no opinion.
@@ -209,8 +216,8 @@ pub struct ConfirmRequest {
     pub nonce: u64,
 }
 
-/// A TCP ping to the kubelet of a silent subject was answered, by a connection or by a refusal. This is no
-/// sign of life, as other kernels and firewalls answer too.
+/// A TCP ping to the kubelet of a silent subject was answered, by a connection or by a refusal. This ends no
+/// silence, as other kernels and firewalls answer too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TcpPingAnswer {
     /// The subject to whose address the ping was sent.

@@ -270,6 +270,27 @@ impl Observer {
         self.subjects.iter().any(|subject| !subject.losses.is_empty())
     }
 
+    /// The subjects that have lost several probes in a row, each with the time of its last answered one.
+    pub fn missed_subjects(&self) -> impl Iterator<Item = (MemberId, Instant)> {
+        let missed = self.subjects.iter().filter(|subject| subject.is_missed());
+        missed.filter_map(|subject| Some((subject.id, subject.boot.echoed_sent_at?)))
+    }
+
+    /// Whether several subjects are missed, while another one was heard since this time. The network is then split, or hosts
+    /// have died.
+    #[must_use]
+    pub fn sees_split(&self, since: Instant) -> bool {
+        self.missed_subjects().nth(1).is_some()
+            && self.subjects.iter().any(|subject| subject.heard_at > since)
+    }
+
+    /// Handles that the kubelet's port of this subject has accepted a TCP ping.
+    pub fn handle_accepted_ping(&mut self, id: MemberId) {
+        if let Some(subject) = self.subject(id) {
+            subject.tcp_pings.handle_accepted();
+        }
+    }
+
     /// The subjects that this host hears or has heard before, with the content of their newest echoes.
     pub fn heard_subjects(&self, now: Instant) -> impl Iterator<Item = HeardSubject> {
         self.subjects
@@ -408,6 +429,10 @@ impl Observer {
             });
         }
         if subject.take_report(has_news, now) {
+            let is_alone = matches!(ability, Ability::Able | Ability::MostSilent)
+                && subject.losses.unproven_deadline().is_some()
+                && (self.receive_proof).is_alone(subject.id, now.before(self.profile.window));
+            let ability = if is_alone { Ability::Alone } else { ability };
             let report = subject.report(ability, self.config, 0, now);
             self.commands
                 .push_back(Command::SendToStewards(Message::Report(report)));

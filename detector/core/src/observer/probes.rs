@@ -283,6 +283,11 @@ impl LostProbes {
         unproven.map(|loss| loss.deadline).max()
     }
 
+    /// When the losses were sent, proven or not, oldest first.
+    pub(super) fn sent_at(&self) -> impl Iterator<Item = Instant> {
+        self.list.iter().map(|loss| loss.sent_at)
+    }
+
     /// When the proven losses were sent, oldest first.
     pub(super) fn proven_sent_at(&self) -> impl Iterator<Item = Instant> {
         self.list

@@ -3,7 +3,7 @@
 use crate::canary::ReceivePathState;
 use crate::identity::MemberId;
 use crate::message::Ability;
-use crate::profile::{MIN_LOSSES, Profile};
+use crate::profile::Profile;
 use crate::time::Instant;
 
 use super::subject::Subject;
@@ -113,20 +113,20 @@ impl SilentSubjects {
     pub(super) fn count(subjects: &[Subject]) -> Self {
         let mut counts = Self::default();
         for subject in subjects.iter().filter(|subject| subject.boot.is_known()) {
-            let (count, is_silent) = if subject.has_rested() {
-                (&mut counts.old, true)
+            let count = if subject.has_rested() {
+                &mut counts.old
             } else {
-                (&mut counts.recent, subject.losses.len() >= MIN_LOSSES)
+                &mut counts.recent
             };
             count.all += 1;
-            count.silent += usize::from(is_silent);
+            count.silent += usize::from(subject.is_missed());
         }
         counts
     }
 
     /// Whether more than half of the subjects are silent. `is_old` says whether the silence in question is
     /// old. Old silences are left out if it is new, as they say nothing about the current minute. The result
-    /// is false for a single subject. In a cluster with two nodes, the steward holds the verdict instead.
+    /// is false for a single subject. Its observer is [`Ability::Alone`] instead.
     fn are_most(&self, is_old: bool) -> bool {
         let (silent, all) = if is_old {
             (
@@ -186,6 +186,11 @@ impl ReceiveProof {
             self.newest.0
         };
         heard_at.min(self.canaries_until)
+    }
+
+    /// Whether no host but `subject` was heard since this time, although the receive path did not stall.
+    pub(super) fn is_alone(&self, subject: MemberId, since: Instant) -> bool {
+        self.proven_until(subject) <= since && self.canaries_until > since
     }
 
     /// Whether packets after `deadline` prove the receive path for each subject. Then no more records need to

@@ -10,7 +10,7 @@ use detector_common::state::{PeerKey, PeerState};
 use crate::gate::Guard;
 use crate::identity::{IncidentId, MemberId};
 use crate::message::{Ability, Hint, Report};
-use crate::profile::{HINT_LOSSES, Profile, TIMEOUT_FLOOR};
+use crate::profile::{HINT_LOSSES, MIN_LOSSES, Profile, TIMEOUT_FLOOR};
 use crate::time::Instant;
 
 use super::boot::HeardBoot;
@@ -73,7 +73,7 @@ pub(super) struct Subject {
     /// When the newest echo as a witness should have arrived. The kernel wakes nobody for it.
     witness_echo_at: Instant,
     pub(super) suspicion: Option<Suspicion>,
-    tcp_pings: TcpPingSchedule,
+    pub(super) tcp_pings: TcpPingSchedule,
     /// Whether the stewards should get a report now.
     pub(super) has_news: bool,
     pub(super) timer: SubjectTimer,
@@ -143,12 +143,18 @@ impl Subject {
         self.suspicion.as_ref().is_some_and(|open| open.has_rested)
     }
 
+    /// Whether several probes in a row were lost.
+    pub(super) fn is_missed(&self) -> bool {
+        self.has_rested() || self.losses.len() >= MIN_LOSSES
+    }
+
     fn is_resting(&self) -> bool {
         self.suspicion.as_ref().is_some_and(Suspicion::is_resting)
     }
 
     /// Everything that a steward may know about this subject.
     pub(super) fn report(&self, ability: Ability, config: u64, nonce: u64, now: Instant) -> Report {
+        let age = |sent_at| now - sent_at;
         Report {
             subject: self.id,
             boot: self.boot.id,
@@ -159,11 +165,11 @@ impl Subject {
             echo: self.boot.echoed_sent_at.map(|sent_at| now - sent_at),
             sign: (self.heard_at != Instant(0)).then(|| now - self.heard_at),
             loss: self.loss_rate.estimate(),
-            losses: self
-                .losses
-                .proven_sent_at()
-                .map(|sent_at| now - sent_at)
-                .collect(),
+            losses: if ability == Ability::Alone {
+                self.losses.sent_at().map(age).collect()
+            } else {
+                self.losses.proven_sent_at().map(age).collect()
+            },
         }
     }
 
@@ -289,7 +295,11 @@ impl Subject {
 
     /// Returns the address of the subject's kubelet if a TCP ping is due. It then counts as sent.
     pub(super) fn take_tcp_ping(&mut self, now: Instant) -> Option<IpAddr> {
-        let silent_since = self.losses.first_sent_at().filter(|_| !self.is_resting())?;
+        let silent_since = if self.is_resting() {
+            self.tcp_pings.is_accepted.then_some(Instant(0))
+        } else {
+            self.losses.first_sent_at()
+        }?;
         let is_due = self.tcp_pings.take_ping(silent_since, &self.profile, now);
         is_due.then(|| self.addresses.current().ip())
     }

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::identity::IncidentId;
 use crate::profile::{
-    DENSE_PROBING_TIME, DENSE_REST, HINT_LOSSES, MIN_PROBING_TIME, Profile, TCP_PING_AGAIN,
-    TCP_PING_INTERVAL, TCP_PING_SERIES, TCP_PINGS,
+    DENSE_PROBING_TIME, DENSE_REST, HEARTBEAT_INTERVAL, HINT_LOSSES, MIN_PROBING_TIME, Profile,
+    TCP_PING_AGAIN, TCP_PING_INTERVAL, TCP_PING_SERIES, TCP_PINGS,
 };
 use crate::time::Instant;
 
@@ -250,9 +250,16 @@ pub(super) struct TcpPingSchedule {
     sent_at: Instant,
     /// Number of TCP pings in the current series.
     count: u32,
+    /// Whether the ping before this series was accepted. The series then goes on during a rest.
+    pub(super) is_accepted: bool,
 }
 
 impl TcpPingSchedule {
+    /// Handles that the kubelet's port has accepted a ping. The pings go on for as long as it does.
+    pub(super) const fn handle_accepted(&mut self) {
+        (self.count, self.is_accepted) = (0, true);
+    }
+
     /// Whether a TCP ping is due now. If so, it counts as sent. `silent_since` is when the first lost probe
     /// of this silence was sent.
     pub(super) fn take_ping(&mut self, silent_since: Instant, profile: &Profile, now: Instant) -> bool {
@@ -265,8 +272,12 @@ impl TcpPingSchedule {
         if self.count > 0 && now.since(self.series_began_at) >= pause {
             self.count = 0;
         }
-        let is_too_soon = now.since(silent_since) < profile.window / 2
-            || self.count > 0 && now.since(self.sent_at) < TCP_PING_INTERVAL;
+        let interval = match self.count {
+            0 if is_new_silence => Duration::ZERO,
+            0 => HEARTBEAT_INTERVAL,
+            _ => TCP_PING_INTERVAL,
+        };
+        let is_too_soon = now.since(silent_since) < profile.window / 2 || now.since(self.sent_at) < interval;
         if is_too_soon || self.count >= TCP_PINGS {
             return false;
         }
@@ -275,6 +286,7 @@ impl TcpPingSchedule {
         }
         self.sent_at = now;
         self.count += 1;
+        self.is_accepted &= self.count < TCP_PINGS;
         true
     }
 }

@@ -26,6 +26,7 @@ use detector::disk::StateDir;
 use detector::gate::{GateWorker, may_be_virtual};
 use detector::host::systemd::{SYSTEMD_SOCKET, await_shutdown};
 use detector::host::{cpu_weight, kernel_log, kubelet};
+use detector::kube::agent::AgentApi;
 use detector::metrics::server::MetricsServer;
 use detector::netlink::monitor::CarrierMonitor;
 use detector::realtime::agent::{AgentLoop, FromAgent, HooksNotifier, ToAgent};
@@ -36,7 +37,9 @@ use detector::signals::tcp_checks::TcpCheckHandle;
 use detector::signals::{KernelSignal, MissingSignal};
 use detector::status::{self, Demand, StatusRequest, StatusServer};
 use detector::thread::Scheduling;
-use detector_common::packet::health::{MAY_STALL, NO_API_SERVER, NO_REALTIME, REFUSES_PARTLY};
+use detector_common::packet::health::{
+    ANSWERS_ROLL_CALL, MAY_STALL, NO_API_SERVER, NO_REALTIME, REFUSES_PARTLY,
+};
 use detector_core::agent::Agent;
 use detector_core::identity::{BootId, MemberId};
 use detector_core::message::GoodbyeReason;
@@ -373,6 +376,7 @@ async fn main_loop(config: &AgentConfig, started: Started) -> anyhow::Result<()>
                 let may_stall = service.softirqs.check(carrier.interfaces());
                 service.set_health_bit(MAY_STALL, may_stall);
                 service.set_health_bit(NO_API_SERVER, node.has_lost_api(clock::now()));
+                service.set_health_bit(ANSWERS_ROLL_CALL, node.api.as_ref().is_some_and(AgentApi::can_write_alive));
                 let coverage = service.refusals.status().coverage;
                 service.set_health_bit(REFUSES_PARTLY, coverage == Coverage::Partly);
                 if let Some(ranges) = service.refusals.take_pod_ranges() {

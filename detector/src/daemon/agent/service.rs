@@ -15,6 +15,7 @@ use detector::signals::tcp_checks::TcpCheckHandle;
 use detector::signals::{KernelSignal, MissingSignal};
 use detector::status;
 use detector_common::packet::health;
+use detector_core::agent::alive::Blocked;
 use detector_core::agent::{AgentEvent, AgentRoster};
 use detector_core::gossip::ClusterStatus;
 use detector_core::identity::MemberId;
@@ -273,6 +274,9 @@ impl AgentService {
             FromAgent::Departed { acknowledged } => return Some(acknowledged),
             // The source of the rosters gets these, and the gate's service the last.
             FromAgent::Roster(_) | FromAgent::RosterRevision(_) | FromAgent::Gate(_) => {}
+            FromAgent::AnnounceAlive(announcement) if announcement.blocked == Blocked::Nothing => {
+                tracing::info!("other nodes are silent; answering a roll call with the `alive` annotation");
+            }
             FromAgent::AnnounceAlive(announcement) => {
                 let (boot, blocked) = (announcement.boot, announcement.blocked.name());
                 tracing::warn!(%boot, blocked, "no probes arrive, or no echoes; writing the `alive` annotation to the Node");

@@ -114,7 +114,37 @@ async fn alive_annotation_is_written_after_api_outage() {
 #[tokio::test]
 async fn alive_annotation_passes_a_slow_webhook() {
     let slow = Scenario::Late(ALIVE_REPEAT + WRITE_TIMEOUT, 200, String::from("{}"));
-    assert_eq!(write_alive(vec![slow]).await, (Ok(()), 2));
+    // The first try is sent over two connections.
+    assert_eq!(write_alive(vec![slow]).await, (Ok(()), 3));
+}
+
+#[tokio::test]
+async fn alive_annotation_passes_a_frozen_connection_within_its_first_try() {
+    let (server, api) = agent(vec![Scenario::Silence, node()]).await;
+    assert_eq!(api.write_alive("u", ALIVE, 7).await, Ok(()));
+    let (_, pause) = server.servers.turn_in(&alive::flow()).await.unwrap();
+    assert_eq!(
+        (server.requests().len(), pause),
+        (2, Duration::ZERO),
+        "no try has failed"
+    );
+}
+
+#[tokio::test]
+async fn agent_whose_annotation_is_refused_promises_no_answer_to_a_roll_call() {
+    let (_server, api) = agent(vec![Scenario::Answer(403, String::new())]).await;
+    assert!(api.can_write_alive());
+    let (sender, receiver) = watch::channel(ALIVE);
+    sender.send_replace(ALIVE);
+    let refused = async {
+        while api.can_write_alive() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        () = api.write_announcements("u", receiver) => panic!("the channel is open"),
+        result = tokio::time::timeout(ALIVE_REPEAT, refused) => result.unwrap(),
+    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser;
-use detector_sim::bench::{groups, scale};
+use detector_sim::bench::{firewall, groups, scale};
 use xtask_options::{Bench, BenchOptions};
 
 #[derive(Parser)]
@@ -17,6 +17,7 @@ enum Cli {
 fn main() -> ExitCode {
     let Cli::Bench(options) = Cli::parse();
     let outcome = match &options.bench {
+        Bench::Scale(options) if options.firewall.is_some() => firewall::run(options),
         Bench::Scale(options) if options.groups => groups::run(options),
         Bench::Scale(options) => scale::run(options),
         _ => Err(anyhow::anyhow!("this program runs only `bench scale`")),

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use detector_controller::ledger::budget;
 use detector_core::identity::BootId;
-use detector_core::profile::{OBSERVERS, quorum};
+use detector_core::profile::{OBSERVERS, ROLL_CALL, quorum};
+use detector_core::time::nanos;
 use detector_core::verdict::Evidence;
 use detector_k8s::objects::OwnTaint;
 use detector_k8s::objects::ledger::Ledger;
@@ -44,19 +45,24 @@ impl Cluster {
         let all = self.observers_of(subject);
         let left = all.iter().filter(|host| !is_lost(host)).count();
         let observers = if all.len() >= OBSERVERS { all.len() } else { left };
-        // Two observers suffice for a host whose kubelet has missed a renewal, if more than a third of the kubelets are silent.
+        // Fewer observers suffice for a host that has not reached the API server for a roll call, if the others cannot decide.
         let silence = |host: u32| {
             let api = self.api.as_ref();
             api.map_or(0, |api| api.kubelet_silence(&members::name(host), at))
         };
         let silent = (0..self.setup.nodes).filter(|host| silence(*host) > 0);
-        let is_gone = silence(subject) > 10_000 * MS && silent.count() * 3 > self.setup.nodes as usize;
+        let left = all
+            .iter()
+            .filter(|host| able(**host, at - silence(subject)..at))
+            .count();
+        let is_gone = silence(subject) >= nanos(ROLL_CALL)
+            && (silent.count() * 3 > self.setup.nodes as usize || left < quorum(observers).max(2));
         self.world.oracle.judge(&Claim {
             subject,
             at,
             profile: &self.setup.profile,
             quorum: if is_gone {
-                quorum(observers).min(2)
+                left.clamp(1, 2)
             } else {
                 quorum(observers)
             },

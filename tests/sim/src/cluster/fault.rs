@@ -69,6 +69,10 @@ pub enum Fault {
     Api(bool),
     /// The API server is slow, hangs or fails for some requests, as with a webhook.
     ApiFault(Box<ApiFault>),
+    /// The open connections of this host's agent to the API server carry nothing more. New ones work.
+    FreezeConnections(u32),
+    /// From now on, the stewards' watches lag by this time. Reads are current.
+    WatchLag(u64),
     /// From now on, so many pods fit on a Node. None: any number.
     Capacity(Option<usize>),
     /// From now on, the API server is short of CPU: it handles one request after the other, and needs this time for each.
@@ -198,6 +202,8 @@ impl Cluster {
                 }
             }
             Fault::ApiFault(fault) => self.api_mut().faults().add(*fault),
+            Fault::FreezeConnections(host) => self.frozen_connections.push(host),
+            Fault::WatchLag(time) => self.watch_lag = time,
             Fault::ServiceTime(time) => self.api_mut().set_service_time(time),
             Fault::Capacity(pods) => self.api_mut().set_capacity(pods),
             Fault::StartTime(time) => self.api_mut().set_start_time(time),
@@ -245,10 +251,11 @@ impl Cluster {
                 self.send_watch_events();
             }
             Fault::Kubelet(host, up) => {
+                let usual = self.usual_health(host) & !health::MAY_STALL;
                 self.world.with_process(ProcessId::agent(host), |program, now| {
                     if let Program::Agent(agent) = program {
                         let bits = if up { 0 } else { health::KUBELET_DOWN };
-                        agent.handle_health(bits, now);
+                        agent.handle_health(usual | bits, now);
                     }
                 });
             }

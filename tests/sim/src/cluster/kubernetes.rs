@@ -9,7 +9,7 @@ use super::{Cluster, ScheduledAction};
 use crate::members;
 
 /// Time from a change to the watch event at the steward, in nanoseconds.
-const WATCH: u64 = 4_000_000;
+pub(super) const WATCH: u64 = 4_000_000;
 
 impl Cluster {
     /// Whether this host reaches the API server. The API server is on side 0 of each partition.
@@ -100,7 +100,7 @@ impl Cluster {
     pub(super) fn queue_watch_event(&mut self, steward: usize, event: ApiEvent) {
         self.stewards[steward].pending_events.push_back(event);
         let restarts = self.stewards[steward].restarts;
-        let at = self.world.now() + WATCH;
+        let at = self.world.now() + self.watch_lag;
         self.schedule
             .push(at, ScheduledAction::WatchEvent { steward, restarts });
     }

@@ -5,7 +5,6 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use detector_common::packet::health;
 use detector_controller::verdicts::Verdicts;
 use detector_controller::{Config, Remediator, Settings, Sickness};
 use detector_core::agent::Agent;
@@ -35,9 +34,7 @@ impl Cluster {
             machine = machine.with_guard(NonZeroU64::MIN | self.rng.word());
             self.start_keeper(host);
         }
-        if self.setup.can_stall {
-            machine.handle_health(health::MAY_STALL, now);
-        }
+        machine.handle_health(self.usual_health(host), now);
         if let Some(key) = self.roster.members.get(&id).and_then(|member| member.key) {
             self.keys[host as usize] = key;
         }

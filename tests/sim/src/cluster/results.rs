@@ -38,7 +38,9 @@ pub struct Results {
     pub holds: Vec<(u64, usize, Option<Hold>)>,
     /// Each time at which an agent announced through the API that its host is alive, with the host.
     pub announcements: Vec<(u64, u32)>,
-    /// Number of these announcements that reached the API server.
+    /// The same for the answers to a roll call.
+    pub roll_call_answers: Vec<(u64, u32)>,
+    /// Number of all these writes that reached the API server.
     pub received_announcements: u64,
     /// The incident records of all stewards: time, steward and record.
     pub incident_records: Vec<(u64, usize, IncidentRecord)>,

@@ -88,6 +88,8 @@ impl Cluster {
             members: members.collect(),
             stewards: roster.stewards.clone(),
         };
-        AgentRoster::new(own, MESH_PORT, &small, rings, &pairs)
+        let mut part = AgentRoster::new(own, MESH_PORT, &small, rings, &pairs);
+        part.members = roster.members.len();
+        part
     }
 }

@@ -42,6 +42,8 @@ pub struct Setup {
     pub evacuates: bool,
     /// The hosts that have a gate and guard others. The other agents send and ignore what released ones do.
     pub gated: Range<u32>,
+    /// The hosts whose agents answer no roll call, like those of 0.5.0.
+    pub released: Range<u32>,
     /// The longest pause that the labels of these hosts declare.
     pub declared_pause: Duration,
     /// Whether the kernel of each host can stall: received packets then wait while CPUs are busy. Each host
@@ -77,6 +79,7 @@ impl Setup {
             holds_storms: false,
             evacuates: false,
             gated: 0..0,
+            released: 0..0,
             declared_pause: Duration::ZERO,
             can_stall: false,
             drift_ppm: 50,

@@ -1,4 +1,4 @@
-//! TCP pings: an observer sends a SYN to the kubelet of a silent host, and the host's kernel may answer. The
+//! TCP pings: an observer sends a SYN to the kubelet of a silent host, and the host's kernel may accept it. The
 //! simulated network loses a TCP ping only in a total outage. A lost one would only remove a reason to wait.
 
 use detector_core::identity::MemberId;
@@ -46,7 +46,7 @@ impl Cluster {
         let TcpPingAnswer { from, subject, sent } = answer;
         self.world.with_process(ProcessId::agent(from), |program, now| {
             if let Program::Agent(agent) = program {
-                agent.handle_tcp_ping_answer(subject, sent, now);
+                agent.handle_tcp_ping_answer(subject, sent, true, now);
             }
         });
     }

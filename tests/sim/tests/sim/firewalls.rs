@@ -23,6 +23,12 @@ const CALICO: Firewall = Firewall {
     drops_pings: false,
 };
 
+/// The same, but it also closes the kubelet's port.
+const TIGHT: Firewall = Firewall {
+    drops_pings: true,
+    ..CALICO
+};
+
 /// The pods of `web` are handed over, and those of `early` are deleted after the first confirmation.
 fn cluster(seed: u64) -> Cluster {
     cluster_of(6, seed)
@@ -146,6 +152,22 @@ fn host_without_an_agent_has_its_endpoints_back_within_twelve_seconds() {
     });
 }
 
+#[test]
+fn host_without_an_agent_is_not_dead_while_its_kubelet_accepts_connections() {
+    seeds::each(2, |seed| {
+        let mut cluster = cluster(seed);
+        cluster.at(SETTLED, Fault::KillAgent(5));
+        cluster.at(SETTLED + 5 * SECOND, Fault::Firewall(5, CALICO));
+        let died = SETTLED + 90 * SECOND + seed * 3 * SECOND;
+        cluster.run(died);
+        assert_eq!(cluster.results().dead_count(), 0);
+        cluster.at(died, Fault::Crash(5));
+        // The observers may be resting.
+        cluster.run(died + 8 * SECOND);
+        assert_eq!(cluster.results().last_verdict(0, 5), Some(Verdict::Dead));
+    });
+}
+
 /// They still probe each other, so only their kubelets tell that they live.
 #[test]
 fn hosts_behind_one_firewall_have_their_endpoints_back_after_a_renewal() {
@@ -173,7 +195,7 @@ fn host_keeps_its_pods_if_its_agent_ends_behind_the_firewall() {
     seeds::each(2, |seed| {
         let mut cluster = cluster(seed);
         let pods = cluster.api().pods_of_node("n0");
-        cluster.at(SETTLED, Fault::Firewall(VICTIM, CALICO));
+        cluster.at(SETTLED, Fault::Firewall(VICTIM, TIGHT));
         cluster.at(SETTLED + 3 * SECOND, Fault::KillAgent(VICTIM));
         cluster.run_checked(SETTLED + 40 * SECOND, |cluster| assert_keeps_pods(cluster, &pods));
         assert!(cluster.results().dead_count() > 0 && all_serve(&cluster, &pods));
@@ -198,7 +220,7 @@ fn host_is_alive_again_once_a_quorum_hears_it() {
         0.0,
     );
     cluster.at(15 * SECOND, Fault::KillAgent(5));
-    cluster.at(20 * SECOND, Fault::Firewall(5, CALICO));
+    cluster.at(20 * SECOND, Fault::Firewall(5, TIGHT));
     cluster.run(40 * SECOND);
     assert!(cluster.results().dead_count() > 0);
     assert_eq!(cluster.results().last_verdict(0, 5), Some(Verdict::Partial));
@@ -223,16 +245,7 @@ fn host_announces_if_few_probes_arrive_and_no_echo() {
             Fault::LinkRule(observer, 8, Rule { loss: 1.0, delay: 0 }),
         );
     }
-    cluster.at(
-        SETTLED,
-        Fault::Firewall(
-            8,
-            Firewall {
-                drops_pings: true,
-                ..CALICO
-            },
-        ),
-    );
+    cluster.at(SETTLED, Fault::Firewall(8, TIGHT));
     cluster.run(SETTLED + 2 * SECOND);
     assert_eq!(cluster.results().last_verdict(0, 8), Some(Verdict::Partial));
 }

@@ -1,5 +1,5 @@
-//! More than a third of the hosts are silent, at once or one after the other. Only the Leases of their kubelets tell a death
-//! from a firewall.
+//! More than a third of the hosts are silent, at once or one after the other. If their agents answer no [roll
+//! call](super::roll_call), only the Leases of their kubelets tell a death from a firewall.
 
 use detector_core::verdict::Verdict;
 use detector_sim::api::{Controller, NodeWrites, Workload};
@@ -22,6 +22,7 @@ fn setup(seed: u64, nodes: u32) -> Setup {
         replicas: Some(nodes as usize * 2),
         is_never_suspect: true,
         other_workloads: vec![eager],
+        released: 0..nodes,
         ..Setup::new(seed, nodes)
     }
 }
@@ -79,14 +80,15 @@ fn up_to_half_of_the_hosts_are_replaced_after_a_period_of_the_leases_and_lose_no
 }
 
 #[test]
-fn nothing_is_done_about_more_than_half() {
+fn more_than_half_keep_the_pods_of_workloads_that_have_a_heard_one() {
     seeds::each(2, |seed| {
         let mut cluster = settled(setup(seed, 9), 0.0);
         let loss = lose(&mut cluster, &[3, 4, 5, 6, 7], SETTLED, 30 * SECOND);
-        assert_eq!(
-            (loss.judged, writes(&cluster, 0..9)),
-            (0, vec![NodeWrites::default(); 9])
-        );
+        assert!(loss.judged == 5 && loss.verdict_ms >= Some(11_000), "{loss:?}");
+        let moved = writes(&cluster, 0..9)
+            .into_iter()
+            .map(|writes| writes.handed_over + writes.deleted);
+        assert_eq!((moved.sum::<usize>(), cluster.api().endpoints("web").1), (0, 0));
     });
 }
 
@@ -131,25 +133,19 @@ fn rolling_firewall_stops_at_a_third_and_costs_no_pod() {
 }
 
 #[test]
-fn rolling_power_cut_waits_for_the_leases_beyond_a_third_and_stops_at_half() {
+fn rolling_power_cut_waits_for_the_leases_beyond_a_third() {
     seeds::each(4, |seed| {
         let mut cluster = settled(setup(seed, 12), 0.0);
         for (nth, host) in (0..).zip(3..10) {
             let at = SETTLED + nth * 14 * SECOND;
             cluster.at(at, Fault::Crash(host));
             cluster.run(at + 14 * SECOND);
-            let wanted = match nth {
-                0..4 => Some(0..2_500),
-                4..6 => Some(11_000..11_500),
-                _ => None,
-            };
+            let wanted = if nth < 4 { 0..2_500 } else { 11_000..11_500 };
             let after = cluster.results().dead_after(host, at);
-            let is_right = after
-                .zip(wanted.clone())
-                .map_or(after.is_none() && wanted.is_none(), |(ms, wanted)| {
-                    wanted.contains(&ms)
-                });
-            assert!(is_right, "death {nth}: {after:?} ms");
+            assert!(
+                after.is_some_and(|ms| wanted.contains(&ms)),
+                "death {nth}: {after:?} ms"
+            );
         }
         let last_delete = cluster.api().deletions().iter().map(|deletion| deletion.at).max();
         assert!(
@@ -169,6 +165,7 @@ fn check_random_firewall(seed: u64, largest: fn(usize) -> usize) {
     let mut cluster = settled(
         Setup {
             zones: *rng.pick(&[1, 2, 3]),
+            released: 0..*rng.pick(&[0, 0, 2, nodes]),
             ..setup(seed, nodes)
         },
         0.0,

@@ -28,6 +28,7 @@ mod protected;
 mod refusals;
 mod replays;
 mod returns;
+mod roll_call;
 mod rules;
 mod sick;
 mod silences;

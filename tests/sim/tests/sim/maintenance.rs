@@ -192,10 +192,10 @@ fn host_that_stays_ready_loses_all_of_ours_after_five_minutes() {
     seeds::each(1, |seed| {
         for fault in [
             Fault::Goodbye(2, GoodbyeReason::Reboot),
-            Fault::MeshClosed(2, true),
+            Fault::Partition(vec![2], detector_sim::network::FIREWALLED),
         ] {
             let mut cluster = settled(setup(seed, 3), 0.0);
-            let is_firewall = matches!(fault, Fault::MeshClosed(..));
+            let is_firewall = matches!(fault, Fault::Partition(..));
             cause(&mut cluster, is_firewall.then_some(Fault::KillAgent(2)), 0);
             cause(&mut cluster, [fault], 100 * MS);
             cause(&mut cluster, [Fault::KillAgent(2)], 290 * SECOND);

@@ -50,7 +50,10 @@ fn host_keeps_its_pods_when_an_outage_delays_its_announcement() {
     seeds::each(3, |seed| {
         let mut cluster = cluster(seed, 0.0);
         cluster.at(SETTLED, Fault::Api(false));
-        cluster.at(SETTLED + SECOND, Fault::MeshClosed(8, true));
+        cluster.at(
+            SETTLED + SECOND,
+            Fault::Partition(vec![8], detector_sim::network::FIREWALLED),
+        );
         cluster.at(SETTLED + 7 * SECOND / 2, Fault::Api(true));
         cluster.run(SETTLED + 30 * SECOND);
         assert!(

@@ -1,5 +1,4 @@
-//! Partitions of the network. The smaller side does nothing. If both sides are equal, neither evicts pods of
-//! the other.
+//! Partitions of the network. A side that does not reach the API server does nothing.
 
 use detector_core::verdict::Verdict;
 use detector_sim::cluster::{Cluster, Fault, SECOND, Setup};
@@ -24,10 +23,11 @@ fn assert_no_remediation(cluster: &Cluster, nodes: u32) {
 }
 
 #[test]
-fn even_partition_causes_no_dead_verdict() {
+fn even_partition_is_judged_only_by_the_side_with_the_api_server_and_undone() {
     seeds::each(3, |seed| {
         let cluster = split(seed, 12, vec![0, 1, 6], (6..12).collect());
-        assert_eq!(cluster.results().dead_count(), 0);
+        let mut dead = cluster.results().with_verdict(Verdict::Dead);
+        assert!(cluster.results().dead_count() > 0 && dead.all(|dead| dead.steward < 2 && dead.subject >= 6));
         assert_no_remediation(&cluster, 12);
     });
 }

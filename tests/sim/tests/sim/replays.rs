@@ -148,7 +148,7 @@ fn replayed_packets_change_nothing() {
             .map(|message| format!("{:?}", discriminant(&message)))
             .collect();
         // All kinds of messages, except those about stuck pods and drills.
-        assert_eq!(kinds.len(), 14, "all these messages were recorded: {kinds:?}");
+        assert_eq!(kinds.len(), 15, "all these messages were recorded: {kinds:?}");
         assert!(cluster.results().first_dead(VICTIM, SETTLED).is_some());
 
         let writes = cluster.api().writes();

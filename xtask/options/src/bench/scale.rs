@@ -18,6 +18,9 @@ pub struct ScaleOptions {
     /// Measures the loss of one of three zones instead, beside one death. Above 300 nodes, it measures only the verdicts.
     #[arg(long, conflicts_with = "kills")]
     pub groups: bool,
+    /// Puts half of the nodes behind a firewall instead, and counts the API requests in each of so many seconds.
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["kills", "groups"])]
+    pub firewall: Option<u64>,
     /// Seed of all random numbers. The same seed gives the same figures.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,

@@ -237,7 +237,9 @@ fn ports(facts: &Facts, mesh: &MeshStatus) -> Finding {
                 return vec![match blocked {
                     Blocked::Inbound => format!("its observers to {subject} (inbound)"),
                     Blocked::Outbound => format!("{subject} to its observers (outbound)"),
-                    Blocked::Unknown => format!("{subject}, or to it (only the API server hears it)"),
+                    Blocked::Nothing | Blocked::Unknown => {
+                        format!("{subject}, or to it (only the API server hears it)")
+                    }
                 }];
             }
             let bad = node.links.iter().filter(|(_, link)| {

@@ -264,7 +264,7 @@ pub(super) fn explain_vote(vote: &ObserverVote) -> &'static str {
         Some(Ability::LateTick) => "does not count: it had no CPU time for a moment",
         Some(Ability::LinkDown) => "does not count: its own network link was down",
         Some(Ability::NeverHeard) => "does not count: it never heard the host since the host's boot",
-        Some(Ability::MostSilent) => {
+        Some(Ability::MostSilent | Ability::Alone) => {
             "may not count: it lost most other hosts too, so it may be cut off itself"
         }
         Some(Ability::NotObserver) => "does not count: it was not asked to probe this host",

@@ -10,10 +10,11 @@ use std::time::Duration;
 use crate::context::Context;
 use crate::know::cache::Reading;
 use crate::model::task::Incident;
+use crate::rules::group::may_end_hold;
 use crate::rules::rule::ClusterRule;
 use crate::rules::shared::kubelet_lease::{History, JITTER, LATE, Reads, Sample};
 use detector_core::identity::MemberId;
-use detector_core::judge::{Extent, JudgeRequest};
+use detector_core::judge::{Extent, JudgeRequest, Roll};
 use detector_core::profile::HEARTBEAT_INTERVAL;
 use detector_core::time::Instant;
 use detector_k8s::read::Read;
@@ -84,7 +85,10 @@ impl ClusterRule for Kubelets {
     fn step(&mut self, context: &mut Context) {
         let is_over =
             !context.outage.members.is_empty() && context.reached(context.outage.reported_at + OUTAGE_VALID);
-        let mut has_changed = is_over && context.outage.set(&[], Extent::UpToAThird, context.now);
+        let mut has_changed = is_over
+            && context
+                .outage
+                .set(&[], Extent::UpToAThird, Roll::default(), context.now);
         let members = &context.outage.members;
         self.waits.retain(|member, wait| {
             members
@@ -98,8 +102,12 @@ impl ClusterRule for Kubelets {
             let silent = &context.outage.silent_kubelets;
             self.waits.retain(|member, _| silent.contains_key(member));
             self.leases.clear();
-            (self.reads.has_failed, self.has_alarm) = (false, false);
+            (self.reads.has_failed, self.has_alarm, context.outage.has_doubts) = (false, false, false);
             // A list may have hung for so long that the deletes must ask again.
+            has_changed = true;
+        }
+        if !context.outage.gone.is_empty() && context.outage.has_living_member() {
+            context.outage.restore_hold(context.now);
             has_changed = true;
         }
         if self.told != context.outage.gone {
@@ -138,7 +146,9 @@ impl Kubelets {
                 context.outage.listed_until = sample.reading.sent.at + self.pause(context) + LATE;
             }
             Err(reason) => {
-                if !std::mem::replace(&mut self.has_alarm, true) {
+                context.outage.has_doubts = true;
+                // A steward that misses most members may be cut off from the API server too.
+                if context.outage.extent != Extent::Most && !std::mem::replace(&mut self.has_alarm, true) {
                     context.alarm(format!("several nodes are silent, and the Leases of their kubelets cannot be listed: {reason}"));
                 }
             }
@@ -199,11 +209,20 @@ impl Kubelets {
                 Kubelet::of(wait) == kubelet && !outage.silent_kubelets.contains_key(member)
             })
         };
-        outage.has_living_kubelet = has(Kubelet::Renews);
-        if outage.has_living_kubelet {
-            outage.gone.clear();
-        } else if may_end_hold && !has(Kubelet::Doubtful) {
-            outage.gone.clone_from(&outage.silent_kubelets);
+        let (has_renewal, has_doubtful) = (has(Kubelet::Renews), has(Kubelet::Doubtful));
+        let has_outage = |(member, wait): (&MemberId, &History)| {
+            wait.outage_at.is_some() && !outage.gone.contains_key(member)
+        };
+        outage.has_doubts = has_doubtful || self.waits.iter().any(has_outage);
+        outage.has_living_kubelet = has_renewal;
+        if may_end_hold && !has_doubtful && !outage.has_living_member() {
+            let silent = outage.silent_kubelets.iter();
+            let gone = Vec::from_iter(
+                silent
+                    .filter(|(member, _)| outage.needs_witness(**member))
+                    .map(|(member, since)| (*member, *since)),
+            );
+            outage.gone.extend(gone);
         }
     }
 
@@ -253,13 +272,6 @@ fn shortest_pause(context: &Context) -> Duration {
     PAUSE.max(PAUSE_PER_MEMBER.saturating_mul(members))
 }
 
-/// Whether the silence of their kubelets ends the hold on the silent members.
-pub(crate) fn may_end_hold(context: &Context) -> bool {
-    context.outage.extent == Extent::UpToHalf
-        && context.mesh.has_stewards()
-        && !context.config.settings.holds_storms
-}
-
 /// The silent members that can have a Lease. The judge keeps a deleted Node until the next roster is written.
 fn silent_nodes(context: &Context) -> impl Iterator<Item = &MemberId> {
     let members = context.outage.members.keys();
@@ -270,10 +282,10 @@ fn silent_nodes(context: &Context) -> impl Iterator<Item = &MemberId> {
 fn is_needed(context: &Context) -> bool {
     let outage = &context.outage;
     let is_lost = |member: &MemberId| context.nodes.get(*member).is_none_or(|node| node.is_lost);
-    let mut members = silent_nodes(context);
-    if may_end_hold(context) {
-        members.any(|member| !outage.gone.contains_key(member) || !is_lost(member))
-    } else {
-        !context.reached(outage.awaited_until.get()) && members.any(|member| !is_lost(member))
-    }
+    let is_open = |member: &MemberId| {
+        outage.needs_witness(*member) && (!outage.gone.contains_key(member) || !is_lost(member))
+    };
+    silent_nodes(context).any(is_open) && may_end_hold(context)
+        || !context.reached(outage.awaited_until.get())
+            && silent_nodes(context).any(|member| !is_lost(member))
 }

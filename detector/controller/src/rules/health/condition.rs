@@ -24,7 +24,8 @@ const MIN_AGE: Duration = Duration::from_secs(1);
 /// this verdict comes later.
 const MIN_AGE_DEGRADED: Duration = Duration::from_secs(5);
 
-/// Whether the Node's condition differs from the verdict. A healthy node needs no condition.
+/// Whether the Node's condition differs from the verdict. A healthy node needs no condition, and a split of a large cluster
+/// causes no write for each of its nodes.
 pub(crate) fn is_outdated(member: MemberId, context: &Context) -> bool {
     let verdict = context
         .verdicts
@@ -32,6 +33,7 @@ pub(crate) fn is_outdated(member: MemberId, context: &Context) -> bool {
         .filter(|_| context.mesh.members.contains_key(&member));
     verdict.is_some_and(|(_, verdict)| match context.nodes.reachable(member) {
         _ if verdict == Verdict::Alive && is_misleading(member, context) => true,
+        _ if verdict == Verdict::Partial && context.outage.is_wide() => false,
         None => !matches!(verdict, Verdict::Unknown | Verdict::Alive | Verdict::Away),
         Some(reason) => reason != reachable_condition(verdict).0,
     })

@@ -95,7 +95,7 @@ impl Work {
         context: &mut Context,
     ) -> Activity {
         if node.is_dead() && context.outage.gone.contains_key(&node.subject()) {
-            // A silence that has outlasted the wait for the kubelet is no gap.
+            // A silence that has outlasted the wait at the API server is no gap.
             node.confirm();
             if !context.outage.is_small() {
                 node.handle_confirmation(true, context.now);

@@ -2,9 +2,10 @@
 
 use crate::context::Context;
 use crate::decide::policy;
-use crate::know::outage::{ALONE_WAIT, DIED_APART, LEASES_AWAITED};
+use crate::know::outage::{ALONE_WAIT, LEASES_AWAITED};
 use crate::model::schedule;
 use detector_core::identity::MemberId;
+use detector_core::profile::DIED_APART;
 
 /// Whether lost members are missing in the quorum that judged this node. They may be back before Kubernetes shows
 /// it, and hear the node. So its pods are deleted only if Kubernetes does not hear it either.

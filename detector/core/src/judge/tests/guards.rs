@@ -176,7 +176,7 @@ fn silent_kubelets_end_the_hold_up_to_half_and_only_after_the_last_sign_of_life(
             "{count} since {since} ms"
         );
         let last = harness.events.iter().rev().find_map(|(_, event)| match event {
-            JudgeEvent::Outage { members, extent } => Some((members.len(), *extent)),
+            JudgeEvent::Outage { members, extent, .. } => Some((members.len(), *extent)),
             _ => None,
         });
         assert_eq!(last, Some((count, extent)));

@@ -40,7 +40,8 @@ fn report() -> impl Strategy<Value = Message> {
         Just(Ability::NeverHeard),
         Just(Ability::MostSilent),
         Just(Ability::NotObserver),
-        Just(Ability::Starved)
+        Just(Ability::Starved),
+        Just(Ability::Alone)
     ];
     let ages = (
         proptest::option::of(age()),
@@ -261,6 +262,8 @@ fn message() -> impl Strategy<Value = Message> {
     ];
     prop_oneof![
         (member(), age()).prop_map(|(subject, age)| Message::TcpPingAnswer(TcpPingAnswer { subject, age })),
+        (member(), age()).prop_map(|(subject, age)| Message::TcpPingAccepted(TcpPingAnswer { subject, age })),
+        Just(Message::RollCall),
         any::<u32>().prop_map(Message::Stuck),
         any::<([u64; 3], u32)>().prop_map(|([boot, config, roster], health)| {
             Message::Heartbeat(Heartbeat {

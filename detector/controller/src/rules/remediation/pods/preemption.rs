@@ -1,6 +1,9 @@
 //! Holds back the replacements that could preempt other pods, until Kubernetes has lost the node too. A preemption cannot be
 //! undone, and the node may only be paused.
 //!
+//! The same holds while the steward [may be on the small side of a split](Context::is_outnumbered_by), whose few nodes must not be
+//! overloaded. It then replaces only one pod of each workload that has none on a heard node, and at most doubles their pods.
+//!
 //! Stewards do not watch all pods, so they list those of a few Nodes. A pod waits unless one of these has room for it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,16 +28,23 @@ const SAMPLES: [usize; 2] = [4, 32];
 /// A replacement counts on the Node that had room for this time. By then, the lists show where it is.
 const EXPECTED_FOR: Duration = Duration::from_secs(10);
 
+/// The API server rounds the time of a pod's creation down to a second.
+const CREATED_PRECISION_MS: u64 = 1_000;
+
 impl NodePods {
     /// Finds out for each pod that is about to move whether its replacement must wait.
     pub(super) fn check_preemption(&mut self, node: &FailedNode, context: &mut Context) {
         let is_lost = context.nodes.get(node.subject()).is_some_and(Node::is_unready);
-        let open = self.pods.iter().filter(|work| !is_lost && work.needs_move());
-        let open = open.filter(|work| self.must_not_preempt(&work.pod, context));
+        let is_outnumbered = node.is_dead() && context.is_outnumbered_by(node.subject());
+        let open = self.pods.iter().filter(|work| work.needs_move());
+        let open =
+            open.filter(|work| is_outnumbered || !is_lost && self.must_not_preempt(&work.pod, context));
         let open = BTreeSet::from_iter(open.map(|work| work.pod.id.uid.clone()));
         for work in &mut self.pods {
             if work.needs_move() && !open.contains(&work.pod.id.uid) {
                 work.preemption = Preemption::Harmless;
+            } else if !node.is_given_up() {
+                work.preemption = Preemption::Unchecked;
             }
         }
         let is_unchecked = |work: &PodWork| work.needs_move() && work.preemption == Preemption::Unchecked;
@@ -42,8 +52,8 @@ impl NodePods {
             return;
         }
         let mut waiting = BTreeSet::new();
-        for size in SAMPLES {
-            let Some(found) = self.find_room(&open, size, node, context) else {
+        for size in SAMPLES.into_iter().skip(is_outnumbered.into()) {
+            let Some(found) = self.find_room(&open, (size, is_outnumbered), node, context) else {
                 return;
             };
             waiting = found;
@@ -56,7 +66,12 @@ impl NodePods {
             if waiting.contains(&work.pod.id.uid) {
                 work.preemption = Preemption::Possible;
                 if !std::mem::replace(&mut work.is_wait_reported, true) {
-                    record_stay(work, DeleteWait::FOR_ROOM, node, context);
+                    let reason = if is_outnumbered {
+                        DeleteWait::OUTNUMBERED
+                    } else {
+                        DeleteWait::FOR_ROOM
+                    };
+                    record_stay(work, reason, node, context);
                 }
             }
         }
@@ -87,7 +102,7 @@ impl NodePods {
     fn find_room(
         &self,
         open: &BTreeSet<String>,
-        size: usize,
+        (size, is_outnumbered): (usize, bool),
         node: &FailedNode,
         context: &mut Context,
     ) -> Option<BTreeSet<String>> {
@@ -135,15 +150,34 @@ impl NodePods {
             offers.push(host);
         }
         let candidates = context.candidates(node.subject())?;
-        let (mut placed, mut waiting) = (Vec::new(), BTreeSet::new());
+        let (mut placed, mut waiting) = (BTreeMap::new(), BTreeSet::new());
         // The others do not wait, so they take their room first.
         for pod in others.into_iter().chain(checked) {
             let (uid, volumes) = (pod.id.uid.clone(), volumes(pod));
             let is_prey = |other: &Pod| !other.finished && other.priority < pod.priority;
             let may_have_prey = |host| pods_on(host).is_none_or(|pods| pods.iter().any(is_prey));
-            if let Ok(host) = room.place(pod, &volumes, offers.iter().copied()) {
-                placed.push((uid, (now + EXPECTED_FOR, host.name.clone(), pod.clone())));
-            } else if open.contains(&uid) && candidates.fitting(pod, &volumes).any(may_have_prey) {
+            let is_rationed = is_outnumbered && open.contains(&uid);
+            let coming = || expected.values().chain(placed.values());
+            let is_sibling = |other: &Pod| {
+                other.own_controller() == pod.own_controller() && !other.terminating && !other.finished
+            };
+            let mut heard = offers.iter().filter_map(|host| pods_on(host)).flatten();
+            let is_served =
+                is_rationed && (heard.any(is_sibling) || coming().any(|(.., other)| is_sibling(other)));
+            let has_place = |host: &&Node| {
+                let pods = pods_on(host).into_iter().flatten();
+                let before = pods.filter(|pod| {
+                    !pod.finished && pod.created_ms + CREATED_PRECISION_MS <= node.verdict_ms()
+                });
+                !is_rationed
+                    || !is_served
+                        && coming().filter(|(_, name, _)| *name == host.name).count() < before.count().max(1)
+            };
+            if let Ok(host) = room.place(pod, &volumes, offers.iter().copied().filter(has_place)) {
+                placed.insert(uid, (now + EXPECTED_FOR, host.name.clone(), pod.clone()));
+            } else if is_rationed
+                || open.contains(&uid) && candidates.fitting(pod, &volumes).any(may_have_prey)
+            {
                 waiting.insert(uid);
             }
         }

@@ -64,7 +64,7 @@ pub(super) enum Offer {
     Refused,
 }
 
-/// Whether the replacement of a pod could [preempt](super::preemption) others.
+/// Whether the replacement of a pod could [preempt](super::preemption) others, or overload their nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Preemption {
     /// The last list is not checked yet.

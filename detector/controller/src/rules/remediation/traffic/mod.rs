@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::context::Context;
 use crate::model::task::Incident;
-use crate::rules::group::kubelets::may_end_hold;
+use crate::rules::group::may_end_hold;
 use crate::rules::remediation::pods::NodePods;
 use crate::rules::remediation::traffic::api_server::ApiServer;
 use crate::rules::remediation::traffic::fate::{Fate, SilentNode};
@@ -152,7 +152,7 @@ impl Traffic {
         let mut node = self.facts(subject, dead, may_shift, context);
         if let (Some(dead), Rejections::Allowed(work)) = (dead, rejections) {
             self.pods.note_death(dead, work, context);
-            node.may_reject = refuses && !has_timed_out;
+            node.may_reject = refuses && !has_timed_out && !context.is_outnumbered_by(subject);
         }
         let has_ended = !self.rejected.is_empty() && failure.is_some_and(|node| has_ended(node, context));
         let until = self.last_resets_until.unwrap_or(context.now + LAST_RESETS);
@@ -283,9 +283,9 @@ fn has_ended(node: &FailedNode, context: &Context) -> bool {
 
 /// Whether this steward may shift the traffic of a silent node on the word of its watches alone.
 fn may_shift(subject: MemberId, is_dead: bool, context: &Context) -> bool {
-    let awaits_leases =
-        may_end_hold(context) && !context.outage.has_living_kubelet && !context.mesh.is_vouched(subject);
-    (is_dead || awaits_leases) && context.hold_of(subject).is_none() && !context.is_cut_off()
+    let awaits_witness =
+        || may_end_hold(context) && !context.outage.has_living_member() && !context.mesh.is_vouched(subject);
+    (is_dead || awaits_witness()) && context.hold_of(subject).is_none() && !context.is_cut_off()
 }
 
 /// Sends a list. After a pause of this steward, it only ends one: the node may be back, and agents would keep a list for long

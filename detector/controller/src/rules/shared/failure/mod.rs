@@ -89,6 +89,8 @@ pub(crate) struct FailedNode {
     /// Whether the Node itself had our taint when it last had none that says Off.
     is_off_ordered: bool,
     notices: BTreeSet<Notice>,
+    /// See [`Context::is_outnumbered_by`].
+    may_be_majority: bool,
 }
 
 /// The transitions.
@@ -109,6 +111,7 @@ impl FailedNode {
             off_taint: OffTaint::default(),
             is_off_ordered: false,
             notices: BTreeSet::new(),
+            may_be_majority: false,
         }
     }
 
@@ -204,6 +207,7 @@ impl FailedNode {
 
     /// Brings the stage of its silence up to date.
     pub(crate) fn follow_silence(&mut self, context: &Context) {
+        self.may_be_majority = self.is_dead() && context.is_outnumbered_by(self.subject());
         if self.needs_remediation()
             && let Phase::Failing { stage, .. } = &mut self.phase
             && *stage < Stage::GivenUp
@@ -422,7 +426,7 @@ impl FailedNode {
 
     /// Whether its pods may still serve the clients that have no others.
     pub(crate) fn may_serve(&self) -> bool {
-        !self.is_confirmed() || !self.is_given_up() || self.is_leaving()
+        !self.is_confirmed() || !self.is_given_up() || self.is_leaving() || self.may_be_majority
     }
 
     /// When such a pod fails over. [`Instant::NEVER`]: it does not, or not without a proof.
@@ -465,7 +469,11 @@ impl FailedNode {
 
     /// Whether any connection may end before its usual time. The host of a drill lives, and so may those of a large outage.
     pub(crate) fn allows_early_ends(&self, context: &Context) -> bool {
-        self.is_dead() && self.is_given_up() && context.outage.is_small() && !self.is_drill(context)
+        self.is_dead()
+            && self.is_given_up()
+            && context.outage.is_small()
+            && !self.may_be_majority
+            && !self.is_drill(context)
     }
 
     /// Whether the clients that have another server lose their connections: after `move-after`, a second, and two windows.
