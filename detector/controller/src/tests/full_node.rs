@@ -117,6 +117,15 @@ fn last_endpoint_of_a_service_is_handed_over_without_a_mark() {
 }
 
 #[test]
+fn patch_follows_the_marks_of_both_pods_in_its_slice() {
+    let mut harness = cluster(&["blog"], 1_000, 1);
+    add_fault(&mut harness, Resource::PodStatus, Effect::Slow(ms(100)), "shop");
+    let tries = Tries::of_death(&mut harness, 800);
+    let patches = ["blog", "web-n0"].map(|slice| tries.writes("slice", slice)[0]);
+    assert!(matches!(patches, [10..30, 100..130]), "{patches:?}");
+}
+
+#[test]
 fn full_node_gets_its_marks_then_its_patches_and_then_the_reads_of_owners() {
     let mut harness = full(1_000, 1);
     add_fault(&mut harness, Resource::PodStatus, Effect::Slow(ms(100)), "team-7");

@@ -133,11 +133,12 @@ fn check_order(entries: &[IncidentRecord], victim: &str, pods: usize) -> Result<
     let order = [
         ("verdict < ledger", verdict, ledger),
         ("ledger < taint", ledger, at(WriteKind::Taint)?),
-        ("ledger < slice", ledger, at(WriteKind::Slice)?),
         ("taint < handover", at(WriteKind::Taint)?, handover),
         ("confirmation < delete", confirmed, at(WriteKind::Delete)?),
     ];
-    for (what, earlier, later) in order {
+    // After the marks, Kubernetes may remove the endpoints before any patch is due.
+    let slice = at(WriteKind::Slice).map(|slice| ("ledger < slice", ledger, slice));
+    for (what, earlier, later) in order.into_iter().chain(slice) {
         ensure!(earlier < later, "not {what}: {own:#?}");
     }
     for pod in &moved {

@@ -224,7 +224,8 @@ impl NodeRemediation {
         let entry = context.ledger.get(subject);
         let is_foreign = entry
             .is_some_and(|entry| entry.steward != context.config.own && entry.progress != Progress::Revoked);
-        let can_patch = is_foreign || (self.work.is_some() && self.pods.facts.knows_opt_outs());
+        let has_marked = self.work.as_ref().is_some_and(|work| !work.awaits_marks);
+        let can_patch = is_foreign || (has_marked && self.pods.facts.knows_opt_outs());
         let until = |is_there: bool, wait| {
             if is_there {
                 Instant(0)

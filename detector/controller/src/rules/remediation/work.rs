@@ -1,5 +1,5 @@
-//! The writes of the steward that the ledger names, in their order: endpoints and taint, pods, and after a confirmation deletes
-//! and Leases.
+//! The writes of the steward that the ledger names, in their order: taint, marks, endpoints, handovers, and after a confirmation
+//! deletes and Leases.
 
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(super) struct Work {
     /// Whether the taint was written for this death. One from an earlier death does not count, as its removal may
     /// still be on its way. While ours is [waived](cold_start), that of Kubernetes counts.
     pub(super) is_taint_written: bool,
+    /// Whether a patch [waits for marks](Self::put_marks_first).
+    pub(super) awaits_marks: bool,
     endpoints: EndpointPatches,
     pub(super) leases: NodeLeases,
     /// The confirmation, while one is due or valid.
@@ -49,6 +51,7 @@ impl Work {
             is_taint_written: entry.progress >= Progress::Tainted
                 && node.tainted_at().is_some()
                 && context.nodes.has_taint(entry.subject, OwnTaint::Dead),
+            awaits_marks: false,
             endpoints: EndpointPatches::new(context.now),
             leases: NodeLeases::Unread(None),
             confirmation: None,
@@ -147,13 +150,13 @@ impl Work {
                 .pods
                 .extend(pods.facts.listed().iter().map(|pod| pod.id.uid.clone()));
         }
-        let awaits_marks = self.put_marks_first(&mut spared, pods, node, context);
+        self.awaits_marks = self.put_marks_first(&mut spared, pods, node, context);
         let is_lost = context
             .nodes
             .get(node.subject())
             .is_some_and(|object| object.is_lost);
         // The kubelet of a leaving node may undo our marks. The pods of a lost one have the marks of Kubernetes.
-        if !is_lost && (node.is_leaving() || awaits_marks || !pods.are_marked()) {
+        if !is_lost && (node.is_leaving() || self.awaits_marks || !pods.are_marked()) {
             self.endpoints.prolong(context.now);
         }
         // The work on the pods repeats failed reads, but it starts only after the taint.
@@ -172,7 +175,7 @@ impl Work {
                 .endpoints
                 .due(&spared.slices, pods, may_repeat, node.incident(), context);
             if due.is_empty()
-                && !awaits_marks
+                && !self.awaits_marks
                 && !context
                     .queue
                     .is_writing(context.task(node.incident()), &[WriteKind::Slice])
@@ -198,8 +201,8 @@ impl Work {
         self.is_taint_written && (!node.is_given_up() || taints::allows_moves(node, context))
     }
 
-    /// Spares the EndpointSlices of a full node that wait for the marks of their pods, and returns whether there are any.
-    /// Kubernetes undoes a patch after 1 s unless it has seen the mark by then, and so many marks can take longer. A webhook's slice
+    /// Spares the EndpointSlices that wait for the marks of their pods, and returns whether there are any. Kubernetes undoes the
+    /// patch for an unmarked pod when it sees the mark of another pod of that Service, or after 1 s. A webhook's slice
     /// does not wait, because the marks may hang in that webhook. Nor does a slice whose patch was undone.
     fn put_marks_first(
         &self,
@@ -209,9 +212,6 @@ impl Work {
         context: &Context,
     ) -> bool {
         let (name, before) = (&node.incident().node, spared.slices.len());
-        if !context.slices.has_many_on(name) {
-            return false;
-        }
         let (awaiting, task) = (
             pods.awaiting_marks(self.since, context),
             context.task(node.incident()),

@@ -25,7 +25,7 @@ pub(super) const LIST_VALID: Duration = Duration::from_secs(2);
 /// at most 48 reads. A full node has some 200 objects, which would not arrive within half a window anyway.
 const MAX_PREFETCHED: usize = 14;
 
-/// The owners of a full node's pods are read at least this long before their handovers are due.
+/// The owners of a node's pods are read at least this long before their handovers are due.
 const OWNERS_LEAD: Duration = Duration::from_millis(500);
 
 /// They wait for its marks and patches for at most this time.
@@ -51,14 +51,13 @@ pub(crate) struct PodFacts {
 }
 
 impl PodFacts {
-    /// Asks for all facts. On a full node, the marks and patches come first, because they end its traffic.
+    /// Asks for all facts. The marks and patches come first, because they end the node's traffic.
     pub(super) fn need_all(&mut self, node: &FailedNode, context: &Context) {
         let latest = node
             .given_up_at()
             .before(OWNERS_LEAD)
             .min(context.now + LONGEST_OWNERS_WAIT);
-        let is_full = context.slices.has_many_on(&node.incident().node);
-        self.all_from = Some(if is_full { latest } else { context.now });
+        self.all_from = Some(latest);
     }
 
     /// The latest start of the reads that wait for them. None: no read waits.
