@@ -105,8 +105,13 @@ impl Context {
         &mut self,
         kind: ListKind,
         incident: &Incident,
-        addresses: Vec<RefusedAddress>,
+        mut addresses: Vec<RefusedAddress>,
     ) {
+        if kind == ListKind::Surplus {
+            addresses = self
+                .lists
+                .join_surplus((incident.subject, self.turn.rule), addresses);
+        }
         let list = AgentList {
             kind,
             incident: incident.clone(),

@@ -9,6 +9,7 @@ use detector_core::identity::MemberId;
 use detector_core::judge::PodSilence;
 use detector_core::message::LossCount;
 use detector_core::time::Instant;
+use detector_k8s::objects::PodRef;
 
 /// A node that turns sick this long after the start of an evacuation has a fault of its own, even with the same cause.
 const APART: Duration = Duration::from_mins(10);
@@ -66,6 +67,8 @@ pub(crate) struct SickNodes {
     pub(crate) followed: BTreeSet<MemberId>,
     /// The members whose evacuation has begun and is not over. A cordoned one has no taint that would say so.
     pub(crate) evacuated: BTreeSet<MemberId>,
+    /// The pods that an evacuation has just found to be moving, until their [rule](crate::rules::evacuation::old_pods) takes them.
+    pub(crate) moving: BTreeMap<MemberId, BTreeSet<PodRef>>,
 }
 
 impl SickNodes {

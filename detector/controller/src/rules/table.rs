@@ -9,7 +9,7 @@ use crate::rules::alerts::overdue_deletes::OverdueDeletes;
 use crate::rules::alerts::unreplaced_pods::UnreplacedPods;
 use crate::rules::cold_start::{self, Waiver};
 use crate::rules::evacuation::ping_targets::PingTargets;
-use crate::rules::evacuation::{self, Evacuation};
+use crate::rules::evacuation::{self, Evacuation, old_pods};
 use crate::rules::force::gate_notices::GateNotices;
 use crate::rules::force::{self, ForcedMove, PodRelease, Unfence};
 use crate::rules::group::kubelets::Kubelets;
@@ -66,6 +66,7 @@ const NODE_RULES: &[(When, Start)] = &[
         start::<condition::Condition>,
     ),
     (When::Member(evacuation::is_needed), start::<Evacuation>),
+    (When::Member(old_pods::is_needed), start::<old_pods::OldPods>),
     (
         When::Member(degraded::is_degraded),
         start::<degraded::DegradedTaint>,

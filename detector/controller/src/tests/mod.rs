@@ -24,6 +24,7 @@ mod limits;
 mod living_kubelet;
 mod maintenance;
 mod node_plan;
+mod old_pods;
 mod overdue_deletes;
 mod pauses;
 mod placement;

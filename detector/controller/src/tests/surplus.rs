@@ -1,5 +1,6 @@
 //! Tests of the settlement of a ReplicaSet whose old pods return: which pods go, and when their clients leave them.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::judge::changed;
@@ -21,7 +22,13 @@ pub(super) type Change = fn(&mut RemediationHarness);
 
 /// A cluster with three stewards, whose only ReplicaSet has these pods (`NODE-NAME`) behind a Service.
 pub(super) fn cluster(pods: &[&str]) -> RemediationHarness {
+    cluster_with(pods, |_| {})
+}
+
+/// The same with other options.
+pub(super) fn cluster_with(pods: &[&str], change: Change) -> RemediationHarness {
     let mut harness = RemediationHarness::new(9, 0, Mode::Enforce);
+    change(&mut harness);
     harness.set_deployment();
     let is_of_set = |pod: &Pod| {
         pod.owner
@@ -64,7 +71,7 @@ fn flapping(is_replacement_ready: bool) -> RemediationHarness {
 
 impl RemediationHarness {
     /// The ReplicaSet creates a pod, which is younger than all others.
-    fn create(&mut self, name: &str, is_ready: bool) {
+    pub(super) fn create(&mut self, name: &str, is_ready: bool) {
         let (node, name) = name.split_once('-').unwrap();
         let number = u8::try_from(self.api.pods.len()).unwrap();
         let pod = self.add_pod(node, name, "ReplicaSet");
@@ -139,19 +146,32 @@ impl RemediationHarness {
         self.names(Pod::is_chosen)
     }
 
-    /// The pods that agents redraw for now. They join the last lists of all stewards.
-    pub(super) fn avoided(&self) -> Vec<&str> {
-        let last_lists = self.stewards.iter().filter_map(|steward| {
-            steward.asks.iter().rev().find_map(|ask| match ask {
+    /// The addresses that agents redraw for now. They join the last lists of all stewards.
+    pub(super) fn avoided_addresses(&self) -> BTreeSet<IpAddr> {
+        let stewards = 0..self.stewards.len();
+        stewards.flat_map(|steward| self.avoided_by(steward)).collect()
+    }
+
+    /// The last list of one steward.
+    pub(super) fn avoided_by(&self, steward: usize) -> BTreeSet<IpAddr> {
+        let last = self.stewards[steward]
+            .asks
+            .iter()
+            .rev()
+            .find_map(|ask| match ask {
                 JudgeRequest::SendRefusalList {
                     kind: ListKind::Surplus,
                     addresses,
                     ..
                 } => Some(addresses),
                 _ => None,
-            })
-        });
-        let addresses = Vec::from_iter(last_lists.flatten().map(|entry| entry.address));
+            });
+        last.into_iter().flatten().map(|entry| entry.address).collect()
+    }
+
+    /// The pods that have these addresses.
+    pub(super) fn avoided(&self) -> Vec<&str> {
+        let addresses = self.avoided_addresses();
         self.names(|pod| pod.addresses.iter().any(|address| addresses.contains(address)))
     }
 }

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use crate::model::api::Command;
 use crate::model::incident::Step;
-use crate::model::task::Incident;
+use crate::model::task::{Incident, RuleId};
 use crate::write::queue::Queue;
 use detector_core::identity::MemberId;
 use detector_core::judge::JudgeRequest;
@@ -22,17 +22,34 @@ pub(crate) struct AgentList {
     pub(crate) is_sent: bool,
 }
 
-/// The last list of each kind about each node, and when it must be renewed.
+/// What the agents were told.
 #[derive(Debug, Default)]
-pub(crate) struct AgentLists(BTreeMap<(MemberId, ListKind), (AgentList, Instant)>);
+pub(crate) struct AgentLists {
+    /// The last list of each kind about each node, and when it must be renewed.
+    lists: BTreeMap<(MemberId, ListKind), (AgentList, Instant)>,
+    /// The part of each rule in the lists of surplus pods.
+    surplus: BTreeMap<(MemberId, RuleId), Vec<RefusedAddress>>,
+}
 
 impl AgentLists {
+    /// Adds the surplus pods that other rules list for this node, because agents keep only one such list from each steward.
+    pub(crate) fn join_surplus(
+        &mut self,
+        key: (MemberId, RuleId),
+        own: Vec<RefusedAddress>,
+    ) -> Vec<RefusedAddress> {
+        self.surplus.insert(key, own);
+        self.surplus.retain(|_, part| !part.is_empty());
+        let parts = self.surplus.iter().filter(|((member, _), _)| *member == key.0);
+        parts.flat_map(|(_, part)| part).copied().collect()
+    }
+
     /// Sends a list if that is due, and returns when it is again.
     pub(crate) fn set(&mut self, mut list: AgentList, queue: &mut Queue, now: Instant) -> Instant {
         // Agents would discard the whole message, for example for an EndpointSlice with the port 0.
         list.addresses.retain(|entry| list.kind.allows(*entry));
         let key @ (subject, kind) = (list.incident.subject, list.kind);
-        let (has_changed, was_sent, renew_at) = match self.0.get(&key) {
+        let (has_changed, was_sent, renew_at) = match self.lists.get(&key) {
             Some((old, at)) => (
                 old.addresses != list.addresses || old.is_sent != list.is_sent,
                 old.is_sent,
@@ -67,18 +84,19 @@ impl AgentLists {
         }
         // Agents end all resets together with the rejections. Nothing else takes back those of a steward that has died.
         if kind == ListKind::Reject && (is_end || list.addresses.is_empty()) {
-            let resets = self.0.remove(&(subject, ListKind::Reset));
+            let resets = self.lists.remove(&(subject, ListKind::Reset));
             if resets.is_some_and(|(resets, _)| resets.is_sent) {
                 send(ListKind::Reset, Vec::new());
             }
-        } else if kind == ListKind::Reset && is_end && !self.0.contains_key(&(subject, ListKind::Reject)) {
+        } else if kind == ListKind::Reset && is_end && !self.lists.contains_key(&(subject, ListKind::Reject))
+        {
             send(ListKind::Reject, Vec::new());
         }
         let renew_at = if is_renewed { now + RENEWAL } else { Instant::NEVER };
         if list.addresses.is_empty() {
-            self.0.remove(&key);
+            self.lists.remove(&key);
         } else {
-            self.0.insert(key, (list, renew_at));
+            self.lists.insert(key, (list, renew_at));
         }
         let step = self.summary(subject, enforced);
         if step != before || (has_changed && kind == ListKind::Reject) {
@@ -90,7 +108,7 @@ impl AgentLists {
     /// The record of all that is rejected or reset on a node.
     fn summary(&self, subject: MemberId, enforced: bool) -> Step {
         let entries = |kind| {
-            self.0
+            self.lists
                 .get(&(subject, kind))
                 .into_iter()
                 .flat_map(|(list, _)| &list.addresses)
@@ -110,12 +128,15 @@ impl AgentLists {
 
     /// The lists that the agents have.
     pub(crate) fn sent(&self) -> impl Iterator<Item = &AgentList> {
-        self.0.values().map(|(list, _)| list).filter(|list| list.is_sent)
+        self.lists
+            .values()
+            .map(|(list, _)| list)
+            .filter(|list| list.is_sent)
     }
 
     /// Forgets the lists about a death. Agents drop them by themselves.
     pub(crate) fn forget_death(&mut self, member: MemberId) {
-        self.0
+        self.lists
             .retain(|&(subject, kind), _| subject != member || kind.subject_is_alive());
     }
 }

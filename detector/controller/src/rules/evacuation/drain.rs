@@ -254,6 +254,10 @@ impl Drain {
             (self.progress_at, self.told) = (context.now, Told::Nothing);
         }
         self.moved.extend(findings.open.iter().cloned());
+        context
+            .sick
+            .moving
+            .insert(incident.subject, findings.open.clone());
         self.has_work = !findings.open.is_empty();
         self.last = Some(findings);
     }

@@ -2,7 +2,8 @@
 //!
 //! 1. The [`diagnosis`] finds a [cause](Sickness) that the option `evacuate` lists.
 //! 2. Unless something [stops] it, the node gets our taint `degraded`, with a value that says "evacuation".
-//! 3. The [`drain`] hands its pods over, and takes each one out when its replacement is Ready.
+//! 3. The [`drain`] hands its pods over, and takes each one out when its replacement is Ready. Agents then redraw for these
+//!    [`old_pods`].
 //! 4. When the cause has been gone for [`DEGRADED_UNTAINT_AFTER`], the taint is removed. The pods that are still there then
 //!    [return](crate::rules::returns::handovers) to their ReplicaSets.
 //!
@@ -14,6 +15,7 @@
 mod diagnosis;
 mod drain;
 mod fate;
+pub(crate) mod old_pods;
 pub(crate) mod ping_targets;
 mod round;
 mod signs;
