@@ -5,7 +5,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,6 +35,9 @@ pub const PATIENCE: Duration = Duration::from_secs(3);
 /// Maximum number of bytes that are read of an answer, which is one line.
 const MAX_ANSWER: usize = 4096;
 
+/// The source ports of [`Query::GetFromFewPorts`]. A request has ended before the next one takes its port.
+const FEW_PORTS: Range<u16> = 20_000..20_032;
+
 /// A query for the address of `nginx.default.svc.cluster.local`.
 const LOOKUP: &[u8] =
     b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x05nginx\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
@@ -45,6 +49,8 @@ pub enum Query {
     Get,
     /// The same. It also fails after [`LIMIT`], but waits for its answer for up to this time.
     PatientGet(Duration),
+    /// An HTTP request from one of a few source ports, as from behind a NAT gateway. Conntrack still knows the last one from there.
+    GetFromFewPorts,
     /// A DNS query over UDP, from a new port.
     Lookup,
 }
@@ -192,7 +198,7 @@ fn send(
         // The client sends no burst after a stall of this machine. A burst would be a higher load than
         // documented.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut turn = 0_usize;
+        let (mut turn, mut ports) = (0_usize, FEW_PORTS.cycle());
         // A round that fails drops its client, whose requests must not disturb the next one.
         while !stop.load(Ordering::Relaxed) && Arc::strong_count(stop) > 1 {
             ticks.tick().await;
@@ -205,10 +211,13 @@ fn send(
             turn = turn.wrapping_add(1);
             let Some(target) = target else { continue };
             let requests = Rc::clone(&requests);
-            let socket = sockets.as_mut().map(Sockets::take).transpose()?;
+            let socket = match query {
+                Query::GetFromFewPorts => ports.next().map(socket_at).transpose()?,
+                _ => sockets.as_mut().map(Sockets::take).transpose()?,
+            };
             tokio::task::spawn_local(async move {
                 let done = match query {
-                    Query::Get => send_request(socket, target, LIMIT).await,
+                    Query::Get | Query::GetFromFewPorts => send_request(socket, target, LIMIT).await,
                     Query::PatientGet(limit) => send_request(socket, target, limit).await,
                     Query::Lookup => look_up(target).await,
                 };
@@ -324,6 +333,15 @@ pub(crate) fn socket_for(target: SocketAddr) -> std::io::Result<TcpSocket> {
         SocketAddr::V4(_) => TcpSocket::new_v4(),
         SocketAddr::V6(_) => TcpSocket::new_v6(),
     }
+}
+
+/// A new IPv4 socket with this source port. It ends with a reset, which frees the port even if the server does not answer.
+fn socket_at(port: u16) -> std::io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
+    socket.bind((Ipv4Addr::UNSPECIFIED, port).into())?;
+    Ok(socket)
 }
 
 async fn get(socket: TcpSocket, target: SocketAddr) -> std::io::Result<Vec<u8>> {

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use detector_controller::incident::Step;
 use rustix::process::{Signal, kill_process};
 
-use crate::client::Client;
+use crate::client::{Client, Outcome, Query, Request};
 use crate::lab::Lab;
 use crate::moment::Moment;
 use crate::options::{DetectorOptions, EnvVar};
@@ -286,8 +286,18 @@ pub fn diagnoses(lab: &Lab, since: Moment) -> Result<Vec<(&'static str, String)>
 }
 
 /// A client that sends its requests to all other nodes.
-pub(crate) fn client_beside(lab: &Lab, node: &str) -> Result<Client> {
+pub fn client_beside(lab: &Lab, node: &str, query: Query) -> Result<Client> {
     let mut state = lab.state()?;
     state.hosts.retain(|host| host.name != node);
-    Client::start(lab.client()?, &nginx_targets(&state))
+    Client::asking(lab.client()?, &nginx_targets(&state), query)
+}
+
+/// The failed ones among the requests that began over 2 s after the pods had left their Service. kube-proxy has followed by then.
+#[must_use]
+pub fn late_failures(requests: &[Request], out: Moment) -> Vec<&Request> {
+    let late = requests
+        .iter()
+        .filter(|request| request.started.ms_since(out) >= 2_000.0);
+    late.filter(|request| request.outcome != Outcome::Answered)
+        .collect()
 }

@@ -1,12 +1,16 @@
 //! The option `evacuate` with real kubelets, controllers and admission policies.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use detector_core::names::DEGRADED_TAINT;
+use detector_lab::client::{ErrorWindow, Query};
 use detector_lab::detector::NAMESPACE;
 use detector_lab::failover::await_alive;
-use detector_lab::failover::sickness::{Sickness, diagnoses, evacuating, run, serving, without_program};
+use detector_lab::failover::sickness::{
+    Sickness, client_beside, diagnoses, evacuating, late_failures, run, serving, without_program,
+};
 use detector_lab::lab::Lab;
 use detector_lab::mesh::load::Load;
 use detector_lab::moment::Moment;
@@ -178,9 +182,25 @@ fn node_that_forwards_nothing_loses_its_pods() -> Result<()> {
     crowd_nginx(&lab, victim, 2, LIMIT)?;
     await_alive(&lab, LIMIT)?;
     Sickness::Pods.settle();
+    let client = client_beside(&lab, victim, Query::GetFromFewPorts)?;
     let began = Moment::now();
     Sickness::Pods.during(&lab, victim, || {
-        await_elsewhere(&lab, "nginx-", NGINX_PODS, victim)
+        await_elsewhere(&lab, "nginx-", NGINX_PODS, victim)?;
+        let out = Moment::now();
+        std::thread::sleep(Duration::from_secs(5));
+        let requests = client.stop()?;
+        ensure!(
+            ErrorWindow::since(began, &requests).failed > 0,
+            "the fault cost no request"
+        );
+        // A port that conntrack maps to an old pod fails each time. A busy machine delays only single requests.
+        let late = late_failures(&requests, out);
+        let ports = BTreeSet::from_iter(late.iter().map(|request| (request.port, request.target)));
+        ensure!(
+            ports.len() == late.len(),
+            "source ports still lead to the old pods: {late:?}"
+        );
+        Ok(())
     })?;
     let found = diagnoses(&lab, began)?;
     let is_right = |(cause, evidence): &(&str, String)| *cause == "pods" && evidence.starts_with(victim);

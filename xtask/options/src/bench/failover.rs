@@ -10,6 +10,7 @@ use crate::{PROFILES, absolute_path};
 /// Cuts the power of nodes in a real cluster, with and without the detector. The report has milliseconds from
 /// the cut.
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("has_names").args(["all_in_one", "sick"]))]
 pub struct FailoverOptions {
     /// Power cuts with the detector
     #[arg(long, default_value_t = 20)]
@@ -57,8 +58,8 @@ pub struct FailoverOptions {
     #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u16).range(1..),
         conflicts_with_all = ["production", "gaps", "groups", "sick", "addons", "networks", "connections"])]
     pub all_in_one: Option<u16>,
-    /// The scenes of --all-in-one; default: all
-    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "all_in_one")]
+    /// The scenes of --all-in-one, or the faults of --sick; default: all
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', requires = "has_names")]
     pub only: Vec<String>,
     /// The scenes of --connections; default: those from quiet to gaps
     #[arg(
