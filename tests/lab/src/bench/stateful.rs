@@ -2,6 +2,7 @@
 
 mod gate;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -30,6 +31,7 @@ pub(super) fn run(wanted: &StatefulOptions, detector: &Path) -> Result<ExitCode>
         "nodes": 3, "stewards": 3, "profile": "lan", "kills": wanted.kills, "cables": wanted.cables,
         "stock_limit_s": STOCK_LIMIT.as_secs(),
         "legend": "off/forced, off/ready and off/answers count from the start of kubectl detector fence; \
+            beyond_median is the longest time in answers less their median; \
             stock/answers has no sample if the database did not commit within the limit; \
             gate_cable has the lengths of its gaps; gate_switch/answers counts from the return of the links",
     });
@@ -94,6 +96,7 @@ fn measure(part: Part, wanted: &StatefulOptions, detector: &Path, report: &mut R
             for number in 1..=wanted.kills {
                 fail(&lab, &database, part, number, report).with_context(|| format!("failure {number}"))?;
             }
+            sum_up(&lab, part, report)?;
         }
     }
     let audit = database.audit()?;
@@ -106,6 +109,25 @@ fn measure(part: Part, wanted: &StatefulOptions, detector: &Path, report: &mut R
         report.count(format!("{}/{name}", part.name()), count);
     }
     audit.check()
+}
+
+/// Reports how far the slowest move was behind the median, and in how many moves a kubelet failed to get the volume.
+fn sum_up(lab: &Lab, part: Part, report: &mut Report) -> Result<()> {
+    let name = part.name();
+    let answers = report.get(&format!("{name}/answers"));
+    let excess = answers.and_then(|answers| Some(answers.max()? - answers.p50()?));
+    report.extend(format!("{name}/beyond_median"), Unit::Ms, excess);
+    let events = lab.kubectl(&[
+        "get",
+        "events",
+        "--field-selector=reason=FailedMount",
+        "--output=custom-columns=POD:.involvedObject.uid,MESSAGE:.message",
+        "--no-headers",
+    ])?;
+    eprint!("{events}");
+    let pods = BTreeSet::from_iter(events.lines().filter_map(|line| line.split(' ').next()));
+    report.count(format!("{name}/failed_mounts"), pods.len());
+    Ok(())
 }
 
 /// Lets the database's node fail once, and brings it back.
