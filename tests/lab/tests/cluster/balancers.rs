@@ -283,7 +283,7 @@ fn balancers_drop_dead_pods(lab: &Lab) -> Result<()> {
     let waited = before_cut.elapsed();
     ensure!(waited >= DELETE_AFTER, "deleted after {waited:?}");
 
-    // So the first patch has stopped the traffic, and not the controller after our marks.
+    // The first change of an endpoint stops its traffic, whether it comes from our patch or from the controller.
     let states = service.unready_states()?;
     ensure!(!states.is_empty(), "the slice has never changed");
     for (proxy, keeps) in PROXIES {
