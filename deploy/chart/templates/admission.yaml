@@ -264,6 +264,9 @@ spec:
 ---
 # 6. A steward hands a pod over from its ReplicaSet to a Deployment, and gives it back to the same ReplicaSet. The label and two
 # annotations that go with this are the only other changes.
+{{- if $force }}
+# With the option `force`, it also sets the annotation `nudged`, which nothing reads.
+{{- end }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-steward-pod-owner{{ $labels }}}
@@ -292,7 +295,7 @@ spec:
   - {expression: "variables.isUpdate", message: "a steward creates no pod"}
   - {expression: "!variables.isUpdate || object.spec == oldObject.spec", message: "a steward does not write a pod's spec"}
   - {expression: "variables.nl.all(k, k == variables.ours || (k in variables.ol && variables.ol[k] == variables.nl[k])) && variables.ol.all(k, k == variables.ours || k in variables.nl)", message: "labels that are not ours"}
-  - {expression: "variables.na.all(k, k in [variables.ours, variables.cost] || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k in [variables.ours, variables.cost] || k in variables.na)", message: "annotations that are not ours"}
+  - {expression: "variables.na.all(k, k in [variables.ours, variables.cost{{ if $force }}, 'node-failure-detector.io/nudged'{{ end }}] || (k in variables.oa && variables.oa[k] == variables.na[k])) && variables.oa.all(k, k in [variables.ours, variables.cost] || k in variables.na)", message: "annotations that are not ours"}
   - {expression: "variables.costs[0] == variables.costs[1] || variables.costs.all(c, c in variables.ourCosts)", message: "a deletion cost that is not ours"}
   - {expression: "!variables.isUpdate || (has(object.metadata.finalizers) ? object.metadata.finalizers : []) == (has(oldObject.metadata.finalizers) ? oldObject.metadata.finalizers : [])", message: "a steward does not write finalizers"}
   - {expression: "variables.nr.filter(o, !has(o.controller) || !o.controller) == variables.or.filter(o, !has(o.controller) || !o.controller)", message: "owners that are not the controller"}

@@ -103,6 +103,10 @@ pub const SURPLUS_COST: &str = "-2147483647";
 /// The value of [`DELETION_COST`] that releases up to 0.5.0 have left on the pods that were to stay.
 pub const KEEP_COST: &str = "2147483646";
 
+/// Annotation of the replacement of a forced pod: the time of the last nudge. Nothing reads it, but its change ends the
+/// kubelet's back-off.
+pub const NUDGED: &str = "node-failure-detector.io/nudged";
+
 /// The reason in each of our marks. The admission policies check it.
 pub const REASON: &str = "NodeFailureDetected";
 

@@ -217,7 +217,9 @@ impl Call {
                 Lane::Owners
             }
             Self::Read(Read::KubeletLeases) | Self::ReleaseLease { .. } => Lane::Leases,
-            Self::Read(Read::PodsIn { .. } | Read::RunningPods { .. }) => Lane::PodLists,
+            Self::Read(Read::PodsIn { .. } | Read::PendingPods { .. } | Read::RunningPods { .. }) => {
+                Lane::PodLists
+            }
             Self::Read(_) => Lane::Reads,
             Self::Taints { .. } | Self::ChangeNode { .. } => Lane::Taints,
             Self::Slice { namespace, .. } => Lane::Slices(namespace.clone()),
@@ -508,11 +510,13 @@ pub enum WriteKind {
     Reinstate,
     /// Our hard taint becomes soft for the rest of a recovery.
     Soften,
+    /// The annotation `nudged` on the waiting replacement of a forced pod.
+    Nudge,
 }
 
 impl WriteKind {
     /// All kinds.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::Ledger,
         Self::Taint,
         Self::Slice,
@@ -537,6 +541,7 @@ impl WriteKind {
         Self::Withdraw,
         Self::Reinstate,
         Self::Soften,
+        Self::Nudge,
     ];
 
     /// What a write to this object asks Kubernetes to do, for people.
@@ -562,6 +567,7 @@ impl WriteKind {
             Self::Withdraw => "let other nodes announce its addresses (label withdrawn)".to_owned(),
             Self::Reinstate => "let the node announce addresses again (remove the label)".to_owned(),
             Self::Soften => "allow new pods that fit on no other node (soften the taint)".to_owned(),
+            Self::Nudge => format!("make the kubelet try again to start {object}"),
             Self::Evict => format!("evict {object}"),
             Self::DegradedTaint => "keep new pods away, as the node cannot start any (taint)".to_owned(),
             Self::DegradedUntaint => {

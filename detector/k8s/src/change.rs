@@ -47,7 +47,7 @@ pub enum NodeChange {
     },
 }
 
-/// A change of the controller of a pod.
+/// A change of the controller of a pod, or of our annotations on it.
 ///
 /// A ReplicaSet ignores a pod that has another controller, and creates a replacement.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,6 +72,11 @@ pub enum PodChange {
     LowerCost,
     /// The pod loses our deletion cost.
     RemoveCost,
+    /// The pod gets a new value of the annotation [`names::NUDGED`], so that its kubelet tries at once to start it.
+    Nudge {
+        /// Wall clock in ms since the epoch.
+        at_ms: u64,
+    },
 }
 
 impl PodChange {
@@ -245,6 +250,9 @@ pub(crate) fn pod_body(uid: &str, resource_version: &str, change: &PodChange) ->
             json!([]),
         ),
         PodChange::RemoveCost => (Value::Null, json!({names::DELETION_COST: null}), json!([])),
+        PodChange::Nudge { at_ms } => {
+            return json!({"metadata": {"uid": uid, "annotations": {names::NUDGED: time(*at_ms)}}});
+        }
     };
     // A pod that starts changes all the time, and the admission policy protects a cost that its owner has set meanwhile.
     let resource_version = (*change != PodChange::LowerCost).then_some(resource_version);

@@ -44,7 +44,7 @@ pub fn path(list: &str, size: usize, next: Option<&NextPage>) -> String {
 /// None: one answer has all.
 const fn page_size(call: &Call) -> Option<usize> {
     match call {
-        Call::Read(Read::PodsIn { .. } | Read::RunningPods { .. }) => Some(PODS),
+        Call::Read(Read::PodsIn { .. } | Read::PendingPods { .. } | Read::RunningPods { .. }) => Some(PODS),
         Call::Read(Read::Attachments { .. }) => Some(SMALL_OBJECTS),
         _ => None,
     }

@@ -41,6 +41,11 @@ pub enum Read {
         /// Unless this is empty, only the pods that have one of these values in [`TEMPLATE_HASH`].
         hashes: BTreeSet<String>,
     },
+    /// The pods of a namespace that have the phase `Pending`.
+    PendingPods {
+        /// Name of the namespace.
+        namespace: String,
+    },
     /// The pods with the phase `Running` that have one of these values in [`TEMPLATE_HASH`].
     RunningPods {
         /// The values.
@@ -254,6 +259,9 @@ impl Read {
             Self::PodsIn { namespace, hashes } => {
                 format!("{}?{}", Self::pods_in(namespace).path(), hash_selector(hashes))
             }
+            Self::PendingPods { namespace } => {
+                Self::pods_in(namespace).path() + "?fieldSelector=status.phase%3DPending"
+            }
             Self::RunningPods { hashes } => format!(
                 "/api/v1/pods?fieldSelector=status.phase%3DRunning&{}",
                 hash_selector(hashes)
@@ -302,6 +310,7 @@ impl Read {
             Self::Node { name }
             | Self::PodsOn { node: name }
             | Self::PodsIn { namespace: name, .. }
+            | Self::PendingPods { namespace: name }
             | Self::Namespace { name }
             | Self::Volume { name }
             | Self::Driver { name } => name.clone(),
@@ -319,7 +328,10 @@ impl Read {
         Ok(match self {
             Self::Ledger => Answer::Ledger(parse::<ConfigMapView>(body)?.ledger()),
             Self::Node { .. } => Answer::Node(Box::new(parse::<NodeView>(body)?.node(scope))),
-            Self::PodsOn { .. } | Self::PodsIn { .. } | Self::RunningPods { .. } => {
+            Self::PodsOn { .. }
+            | Self::PodsIn { .. }
+            | Self::PendingPods { .. }
+            | Self::RunningPods { .. } => {
                 Answer::Pods(items(body)?.map(|view: PodView| view.pod()).collect())
             }
             Self::Leases | Self::CachedLeases => {

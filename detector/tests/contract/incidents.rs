@@ -237,7 +237,7 @@ fn resource_has_each_field_and_keeps_its_columns() {
     );
 }
 
-/// Leases, stalls and the forced move have fields of their own, and the last release cannot read a timeline with `soften`.
+/// Leases, stalls and the forced move have fields of their own, and the last release cannot read a timeline with `soften` or `nudge`.
 #[test]
 fn timeline_has_no_step_that_has_a_field_or_that_the_last_release_lacks() {
     let lease = r#""write":"lease","object":"kube-system/kube-scheduler""#;
@@ -259,6 +259,7 @@ fn timeline_has_no_step_that_has_a_field_or_that_the_last_release_lacks() {
         "withdraw",
         "reinstate",
         "soften",
+        "nudge",
     ];
     let forced =
         forced.map(|write| format!(r#""step":"written","write":"{write}","object":"shop/db-0","tries":1"#));

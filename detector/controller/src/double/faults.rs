@@ -94,7 +94,9 @@ impl<'a> Access<'a> {
             Call::Read(Read::Ledger) => new(Verb::Read, R::ConfigMaps, names::NAMESPACE, names::LEDGER),
             Call::Read(Read::Node { name }) => new(Verb::Read, R::Nodes, "", name),
             Call::Read(Read::PodsOn { .. } | Read::RunningPods { .. }) => new(Verb::Read, R::Pods, "", ""),
-            Call::Read(Read::PodsIn { namespace, .. }) => new(Verb::Read, R::Pods, namespace, ""),
+            Call::Read(Read::PodsIn { namespace, .. } | Read::PendingPods { namespace }) => {
+                new(Verb::Read, R::Pods, namespace, "")
+            }
             Call::Read(Read::Leases | Read::CachedLeases) => new(Verb::Read, R::Leases, "", ""),
             Call::ReleaseLease { lease, .. } => new(Update, R::Leases, &lease.namespace, &lease.name),
             Call::Read(Read::Namespace { name }) => new(Verb::Read, R::Namespaces, name, name),

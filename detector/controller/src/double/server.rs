@@ -225,6 +225,9 @@ impl ApiServer {
                 let is_selected = pod.template_hash().is_some_and(|hash| hashes.contains(hash));
                 pod.id.namespace == *namespace && (hashes.is_empty() || is_selected)
             })),
+            Call::Read(Read::PendingPods { namespace }) => Ok(self.list_pods(|pod| {
+                pod.id.namespace == *namespace && !(pod.ready || pod.marked || pod.finished)
+            })),
             Call::Read(Read::Namespace { name }) => {
                 get(&self.namespaces, name).map(|namespace| Answer::Namespace {
                     opted_out: namespace.opted_out,
@@ -534,7 +537,7 @@ impl ApiServer {
     }
 
     fn change_pod(&mut self, id: &PodRef, version: &str, change: &PodChange) -> Executed {
-        if *change == PodChange::LowerCost {
+        if matches!(change, PodChange::LowerCost | PodChange::Nudge { .. }) {
             require(self.pod_named(id)?.id == *id, OTHER_UID)?;
         } else {
             self.require_version(id, version)?;
@@ -553,6 +556,7 @@ impl ApiServer {
             }
             PodChange::LowerCost => pod.deletion_cost = Some(names::SURPLUS_COST.to_owned()),
             PodChange::RemoveCost => pod.deletion_cost = None,
+            PodChange::Nudge { .. } => {}
         })
     }
 

@@ -11,7 +11,7 @@ use crate::rules::cold_start::{self, Waiver};
 use crate::rules::evacuation::ping_targets::PingTargets;
 use crate::rules::evacuation::{self, Evacuation, old_pods};
 use crate::rules::force::gate_notices::GateNotices;
-use crate::rules::force::{self, ForcedMove, PodRelease, Unfence};
+use crate::rules::force::{self, ForcedMove, Nudges, PodRelease, Unfence};
 use crate::rules::group::kubelets::Kubelets;
 use crate::rules::group::pace::ReplacementCount;
 use crate::rules::group::roll_call::RollCall;
@@ -59,6 +59,7 @@ const NODE_RULES: &[(When, Start)] = &[
         When::Failed(|node, context| node.is_dead() && force::may_move(node, context)),
         start::<ForcedMove>,
     ),
+    (When::Failed(Nudges::is_needed), start::<Nudges>),
     (When::Failed(force::may_release), start::<PodRelease>),
     (When::Member(force::has_records), start::<Unfence>),
     (

@@ -648,6 +648,7 @@ pub(super) fn kind(call: &Call) -> Option<&'static str> {
             PodChange::GiveBack { .. } => "give back",
             PodChange::LowerCost => "lower cost",
             PodChange::RemoveCost => "remove cost",
+            PodChange::Nudge { .. } => "nudge",
         }),
         Call::Delete { .. } => Some("delete"),
         Call::Evict { .. } => Some("evict"),

@@ -98,6 +98,7 @@ fn calls() -> Vec<Call> {
         GiveBack { controller_uid: text(), owner: Owner::default(), cost: CostChange::Lower },
         LowerCost {},
         RemoveCost {},
+        Nudge { at_ms },
     };
     let mut calls = Vec::new();
     for of_node in &node_changes {

@@ -145,6 +145,12 @@ pub(super) fn written() -> String {
             "Marks the pods that their ReplicaSet should delete when handed-over pods return.",
         ],
         [
+            names::NUDGED,
+            "Annotation",
+            "Pod",
+            "The time at which a steward last asked the kubelet to [try again](forced-move.md#the-kubelets-back-off) to start the replacement of a forced pod",
+        ],
+        [
             names::SUBCHART,
             "Annotation",
             "The agents' ClusterRole",

@@ -7,11 +7,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use detector_lab::database::{Database, Engine, FIRST_NODE, SECOND_NODE};
-use detector_lab::failover::stateful::{self, Fence, Move, OUT_OF_SERVICE, boot, declare_off};
+use detector_lab::failover::stateful::{self, Fence, LIMIT, Move, OUT_OF_SERVICE, boot, declare_off};
 use detector_lab::lab::{Lab, Launcher};
 use detector_lab::storage::{Driver, Storage};
+use detector_lab::wait::until;
 
 use crate::{LAB, detector};
 
@@ -163,6 +164,65 @@ fn unlisted_driver_waits_for_a_fence_agent_whose_taint_stays() -> Result<()> {
         Fence::wait(lab, FIRST_NODE, "the fence is lifted", |fence| {
             fence.record.is_none() && fence.taint.is_none() && !fence.is_wanted
         })?;
+        audit(database)
+    })
+}
+
+/// Kubernetes' controller would repair the phase of a claim at once.
+const HOLD_CLAIMS: &str = r#"
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: hold-claims}
+spec:
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [persistentvolumeclaims/status]}]
+  validations:
+  - {expression: "object.status.phase != 'Lost' && !request.userInfo.username.endsWith(':persistent-volume-binder')"}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: hold-claims}
+spec: {policyName: hold-claims, validationActions: [Deny]}
+"#;
+
+/// The API server refuses a kubelet the claim of a pod that its authorizer has not seen yet. No test can time that, so here the
+/// claim is not `Bound` for a moment, which fails the same step of the kubelet.
+#[test]
+#[ignore = "slow: cargo xtask test --all"]
+fn failed_read_of_the_claim_costs_no_back_off() -> Result<()> {
+    /// The kubelet tries again by itself after 10 to 15 s.
+    const BACK_OFF_MS: f64 = 10_000.0;
+    in_lab(Some(&detector()), |lab, storage| {
+        let database = Database::deploy(lab, storage, Engine::MariaDb, Driver::Plain)?;
+        let set_phase = |phase: &str, dry_run: &str| {
+            let patch = format!(r#"--patch={{"status":{{"phase":"{phase}"}}}}"#);
+            lab.kubectl(&["patch", "pvc/mariadb", "--subresource=status", &patch, dry_run])
+        };
+        lab.apply(HOLD_CLAIMS)?;
+        until("the policy holds the claim", LIMIT, || {
+            let answer = set_phase("Lost", "--dry-run=server");
+            Ok(answer.is_err_and(|error| format!("{error:#}").contains("hold-claims")))
+        })?;
+        let failure = Move::watch(lab, &database)?;
+        let cut = lab.cut(FIRST_NODE)?;
+        set_phase("Pending", "--dry-run=none")?;
+        Fence::wait(lab, FIRST_NODE, "a fence is wanted", |fence| fence.is_wanted)?;
+        std::thread::scope(|scope| {
+            // The command waits for the replacement.
+            let fence = scope.spawn(|| declare_off(lab, FIRST_NODE));
+            until("the new kubelet fails to read the claim", LIMIT, || {
+                let events = lab.kubectl(&["get", "events", "--field-selector=reason=FailedMount"])?;
+                Ok(events.contains("PVC is not bound"))
+            })?;
+            set_phase("Bound", "--dry-run=none")?;
+            fence.join().map_err(|_| anyhow!("the fence has panicked"))?
+        })?;
+
+        let moved = failure.finish(cut.ended)?;
+        let ready = moved.ready.ms_since(moved.forced);
+        eprintln!("Ready {ready:.0} ms after the forced delete");
+        ensure!(ready < BACK_OFF_MS, "the kubelet has backed off");
+        boot(lab, FIRST_NODE)?;
         audit(database)
     })
 }

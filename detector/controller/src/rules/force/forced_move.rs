@@ -357,8 +357,8 @@ impl ForcedMove {
     }
 
     /// After the confirmation, it sends the next writes of the plan.
-    fn write(&mut self, failed: &FailedNode, context: &mut Context) {
-        let incident = failed.incident();
+    fn write(&mut self, failed: &mut FailedNode, context: &mut Context) {
+        let incident = &failed.incident().clone();
         // The confirmation starts without waiting for the kubelet's Lease.
         let confirmed = self.rounds.confirm(|_, _| true, incident, context);
         let Some(((plan, not_after), node)) = confirmed.zip(context.node_of(incident)) else {
@@ -410,6 +410,7 @@ impl ForcedMove {
                 let pods = plan.pods.0.iter().filter(|assessed| is_forcible(assessed, proof));
                 for assessed in pods.clone().filter(|assessed| assessed.moves_by_force()) {
                     suspects::note_move(&assessed.pod, failed, context);
+                    failed.note_claims(&assessed.pod, context);
                 }
                 writes.extend(pods.filter_map(|assessed| {
                     // A pod with a replacement has no volume to itself.

@@ -7,7 +7,7 @@
 //! 2. With a proof, all pods are marked. Without one, the condition `FenceWanted` asks for it.
 //! 3. After a confirmation, and for a gate the votes of its guards ([`gate_proof`]), one write to the Node commits the move.
 //!    The [`forced_move`] then sets the pods to `Failed` and deletes them ([`ending`](super::shared::ending)). If the host returns or the steward dies
-//!    meanwhile, [`half_ended`] finishes what has begun.
+//!    meanwhile, [`half_ended`] finishes what has begun. [`nudges`] keep the kubelets of the replacements from backing off.
 //! 4. At the next boot, [`unfence`] gives the Node back.
 //!
 //! The Node holds the whole record, and each write to it names the version that it is based on. So no ledger entry says
@@ -20,6 +20,7 @@ mod forced_move;
 pub(crate) mod gate_notices;
 mod gate_proof;
 mod half_ended;
+mod nudges;
 mod pod_release;
 mod rounds;
 mod unfence;
@@ -38,6 +39,7 @@ use detector_k8s::objects::ledger::Progress;
 use detector_k8s::objects::{Node, OwnTaint};
 
 pub(crate) use forced_move::ForcedMove;
+pub(crate) use nudges::Nudges;
 pub(crate) use pod_release::{PodRelease, may_release};
 pub(crate) use unfence::{Unfence, has_records, keeps_taint};
 

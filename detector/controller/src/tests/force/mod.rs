@@ -5,6 +5,7 @@ mod dry_run;
 mod finish;
 mod gate;
 mod jobs;
+mod nudges;
 mod off;
 mod races;
 mod shutdown;

@@ -83,7 +83,8 @@ impl Purpose {
                     | WriteKind::Event
                     | WriteKind::Withdraw
                     | WriteKind::Reinstate
-                    | WriteKind::Soften,
+                    | WriteKind::Soften
+                    | WriteKind::Nudge,
                 ),
             ) => None,
             (_, kind) => kind,

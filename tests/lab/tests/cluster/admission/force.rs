@@ -4,7 +4,7 @@
 use anyhow::Result;
 use detector_core::names::{DEAD_TAINT, FENCE_WANTED, FENCED, OUT_OF_SERVICE, REASON};
 use detector_k8s::call::Call;
-use detector_k8s::change::NodeChange;
+use detector_k8s::change::{NodeChange, PodChange};
 use detector_k8s::objects::PodRef;
 use detector_k8s::objects::fence::FenceRequest;
 use detector_lab::api::Cluster;
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::account::{Account, JSON, MERGE, PATCH, STRATEGIC, condition};
 use super::leases::release;
-use super::objects::{PODS, Pods, mark, path, text};
+use super::objects::{self, PODS, Pods, mark, path, text};
 use super::restore::body;
 
 /// The value of the option `force-lease-namespaces`.
@@ -225,6 +225,16 @@ fn fail(pod: &str) -> Write {
     Write("PATCH", format!("{}/status", path(pod)), STRATEGIC, body(&call))
 }
 
+fn nudge(pod: &Value) -> Result<Write> {
+    let body = objects::change(pod, PodChange::Nudge { at_ms: 0 })?;
+    Ok(Write(
+        "PATCH",
+        path(text(pod, "/metadata/name")?),
+        STRATEGIC,
+        body,
+    ))
+}
+
 fn release_of(lease: &str) -> Write {
     Write("PATCH", format!("{LEASES}/{lease}"), MERGE, release())
 }
@@ -265,6 +275,11 @@ fn writes(
         (fail("waiting"), POD_STATUS, "phase"),
         (fail("terminating"), POD_STATUS, "phase"),
         (fail("held"), POD_STATUS, "phase"),
+        (
+            nudge(&pods.plain)?,
+            "steward-pod-owner",
+            "annotations that are not ours",
+        ),
         (release_of("attacher"), "steward-leases", unlisted),
         (untaint("fenced"), NODES, OTHER_TAINTS),
         (untaint("by-operator"), NODES, OTHER_TAINTS),

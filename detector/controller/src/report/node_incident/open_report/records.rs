@@ -242,8 +242,8 @@ impl OpenReport {
             | WriteKind::Evict
             | WriteKind::Unfence
             | WriteKind::Event => {}
-            // The plugin and the stewards of 0.5.0 could not read an incident with this step.
-            WriteKind::Soften => {}
+            // The plugin and the stewards of 0.5.0 could not read an incident with these steps.
+            WriteKind::Soften | WriteKind::Nudge => {}
             _ => self.report.add_step(step, at_ms),
         }
     }

@@ -4,7 +4,7 @@
 pub(crate) mod off;
 pub(crate) mod silence;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::context::Context;
@@ -21,7 +21,7 @@ use detector_core::profile::Profile;
 use detector_core::time::Instant;
 use detector_core::verdict::Verdict;
 use detector_k8s::objects::ledger::Progress;
-use detector_k8s::objects::{FailOver, Node, OwnTaint, Pod, Taint};
+use detector_k8s::objects::{FailOver, Node, OwnTaint, Pod, PodRef, Taint};
 
 /// Stewards may start a drill for 30 s after its request. It must have ended by this time.
 pub(crate) const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
@@ -59,6 +59,8 @@ struct Death {
     unconfirmed_since: Option<Instant>,
     /// UIDs of the pods that it has forced on a proof.
     forced_pods: BTreeSet<String>,
+    /// The claims of the pods that it has set out to force, and that will get replacements.
+    claims: BTreeMap<PodRef, Vec<String>>,
 }
 
 impl Death {
@@ -267,6 +269,13 @@ impl FailedNode {
         self.off_taint.handle_life_after(at);
     }
 
+    /// Notes the claims of a pod that this steward is about to force.
+    pub(crate) fn note_claims(&mut self, pod: &Pod, context: &Context) {
+        if context.expects_replacements(self.incident.subject) {
+            self.death.claims.insert(pod.id.clone(), pod.claims.clone());
+        }
+    }
+
     /// Handles that this steward has forced a pod (UID) on a proof. Returns whether that is new.
     pub(crate) fn handle_forced(&mut self, uid: &str) -> bool {
         self.death.forced_pods.insert(uid.to_owned())
@@ -346,6 +355,16 @@ impl FailedNode {
     /// Whether this steward has forced this pod (UID) on a proof.
     pub(crate) fn has_forced(&self, uid: &str) -> bool {
         self.death.forced_pods.contains(uid)
+    }
+
+    /// Namespace and name of each claim whose pod this steward has forced.
+    pub(crate) fn freed_claims(&self) -> impl Iterator<Item = (&String, &String)> {
+        let forced = self
+            .death
+            .claims
+            .iter()
+            .filter(|(pod, _)| self.has_forced(&pod.uid));
+        forced.flat_map(|(pod, claims)| claims.iter().map(move |claim| (&pod.namespace, claim)))
     }
 
     /// When the node was last heard again.
