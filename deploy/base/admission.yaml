@@ -238,6 +238,7 @@ spec:
   - {expression: "variables.nn.map(e, has(e.conditions.terminating) && e.conditions.terminating) == variables.oo.map(e, has(e.conditions.terminating) && e.conditions.terminating)", message: "terminating"}
 ---
 # 8. A steward writes its own ConfigMaps, and can turn the pause switch on but not off. In its own name, it creates Events about Nodes, pods and Deployments.
+# It scales the stewards to one, two or three.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata: {name: node-failure-detector-steward-own}
@@ -247,15 +248,18 @@ spec:
     resourceRules:
     - {apiGroups: [""], apiVersions: [v1], operations: [CREATE, UPDATE, DELETE], resources: [configmaps]}
     - {apiGroups: [events.k8s.io], apiVersions: [v1], operations: [CREATE, UPDATE, DELETE], resources: [events]}
+    - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [deployments/scale]}
   matchConditions: [{name: steward, expression: "request.userInfo.username == 'system:serviceaccount:node-failure-detector:steward'"}]
   variables:
+  - {name: isScale, expression: "request.resource.resource == 'deployments'"}
   - {name: isMap, expression: "request.resource.resource == 'configmaps'"}
   - {name: maps, expression: "['node-failure-detector-ledger', 'node-failure-detector-roster-0', 'node-failure-detector-roster-1', 'node-failure-detector-roster-2', 'node-failure-detector-roster-3', 'node-failure-detector-roster-4', 'node-failure-detector-stewards', 'node-failure-detector-status', 'node-failure-detector-silences']"}
   - {name: pauses, expression: "object.metadata.name == 'node-failure-detector' && has(object.data) && 'paused' in object.data && object.data.paused.trim() != 'false'"}
   validations:
   - {expression: "request.operation != 'DELETE'", message: "a steward deletes neither"}
   - {expression: "request.operation == 'DELETE' || !variables.isMap || (request.namespace == 'node-failure-detector' && (object.metadata.name in variables.maps || variables.pauses))", message: "a ConfigMap that is not a steward's"}
-  - {expression: "request.operation == 'DELETE' || variables.isMap || (object.reportingController == 'node-failure-detector.io/steward' && object.regarding.kind in ['Node', 'Pod', 'Deployment'])", message: "an Event that is not a steward's"}
+  - {expression: "request.operation == 'DELETE' || variables.isMap || variables.isScale || (object.reportingController == 'node-failure-detector.io/steward' && object.regarding.kind in ['Node', 'Pod', 'Deployment'])", message: "an Event that is not a steward's"}
+  - {expression: "!variables.isScale || (has(object.spec.replicas) && object.spec.replicas in [1, 2, 3])", message: "one to three stewards"}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -87,6 +87,11 @@ rules:
   resources: [configmaps]
   resourceNames: [node-failure-detector-silences]
   verbs: [get, list, watch, patch]
+# Stewards fit their number to a cluster with one or two nodes. admission.yaml allows one to three.
+- apiGroups: [apps]
+  resources: [deployments/scale]
+  resourceNames: [steward]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

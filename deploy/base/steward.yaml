@@ -19,6 +19,7 @@ metadata:
   namespace: node-failure-detector
   labels: {app.kubernetes.io/name: node-failure-detector, app.kubernetes.io/component: steward}
 spec:
+  # With one or two nodes, the stewards lower this number, and they raise it again when the cluster grows.
   replicas: 3
   selector:
     matchLabels: {app.kubernetes.io/name: node-failure-detector, app.kubernetes.io/component: steward}
@@ -41,11 +42,12 @@ spec:
       dnsPolicy: Default
       terminationGracePeriodSeconds: 5
       tolerations:
-      # With two workers, the third steward needs the control plane.
+      # With two workers, the third steward needs the control plane, or the arbiter of OpenShift.
       - {operator: Exists, key: node-role.kubernetes.io/control-plane}
       - {operator: Exists, key: node-role.kubernetes.io/controlplane}
       - {operator: Exists, key: node-role.kubernetes.io/master}
       - {operator: Exists, key: node-role.kubernetes.io/etcd}
+      - {operator: Exists, key: node-role.kubernetes.io/arbiter}
       - {operator: Exists, key: CriticalAddonsOnly}
       # After a cold start, each node may have our taint, which only a steward removes. The pod on a dead node is replaced all
       # the same, and while it is terminating, its anti-affinity keeps the replacement off that node.

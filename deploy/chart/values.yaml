@@ -147,7 +147,7 @@ agent:
   volumes: []
   volumeMounts: []
 
-# The same for the three stewards. Each runs on a Node of its own.
+# The same for the stewards. Each runs on a Node of its own, so there are three, or one for each Node of a smaller cluster.
 steward:
   # Options of stewards.
   options: {}
@@ -225,7 +225,7 @@ steward:
   annotations: {}
   priorityClassName: ""
 
-  # Replaces the strategy of the Deployment, which updates one steward at a time. With only three nodes, keep maxSurge: 0.
+  # Replaces the strategy of the Deployment, which updates one steward at a time. With up to three nodes, keep maxSurge: 0.
   updateStrategy: {}
   serviceAccount:
     annotations: {}

@@ -14,6 +14,10 @@ spec:
   destination: {name: in-cluster, namespace: node-failure-detector}
   syncPolicy:
     automated: {prune: true, selfHeal: true}
+    syncOptions: [RespectIgnoreDifferences=true]
+  # With one or two nodes, the stewards lower their own number.
+  ignoreDifferences:
+  - {group: apps, kind: Deployment, name: steward, jsonPointers: [/spec/replicas]}
   source:
     repoURL: https://git.example/node-failure-detector.git
     path: deploy/chart

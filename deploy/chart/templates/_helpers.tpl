@@ -40,6 +40,18 @@ of the root context and the role.
 {{- end }}
 
 {{/*
+The number of stewards: one for each Node, up to three. The stewards set the same number, and Helm 4 would refuse to overwrite
+it with another. While three of them run, the Nodes are not listed, because that is slow in a large cluster.
+*/}}
+{{- define "detector.stewards" -}}
+{{- $nodes := 0 }}
+{{- if lt (lookup "apps/v1" "Deployment" "node-failure-detector" "steward" | dig "status" "readyReplicas" 0 | int) 3 }}
+{{- $nodes = lookup "v1" "Node" "" "" | dig "items" list | len }}
+{{- end }}
+{{- min 3 ($nodes | default 3) }}
+{{- end }}
+
+{{/*
 The ports of a role on OpenShift, as options. Its installer opens UDP 9000-9999 between the nodes, but not the default ports. A
 running installation keeps its ports, because old and new agents would not hear each other. The argument is as above.
 */}}

@@ -7,7 +7,8 @@ metadata:
   namespace: node-failure-detector
   labels: {app.kubernetes.io/name: node-failure-detector, app.kubernetes.io/component: steward{{ include "detector.moreLabels" (list .Values.commonLabels) }}}
 spec:
-  replicas: 3
+  # With one or two nodes, the stewards lower this number, and they raise it again when the cluster grows.
+  replicas: {{ include "detector.stewards" . }}
   selector:
     matchLabels: {app.kubernetes.io/name: node-failure-detector, app.kubernetes.io/component: steward}
   # Stewards use the network of the host. So two of them on one node would need the same port.
@@ -36,11 +37,12 @@ spec:
       {{- range .Values.steward.tolerations }}
       - {{ toJson . }}
       {{- end }}
-      # With two workers, the third steward needs the control plane.
+      # With two workers, the third steward needs the control plane, or the arbiter of OpenShift.
       - {operator: Exists, key: node-role.kubernetes.io/control-plane}
       - {operator: Exists, key: node-role.kubernetes.io/controlplane}
       - {operator: Exists, key: node-role.kubernetes.io/master}
       - {operator: Exists, key: node-role.kubernetes.io/etcd}
+      - {operator: Exists, key: node-role.kubernetes.io/arbiter}
       - {operator: Exists, key: CriticalAddonsOnly}
       # After a cold start, each node may have our taint, which only a steward removes. The pod on a dead node is replaced all
       # the same, and while it is terminating, its anti-affinity keeps the replacement off that node.
@@ -90,8 +92,9 @@ spec:
         {{- if .Values.metrics.enabled }}
         ports: [{name: metrics, containerPort: {{ include "detector.metricsPort" $role }}}]
         {{- end }}
-        {{- if and .Release.IsInstall (include "detector.seesCluster" .) }}
+        {{- if and .Release.IsInstall (include "detector.seesCluster" .) (ne (include "detector.stewards" .) "1") }}
         # Closed ports let the install fail. An upgrade has no such probe, because it may be meant to end an outage.
+        # A single node has no observer, so it could never pass.
         startupProbe:
           exec: {command: [detector, probe-mesh]}
           periodSeconds: 2

@@ -68,7 +68,7 @@ spec:
       {{- range .Values.steward.tolerations }}
       - {{ toJson . }}
       {{- end }}
-      {{- range list "control-plane" "controlplane" "master" "etcd" }}
+      {{- range list "control-plane" "controlplane" "master" "etcd" "arbiter" }}
       - {operator: Exists, key: node-role.kubernetes.io/{{ . }}}
       {{- end }}
       - {operator: Exists, key: CriticalAddonsOnly}

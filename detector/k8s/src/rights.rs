@@ -113,6 +113,10 @@ mod tests {
         cluster("node-failure-detector.io", "nodeincidents", "patch"),
         cluster("node-failure-detector.io", "nodeincidents", "list"),
         cluster("node-failure-detector.io", "nodeincidents", "delete"),
+        Permission {
+            names: Some(&["steward"]),
+            ..cluster("apps", "deployments/scale", "patch")
+        },
         own("create", &[""]),
         own("get", &[names::LEDGER]),
         own("list", &[names::LEDGER]),

@@ -29,6 +29,7 @@ pub mod writer;
 mod drill;
 mod incident_objects;
 mod rehearsal;
+mod replicas;
 mod retired;
 mod roster_maps;
 mod roster_pace;

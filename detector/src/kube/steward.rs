@@ -22,6 +22,7 @@ use crate::kube::error::accepted;
 use crate::kube::incident_objects::IncidentObjects;
 use crate::kube::publisher::Publisher;
 use crate::kube::rehearsal::Rehearsals;
+use crate::kube::replicas;
 use crate::kube::status_map::StatusMap;
 use crate::kube::writer::Writer;
 use detector_controller::api::{ApiEvent, Command};
@@ -301,6 +302,10 @@ impl RemediationLoop {
                 let times = self.remediator.own_move_afters().map(|(_, time)| time.time());
                 output.move_after(times.fold(self.usual_move_after(), Duration::max));
                 output.caps(&self.remediator.caps().and(&self.writer.caps()).and(&status.caps));
+                let nodes = self.members.members.len();
+                if self.remediator.is_first() && replicas::may_differ(nodes, status.fellows.len() + 1) {
+                    tokio::spawn(replicas::fit(self.servers.pick(0), nodes));
+                }
                 self.publish_status(status, now);
             }
         }

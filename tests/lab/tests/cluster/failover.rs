@@ -571,9 +571,12 @@ pub(crate) fn rights(lab: &Lab, former_logs: &[String]) -> Result<()> {
     // Only stewards of 0.5.0 read their policy, and they must be able to restart during an upgrade.
     let policy =
         "admissionregistration.k8s.io/validatingadmissionpolicies (node-failure-detector-steward-nodes)";
+    let [list, watch] = ["list", "watch"].map(|verb| format!("steward {verb} {policy}"));
+    // Stewards scale themselves only with fewer than three nodes, as in the tests of `two_nodes`.
+    let scale = "steward patch apps/deployments/scale in node-failure-detector (steward)".to_owned();
     assert_eq!(
         Vec::from_iter(comparison.unused().iter().map(ToString::to_string)),
-        ["list", "watch"].map(|verb| format!("steward {verb} {policy}")),
+        [list, watch, scale],
         "granted and not used"
     );
     ensure!(

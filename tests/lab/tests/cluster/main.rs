@@ -38,6 +38,7 @@ mod shared;
 mod specs;
 mod spread;
 mod taints;
+mod two_nodes;
 mod uninstall;
 mod upgrade;
 

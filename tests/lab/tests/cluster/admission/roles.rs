@@ -81,6 +81,10 @@ pub(super) fn tries_of_a_steward(account: &mut Account<'_>) {
     let settings = format!("/api/v1/namespaces/{NAMESPACE}/configmaps/{SETTINGS}");
     account.forbidden("DELETE", &settings);
     account.forbidden("PATCH", "/apis/apps/v1/namespaces/default/deployments/moved");
+    account.forbidden(
+        "PATCH",
+        "/apis/apps/v1/namespaces/default/deployments/moved/scale",
+    );
 }
 
 /// Evicts a pod, which needs the role of the option `rebalance`.

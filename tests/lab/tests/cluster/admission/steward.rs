@@ -520,6 +520,13 @@ fn own(account: &mut Account<'_>) {
     for (message, request, body) in cases {
         account.refused("steward-own", message, *request, JSON, body);
     }
+    let scale = format!("/apis/apps/v1/namespaces/{NAMESPACE}/deployments/steward/scale");
+    let replicas = |number: u8| json!({"spec": {"replicas": number}});
+    account.allowed("PATCH", &scale, MERGE, &replicas(2));
+    for number in [0, 4] {
+        let (message, body) = ("one to three stewards", replicas(number));
+        account.refused("steward-own", message, ("PATCH", &scale), MERGE, &body);
+    }
     let switch = format!("{maps}/{SETTINGS}");
     account.allowed("PATCH", &switch, MERGE, &json!({"data": {"paused": "lost"}}));
     for value in [json!("false"), json!(" false "), Value::Null] {
