@@ -629,7 +629,9 @@ fn plan_keeps_its_waits_and_the_share_of_moved_pods() {
     let mut fits_nowhere = pod("c", &owner("ReplicaSet", "bare"), "false");
     *fits_nowhere.pointer_mut("/spec").unwrap() = json!({"nodeName": "n1", "nodeSelector": {"disk": "ssd"}});
     let objects = json!([
-        object("v1", "Node", "n1", &none),
+        // Only this Node has an agent.
+        json!({"apiVersion": "v1", "kind": "Node",
+            "metadata": {"name": "n1", "uid": "n1", "annotations": {"node-failure-detector.io/public-key": "ab".repeat(32)}}}),
         object("v1", "Node", "n2", &none),
         object("v1", "Namespace", "shop", &none),
         json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": {"strategy": {"type": "Recreate"}},

@@ -85,13 +85,74 @@ fn second_death_of_five_delays_handovers_and_forces_nothing() {
     let mut all = with_lost_node(5);
     assert_has(&text(&all, "n1"), "Already lost: n2");
     assert_has(&text(&all, "--all-nodes"), "already lost");
-    assert_has(&plan(&all, "n1")["why"], "after about 12 s");
+    assert_has(&plan(&all, "n1")["why"], "after about 1.5 s");
     assert_eq!(plan(&all, "n1 n2")["restraint"], "storm");
     all["pod"]["metadata"]["ownerReferences"][0]["kind"] = json!("StatefulSet");
     assert_eq!(
         plan(&all, "n1 --force=on")["force"].get("proof"),
         Some(&Value::Null)
     );
+}
+
+#[test]
+fn one_of_two_and_the_second_of_three_are_handed_over_after_a_roll_call() {
+    for all in [cluster(2), with_lost_node(3)] {
+        let row = plan(&all, "n1");
+        assert_eq!(
+            json!([row["node_nothing_moves"], row["node_restraint"], row["action"]]),
+            json!([null, "storm", "move"])
+        );
+        assert_has(&row["why"], "replaced after about 1.5 s");
+        assert_has(
+            &plan(&all, "n1 --move-after=5")["why"],
+            "replaced after about 5 s",
+        );
+        assert_has(&text(&all, "n1"), "roll call");
+    }
+    assert_has(&text(&cluster(2), "--all-nodes"), "only handovers");
+}
+
+#[test]
+fn most_nodes_together_get_one_pod_of_each_workload_first() {
+    let group = plan(&cluster(5), "n1 n2 n3");
+    assert_eq!(
+        json!([
+            group["nothing_moves"],
+            group["restraint"],
+            group["reaction"],
+            group["moved_pods"]
+        ]),
+        json!([null, "most_nodes_silent", "after_leases", 1])
+    );
+    assert_has(&text(&cluster(5), "n1 n2 n3"), "one pod of each workload");
+    assert_eq!(plan(&with_lost_node(5), "n1 n3")["restraint"], "storm");
+}
+
+#[test]
+fn plan_says_where_kubernetes_stops_evicting() {
+    for (nodes, lost, stops) in [
+        (5, 3, true),
+        (6, 3, false),
+        (3, 2, false),
+        (3, 3, false),
+        (50, 28, true),
+        (50, 27, false),
+        (51, 40, false),
+    ] {
+        let names = Vec::from_iter((1..=lost).map(|number| format!("n{number}"))).join(" ");
+        let all = cluster(nodes);
+        assert_eq!(
+            plan(&all, &names)["evictions_stop"] == true,
+            stops,
+            "{lost} of {nodes}"
+        );
+        assert_eq!(text(&all, &names).contains("would evict no pod"), stops);
+    }
+    let mut all = with_lost_node(5);
+    all["n3"]["status"] = all["n2"]["status"].clone();
+    assert_has(&text(&all, "n1"), "would evict no pod");
+    all["n1"]["metadata"]["labels"]["topology.kubernetes.io/zone"] = json!("a");
+    assert!(!text(&all, "n1").contains("would evict no pod"));
 }
 
 #[test]
@@ -232,8 +293,8 @@ fn node_that_can_have_no_agent_gets_no_failover_and_is_no_observer() {
             json!([["n1"], 0])
         );
 
-        let mut small = cluster(3);
-        small["n3"]["metadata"]["labels"][label] = json!(value);
+        let mut small = cluster(2);
+        small["n2"]["metadata"]["labels"][label] = json!(value);
         assert_eq!(plan(&small, "n1")["node_nothing_moves"], "too_few_nodes");
     }
 }

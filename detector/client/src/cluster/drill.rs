@@ -158,11 +158,8 @@ fn check(
     if let Some(hold) = mesh.hold {
         return Err(format!("all verdicts are on hold: {}", explain_hold(hold)));
     }
-    let members = mesh.members.saturating_sub(mesh.left_nodes.len());
-    if members < 3 {
-        return Err(format!(
-            "there are {members} members, and no host is declared dead with fewer than 3"
-        ));
+    if mesh.members.saturating_sub(mesh.left_nodes.len()) < 2 {
+        return Err("the mesh has no other member, so nobody observes it".to_owned());
     }
     match mesh.nodes.get(node) {
         Some(member) if member.verdict != Verdict::Alive => {

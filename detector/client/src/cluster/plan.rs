@@ -346,7 +346,8 @@ async fn forecast<'a, S: Source>(
         let hint = lines(hint.as_deref().into_iter().chain(room.hint));
         let mut report = PlanReport::new(node, &plan, ways_out, force.is_some(), hint)?;
         (report.standstill, report.is_certain) = (survivors.standstill(), S::HAS_ALL_NODES);
-        report.restraint = survivors.restraint().zip(survivors.earlier_losses());
+        (report.restraint, report.stops_evictions) = (survivors.restraint(), survivors.stops_evictions);
+        report.earlier_losses = report.restraint.and(survivors.earlier_losses());
         report.move_after = times.get(node).copied();
         report.damage = Arc::clone(&damage);
         plans.push((node.clone(), report));
@@ -476,7 +477,7 @@ fn from_saved(node: &str, saved: &SavedObjects, config: &PlanConfig) -> anyhow::
     let mut report = at_once(make(node, saved, config))?;
     if saved.lacks_node(node) {
         report.remark = Some(format!(
-            "{node} was not checked, as its Node could not be read. If it has an agent and no opt-out, and two other nodes are left, stewards would do this:"
+            "{node} was not checked, as its Node could not be read. If it has an agent and no opt-out, and another node is left, stewards would do this:"
         ));
     }
     Ok(report)

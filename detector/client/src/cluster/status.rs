@@ -277,11 +277,8 @@ fn mesh_problems(mesh: Option<&MeshStatus>, now_ms: u64) -> Vec<String> {
     if let Some(hold) = mesh.hold {
         problems.push(format!("all verdicts `Dead` are on hold: {}", explain_hold(hold)));
     }
-    if mesh.active_members() < 3 {
-        problems.push(format!(
-            "there are {} members in the mesh: no host is declared dead with fewer than 3",
-            mesh.active_members()
-        ));
+    if mesh.active_members() < 2 {
+        problems.push("the mesh has fewer than two members, so no host is declared dead".to_owned());
     }
     let mut versions: BTreeMap<&str, usize> = BTreeMap::new();
     for node in mesh.nodes.values().filter(|node| !node.version.is_empty()) {

@@ -64,12 +64,9 @@ pub(crate) fn tell(mesh: &MeshStatus, incidents: &[NamedIncident]) -> Option<Str
     }
     let unreported = nodes.len() - reports.len();
     match mesh.hold {
-        Some(Hold::Storm) if nodes.len() * 2 > mesh.members => {
-            sentences.push(String::from("The stewards hold, because that is more than half"));
-        }
         Some(Hold::Storm) => sentences.push(String::from(
-            "The stewards hold, because a firewall looks the same. Unless hold-storms is on, they act once no kubelet of these \
-             nodes has renewed its Lease for a whole period",
+            "The stewards hold, because a firewall looks the same. Unless hold-storms is on, they act once a roll call or the \
+             kubelets' Leases show that the API server hears none of these nodes either",
         )),
         _ if unreported > 0 => sentences.push(format!("The pods of {} without an incident are not counted", count(unreported, "node"))),
         _ => {}
@@ -177,12 +174,13 @@ mod tests {
     #[test]
     fn held_outage_says_what_the_stewards_wait_for() {
         assert_eq!(tell(&outage(5, 1), &[]), None);
-        for (silent, why) in [(2, "has renewed its Lease"), (3, "more than half")] {
+        for silent in [2, 3] {
             let mut mesh = outage(5, silent);
             mesh.hold = Some(Hold::Storm);
             let text = tell(&mesh, &[]).unwrap();
             assert!(
-                text.starts_with(&format!("{silent} of 5 nodes are silent (n0, n1")) && text.contains(why),
+                text.starts_with(&format!("{silent} of 5 nodes are silent (n0, n1"))
+                    && text.contains("roll call"),
                 "{text}"
             );
         }

@@ -24,15 +24,16 @@ const PROMPT_KERNEL: (u32, u32) = (6, 5);
 /// The oldest supported version. Admission policies are stable since then.
 const OLDEST_KUBERNETES: (u32, u32) = (1, 30);
 
-/// Minimum number of members. With fewer, no host is declared dead.
-const MEMBERS: usize = 3;
+/// The number of stewards, unless the cluster has fewer Nodes.
+const STEWARDS: usize = 3;
 
 /// The taints of control planes that the chart lets stewards tolerate.
-pub(super) const CONTROL_PLANE_TAINTS: [&str; 5] = [
+pub(super) const CONTROL_PLANE_TAINTS: [&str; 6] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/controlplane",
     "node-role.kubernetes.io/master",
     "node-role.kubernetes.io/etcd",
+    "node-role.kubernetes.io/arbiter",
     "CriticalAddonsOnly",
 ];
 
@@ -224,16 +225,18 @@ fn windows(facts: &Facts, nodes: &[&NodeView]) -> Vec<Finding> {
 
 fn members(nodes: &[&NodeView]) -> Finding {
     let found = format!("{} Nodes can run an agent", nodes.len());
-    if nodes.len() >= MEMBERS {
-        return Finding::fine("members", found, REQUIREMENTS);
-    }
-    Finding::new(
-        "members",
-        Level::CannotRun,
-        found,
-        "add Nodes: two hosts cannot outvote each other, so no host is declared dead with fewer than three",
-        REQUIREMENTS,
-    )
+    let (level, fix) = match nodes.len() {
+        0 | 1 => (
+            Level::Degraded,
+            "add a Node: a single one has no observer, and its pods have no other place",
+        ),
+        2 => (
+            Level::Fine,
+            "with two, pods are only handed over, and only if the API server survives: see `kubectl detector plan --all-nodes`",
+        ),
+        _ => return Finding::fine("members", found, REQUIREMENTS),
+    };
+    Finding::new("members", level, found, fix, REQUIREMENTS)
 }
 
 /// Our own taints do not count, as they go when the host is back.
@@ -250,11 +253,12 @@ fn stewards(facts: &Facts, nodes: &[&NodeView]) -> Finding {
     };
     let open = nodes.iter().filter(is_open).count();
     let found = format!("{open} Nodes accept a steward");
-    if open >= MEMBERS {
+    let wanted = facts.nodes.len().clamp(1, STEWARDS);
+    if open >= wanted {
         return Finding::fine("places for stewards", found, REQUIREMENTS);
     }
     let running = facts.installation.stewards.as_ref().map_or(0, Workload::ready);
-    if running >= MEMBERS {
+    if running >= wanted {
         return Finding::fine(
             "places for stewards",
             format!("{running} stewards run"),
@@ -269,7 +273,7 @@ fn stewards(facts: &Facts, nodes: &[&NodeView]) -> Finding {
             Level::Degraded
         },
         found,
-        "each of the three stewards needs its own Node: remove taints, or add tolerations to the Deployment",
+        "each steward needs its own Node: remove taints, or add tolerations to the Deployment",
         REQUIREMENTS,
     )
 }

@@ -189,8 +189,20 @@ fn each_problem_of_the_cluster_is_found() {
         facts.installation = Installation::default();
         facts.nodes.first_mut().unwrap().spec.unschedulable = true;
     });
-    let few = problems(|facts| facts.nodes.truncate(2));
-    assert_eq!(worst(&few), CannotRun);
+    assert_problem("members", Degraded, "1 Nodes", |facts| facts.nodes.truncate(1));
+}
+
+#[test]
+fn two_nodes_are_enough() {
+    let mut facts = healthy();
+    facts.nodes.truncate(2);
+    facts.installation = Installation::default();
+    assert_eq!(worst(&diagnose(&facts)), Level::Fine);
+    facts.nodes.first_mut().unwrap().spec.unschedulable = true;
+    assert_eq!(
+        find(&facts, "places for stewards").unwrap().level,
+        Level::Degraded
+    );
 }
 
 #[test]
@@ -423,6 +435,6 @@ fn zone_with_two_stewards_or_most_nodes_gets_a_warning() {
     );
     assert_eq!(
         found(&["a", "b", "b"]).unwrap(),
-        "warning: zone b has 2 of 3 nodes, so nothing is moved if it fails"
+        "warning: zone b has 2 of 3 nodes, so most of its pods wait for 45 s if it fails"
     );
 }

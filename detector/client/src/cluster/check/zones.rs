@@ -1,4 +1,4 @@
-//! Whether the loss of one zone would stop the stewards.
+//! Whether the loss of one zone would stop or delay the stewards.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +35,7 @@ pub(super) fn finding(facts: &Facts) -> Option<Finding> {
         let zone = printable(zone);
         if members * 2 > all {
             found.push(format!(
-                "zone {zone} has {members} of {all} nodes, so nothing is moved if it fails"
+                "zone {zone} has {members} of {all} nodes, so most of its pods wait for 45 s if it fails"
             ));
             fixes.push("add nodes in other zones");
         }

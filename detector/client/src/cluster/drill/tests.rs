@@ -47,8 +47,9 @@ fn drill_needs_a_healthy_node_and_stewards() {
     assert!(held.contains("on hold"), "{held}");
     let stale = refusal(|mesh| mesh.written_ms -= 60_000).unwrap();
     assert!(stale.contains("no steward works"), "{stale}");
-    let few = refusal(|mesh| mesh.members = 2).unwrap();
-    assert!(few.contains("2 members"), "{few}");
+    assert_eq!(refusal(|mesh| mesh.members = 2), None);
+    let few = refusal(|mesh| mesh.members = 1).unwrap();
+    assert!(few.contains("no other member"), "{few}");
 }
 
 #[test]

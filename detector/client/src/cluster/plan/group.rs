@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::Forecast;
 use super::damage::Damage;
-use super::inventory::{Instances, Inventory, Standstill, describe};
+use super::inventory::{Instances, Inventory, NO_EVICTIONS, Standstill, describe};
 use super::services;
 use crate::read::listed::Listed;
 use crate::read::platform;
@@ -25,8 +25,9 @@ use detector_support::text::{self, list, printable};
 enum Reaction {
     /// The same as for one.
     AtOnce,
-    /// Only what can be undone, once the kubelets are silent too.
-    AfterLeases,
+    /// Only what can be undone, after a roll call. The kubelets' Leases are its fallback.
+    #[serde(rename = "after_leases")]
+    AfterRollCall,
     /// Nothing, because of a [`Standstill`], or because no agent can run on any of them.
     None,
 }
@@ -62,6 +63,9 @@ pub(super) struct GroupPlan {
     unsupported_nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     restraint: Option<Restraint>,
+    /// Whether Kubernetes would never evict the pods that stay.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    evictions_stop: bool,
     #[serde(skip)]
     earlier_losses: Option<String>,
 }
@@ -119,8 +123,10 @@ impl GroupPlan {
         let reaction = match survivors.standstill() {
             Some(_) => Reaction::None,
             None if unsupported_nodes.len() == lost.len() => Reaction::None,
-            None if survivors.restraint() == Some(Restraint::Storm) => Reaction::AfterLeases,
-            None => Reaction::AtOnce,
+            None => match survivors.restraint() {
+                Some(Restraint::Storm | Restraint::MostNodesSilent) => Reaction::AfterRollCall,
+                Some(Restraint::ReducedQuorum) | None => Reaction::AtOnce,
+            },
         };
 
         let rows = plans.iter().flat_map(|(_, plan)| &plan.pods);
@@ -131,7 +137,7 @@ impl GroupPlan {
         let (moved, staying): (Vec<_>, Vec<_>) = rows.partition(|row| {
             matches!(
                 (row.action, reaction),
-                (PlannedAction::Move, Reaction::AtOnce | Reaction::AfterLeases)
+                (PlannedAction::Move, Reaction::AtOnce | Reaction::AfterRollCall)
                     | (PlannedAction::Delete, Reaction::AtOnce)
             )
         });
@@ -165,6 +171,7 @@ impl GroupPlan {
                 .collect(),
             unsupported_nodes,
             restraint: survivors.restraint(),
+            evictions_stop: survivors.stops_evictions,
             earlier_losses: survivors.earlier_losses(),
         }
     }
@@ -244,6 +251,7 @@ impl GroupPlan {
         ] {
             rows.extend((!found.is_empty()).then(|| (name, format!("{finding}: {}", list(found)))));
         }
+        rows.extend(self.evictions_stop.then(|| ("eviction", NO_EVICTIONS.to_owned())));
         rows.extend(self.earlier_losses.clone().map(|losses| ("nodes", losses)));
         let rows: String = rows
             .iter()

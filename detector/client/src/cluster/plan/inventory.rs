@@ -19,11 +19,14 @@ use detector_core::verdict::Verdict;
 use detector_k8s::change::reachable_condition;
 use detector_k8s::objects::{Labels, Node, Pod, PodRef};
 use detector_k8s::scope::is_tainted_for_removal;
-use detector_k8s::view::{LeaseView, NodeView, PodView, ServiceView, ShareView, SliceView, WebhooksView};
+use detector_k8s::view::{
+    LeaseView, NodeView, PodView, ServiceView, ShareView, SliceView, WebhooksView, ZONE,
+};
 use detector_support::text::list;
 
-/// One observer alone gives no verdict.
-const MIN_OBSERVERS: usize = 2;
+/// What [`Survivors::stops_evictions`] means for users.
+pub(super) const NO_EVICTIONS: &str = "Kubernetes itself would evict no pod, not even after 6 minutes, because it stops in a zone of \
+    up to 50 nodes if at least three and 55 % of them are not Ready, but not all.";
 
 /// All objects of the kinds that a plan lists, apart from the Nodes.
 pub(super) struct Lists {
@@ -58,6 +61,10 @@ pub(super) struct Inventory {
     members: BTreeSet<String>,
     /// Those of them that are silent already.
     silent: BTreeSet<String>,
+    /// The others, without those that are reserved for the control plane.
+    workers: BTreeSet<String>,
+    /// The Nodes of each zone, and how many of them are Ready. Those without a zone form one.
+    zones: BTreeMap<Option<String>, Instances>,
     /// The ResourceQuotas of each namespace.
     pub(super) quotas: BTreeMap<String, Vec<Quota>>,
     /// The kinds that could not be read, and may matter.
@@ -86,14 +93,14 @@ struct Dependents {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Standstill {
     TooFewNodes,
-    MostNodesSilent,
+    NoWorker,
     NoSteward,
     NoEtcdMajority,
     NoApiServer,
 }
 
 /// How many instances of a component there are, and how many would be left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Instances {
     pub(super) all: usize,
     pub(super) left: usize,
@@ -105,6 +112,10 @@ pub(super) struct Survivors {
     pub(super) members: Option<Instances>,
     /// Those of them that are silent already.
     silent: Vec<String>,
+    /// Whether one is left that takes ordinary pods.
+    has_worker: bool,
+    /// Whether Kubernetes would leave the pods of a lost node there for good.
+    pub(super) stops_evictions: bool,
     pub(super) stewards: Option<Instances>,
     pub(super) api_servers: Option<Instances>,
     /// The members of etcd, or of dqlite.
@@ -175,7 +186,15 @@ impl Inventory {
             if (node.has_key || !has_agents) && platform::unsupported(node).is_none() && !has_left(node) {
                 self.members.insert(name.clone());
                 self.silent.extend(is_silent(node).then(|| name.clone()));
+                self.workers
+                    .extend((!is_silent(node) && !node.is_reserved()).then(|| name.clone()));
             }
+            let zone = self
+                .zones
+                .entry(node.labels.get(ZONE).map(str::to_owned))
+                .or_default();
+            zone.all += 1;
+            zone.left += usize::from(is_ready(node));
         }
     }
 
@@ -304,6 +323,21 @@ impl Inventory {
         !lost.contains(name) && node.map_or_else(|| self.unsaved.contains(name), |node| !node.is_lost)
     }
 
+    /// The rule of Kubernetes' node controller, with its default flags.
+    fn stops_evictions(&self, lost: &BTreeSet<String>) -> bool {
+        let mut failing = BTreeMap::<_, usize>::new();
+        for node in lost.iter().filter_map(|name| self.nodes.get(name)) {
+            *failing
+                .entry(node.labels.get(ZONE).map(str::to_owned))
+                .or_default() += usize::from(is_ready(node));
+        }
+        failing.iter().any(|(zone, failing)| {
+            let Instances { all, left } = self.zones.get(zone).copied().unwrap_or_default();
+            let unready = all - left + failing;
+            (3..all).contains(&unready) && unready * 100 >= all * 55 && all <= 50
+        })
+    }
+
     pub(super) fn survivors(&self, lost: &BTreeSet<String>) -> Survivors {
         let count = |hosts: &Hosts| {
             let gone = hosts.iter().flatten().filter(|host| !self.is_left(host, lost));
@@ -319,11 +353,21 @@ impl Inventory {
         Survivors {
             members: (all > 0 && !self.nodes.is_empty()).then_some(Instances { all, left }),
             silent,
+            has_worker: self
+                .workers
+                .iter()
+                .chain(&self.unsaved)
+                .any(|name| !lost.contains(name)),
+            stops_evictions: self.stops_evictions(lost),
             stewards: count(&self.stewards),
             api_servers: count(&self.api_servers),
             etcd: count(&self.etcd),
         }
     }
+}
+
+const fn is_ready(node: &Node) -> bool {
+    !node.is_lost && !node.is_not_ready
 }
 
 fn has_verdict(node: &Node, verdict: Verdict) -> bool {
@@ -350,7 +394,12 @@ impl Survivors {
     /// What stewards would hold back. None: nothing, or everything because of a [`Standstill`].
     pub(super) fn restraint(&self) -> Option<Restraint> {
         let members = self.members.filter(|_| self.standstill().is_none())?;
-        if members.extent() == Extent::UpToHalf {
+        // Earlier deaths do not count here, so the second of three nodes is one of two.
+        let all = members.all - self.silent.len();
+        if (Instances { all, ..members }).extent() == Extent::Most {
+            return Some(Restraint::MostNodesSilent);
+        }
+        if members.extent() != Extent::UpToAThird {
             return Some(Restraint::Storm);
         }
         (!self.silent.is_empty() && policy::loss_reduces_quorum(members.all))
@@ -367,14 +416,14 @@ impl Survivors {
     /// None: nothing is known that would stop the stewards.
     pub(super) fn standstill(&self) -> Option<Standstill> {
         let members = self.members?;
-        if members.left < MIN_OBSERVERS {
+        if members.left == 0 {
             Some(Standstill::TooFewNodes)
-        } else if members.extent() == Extent::Most {
-            Some(Standstill::MostNodesSilent)
         } else if self.stewards.is_some_and(|stewards| stewards.left == 0) {
             Some(Standstill::NoSteward)
         } else {
+            let needs_worker = members.extent() != Extent::UpToAThird && !self.has_worker;
             self.control_plane_failure()
+                .or(needs_worker.then_some(Standstill::NoWorker))
         }
     }
 
@@ -393,10 +442,8 @@ impl Standstill {
     /// The end of a sentence with "because".
     pub(super) const fn reason(self) -> &'static str {
         match self {
-            Self::TooFewNodes => {
-                "the cluster is too small for a verdict, which needs two other nodes with an agent"
-            }
-            Self::MostNodesSilent => "more than half of the nodes would be silent",
+            Self::TooFewNodes => "no other node with an agent would be left",
+            Self::NoWorker => "only nodes that are reserved for the control plane would be left",
             Self::NoSteward => "no steward would be left",
             Self::NoEtcdMajority => "etcd or dqlite would have no majority",
             Self::NoApiServer => "no API server would be left",
@@ -418,7 +465,13 @@ impl Standstill {
 pub(super) const fn describe(restraint: Restraint) -> &'static str {
     match restraint {
         Restraint::Storm => {
-            "More than a third are silent then. Stewards wait about 11 s for the Leases of the kubelets, then for move-after, and then only hand pods over."
+            "More than a third of the nodes are silent then. After a roll call through the API server, which takes about 1.5 s, \
+             stewards only shift traffic and hand pods over. With hold-storms on, they do nothing."
+        }
+        Restraint::MostNodesSilent => {
+            "More than half of the nodes fall silent together. After a roll call through the API server, which takes about 1.5 s, \
+             stewards shift traffic, and hand over one pod of each workload that has no other left. That at most doubles the pods of \
+             the other nodes. The remaining handovers follow after about 45 s. With hold-storms on, stewards do nothing."
         }
         Restraint::ReducedQuorum => {
             "The quorum lacks an observer. Deletes, and the proofs Storage and Gate, wait until Kubernetes has noticed the death."

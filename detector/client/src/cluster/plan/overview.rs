@@ -56,8 +56,10 @@ fn row(node: &str, plan: &PlanReport) -> [String; 6] {
     let losses = plan.damage.losses.iter().filter(|loss| loss.kind != Kind::Lease);
     let objects = Vec::from_iter(losses.map(|loss| &loss.object));
     remarks.extend((!objects.is_empty()).then(|| format!("outages: {}", list(&objects))));
-    if plan.restraint.is_some() {
+    if plan.earlier_losses.is_some() {
         remarks.push("steps wait, because other nodes are already lost".to_owned());
+    } else if plan.restraint.is_some() {
+        remarks.push("only handovers, because a single node is left".to_owned());
     }
     if let pods @ 1.. = plan.pods.iter().filter(|pod| pod.unchecked_spread).count() {
         remarks.push(format!("replacements that a spread may keep Pending: {pods}"));

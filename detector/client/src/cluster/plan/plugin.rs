@@ -216,7 +216,7 @@ mod tests {
             ([1, 3, 5], "node-2 node-5 node-6", "after_leases", 5, 2),
             ([1, 2, 5], "node-2 node-5", "none", 0, 1),
             ([2, 5, 6], "node-2 node-5 node-6", "none", 0, 0),
-            ([1, 2, 3], "node-2 node-4 node-5 node-6", "none", 0, 2),
+            ([1, 2, 3], "node-2 node-4 node-5 node-6", "after_leases", 6, 2),
         ] {
             let plan: serde_json::Value =
                 serde_json::from_str(&plan(&zones(stewards), &format!("{nodes} --output=json"))?)?;

@@ -7,7 +7,7 @@ use anyhow::Context;
 use serde::Serialize;
 
 use super::damage::Damage;
-use super::inventory::{Standstill, describe};
+use super::inventory::{NO_EVICTIONS, Standstill, describe};
 use super::loss::Loss;
 use super::services::{self, WaitingService};
 use crate::read::platform;
@@ -33,8 +33,12 @@ pub struct PlanReport {
     annotation_errors: Vec<String>,
     /// Why stewards could not act. The rows then show what they would do otherwise.
     pub(super) standstill: Option<Standstill>,
-    /// The steps that stewards would hold back, and the sentences about the lost nodes that cause it.
-    pub(super) restraint: Option<(Restraint, String)>,
+    /// The steps that stewards would hold back.
+    pub(super) restraint: Option<Restraint>,
+    /// The sentences about the nodes that are lost already, if they cause that.
+    pub(super) earlier_losses: Option<String>,
+    /// Whether Kubernetes would never evict the pods that stay.
+    pub(super) stops_evictions: bool,
     /// How long the pods of this node wait.
     pub(super) move_after: Option<MoveAfter>,
     /// The effects on the rest of the cluster, which all nodes of a group share.
@@ -108,6 +112,8 @@ impl PlanReport {
             annotation_errors: plan.annotation_errors().collect(),
             standstill: None,
             restraint: None,
+            earlier_losses: None,
+            stops_evictions: false,
             move_after: None,
             damage: Arc::default(),
             is_certain: false,
@@ -195,14 +201,14 @@ impl PlanReport {
         let standstill = self.standstill.map(|standstill| {
             standstill.text(self.is_certain) + " The rows show what stewards would do otherwise."
         });
-        let restraint = (self.restraint.iter())
-            .flat_map(|(restraint, losses)| [losses.clone(), describe(*restraint).to_owned()]);
         let own_time = self.move_after.filter(MoveAfter::is_own);
         self.annotation_errors
             .iter()
             .cloned()
             .chain(standstill)
-            .chain(restraint)
+            .chain(self.earlier_losses.clone())
+            .chain(self.restraint.map(|restraint| describe(restraint).to_owned()))
+            .chain(self.stops_evictions.then(|| NO_EVICTIONS.to_owned()))
             .chain(own_time.map(|time| format!("This node's move-after is {time}.")))
             .chain(self.remark.clone())
             .collect()
@@ -258,7 +264,7 @@ impl PlanReport {
                 pod,
                 way_out: self.ways_out.get(&pod.pod).map(|way| way.text.as_str()),
                 node_nothing_moves: self.standstill,
-                node_restraint: self.restraint.as_ref().map(|(restraint, _)| *restraint),
+                node_restraint: self.restraint,
                 node_move_after: self.move_after.filter(MoveAfter::is_own),
                 node_move_share,
                 node_losses: &self.damage.losses,

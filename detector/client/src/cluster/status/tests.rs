@@ -177,6 +177,8 @@ fn problems_of_the_mesh_are_found() {
     // In a large cluster, the state is written less often.
     assert_eq!(problems(&mesh(5_000), 110), [""; 0]);
     assert_eq!(mesh_problems(None, 0).len(), 1);
+    assert_eq!(problems(&mesh(2), 25), [""; 0]);
+    assert!(problems(&mesh(1), 25).concat().contains("fewer than two members"));
     let mut mesh = mesh(2);
     mesh.hold = Some(Hold::Storm);
     mesh.nodes.get_mut("n1").unwrap().version = "0.2.0".to_owned();
@@ -184,7 +186,6 @@ fn problems_of_the_mesh_are_found() {
     for part in [
         "300 s old",
         "on hold: more than a third",
-        "2 members",
         "0.1.0 on 1, 0.2.0 on 1",
     ] {
         assert!(found.contains(part), "{part} is not in\n{found}");
@@ -209,13 +210,13 @@ fn silent_node_of_a_storm_explains_its_own_pods() {
 
 #[test]
 fn node_that_has_left_is_named_explains_its_pods_and_does_not_count() {
-    let mut mesh = mesh(3);
-    mesh.nodes.remove("n2");
-    mesh.left_nodes = vec!["n2".to_owned()];
+    let mut mesh = mesh(2);
+    mesh.nodes.remove("n1");
+    mesh.left_nodes = vec!["n1".to_owned()];
     let problems = mesh_problems(Some(&mesh), WRITTEN_MS).concat();
-    assert!(problems.contains("2 members"), "{problems}");
+    assert!(problems.contains("fewer than two members"), "{problems}");
     assert!(are_on_dead_nodes(&mesh.left_nodes, Some(&mesh)));
     let report = report(mesh);
-    assert!(report.text().contains("\nleft the mesh, so no verdict: n2\n"));
-    assert_eq!(json!(report).pointer("/mesh/left_nodes"), Some(&json!(["n2"])));
+    assert!(report.text().contains("\nleft the mesh, so no verdict: n1\n"));
+    assert_eq!(json!(report).pointer("/mesh/left_nodes"), Some(&json!(["n1"])));
 }

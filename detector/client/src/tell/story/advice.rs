@@ -30,7 +30,7 @@ pub fn explain_hold(hold: Hold) -> Advice {
     let (why, cure) = match hold {
         Hold::Storm => (
             "More than a third of all hosts were silent at once. A network fault is then more likely than so many deaths.",
-            "Check the network between the hosts. The stewards go on when fewer hosts are silent, or when the kubelets of at most half are silent too.",
+            "Check the network between the hosts. The stewards go on when fewer hosts are silent, or when the API server does not hear them either, unless hold-storms is on.",
         ),
         Hold::Minority => (
             "The steward itself heard less than half of the hosts, so perhaps it was the one that was cut off.",
@@ -41,8 +41,8 @@ pub fn explain_hold(hold: Hold) -> Advice {
             "If this happens often, give the steward's host more free CPU time.",
         ),
         Hold::TooFewObservers => (
-            "The cluster has two hosts. One of them alone cannot decide that the other one is dead.",
-            "Add a third host.",
+            "Too few observers were left to tell a death from a network fault, as in a cluster of two nodes.",
+            "Check the network between the hosts. The stewards go on when the API server does not hear the host either, unless hold-storms is on.",
         ),
         Hold::Answered => (
             "The kubelet's port of the host still answered, so perhaps only a firewall closes the detector's port.",
@@ -123,7 +123,7 @@ pub fn explain_spared(text: &str) -> Advice {
             format!(
                 "The pod cannot be handed over, and so many silent nodes may be a network fault. So {text}."
             ),
-            "Delete the Nodes of the machines that are gone. Otherwise Kubernetes evicts the pod after its own 6 minutes.",
+            "Delete the Nodes of the machines that are gone. Otherwise Kubernetes evicts the pod after its own 6 minutes, or never if most nodes of a small zone are down.",
         );
     }
     // The reason of a suspect goes on with its workload and its hosts.

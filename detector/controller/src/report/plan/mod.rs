@@ -212,9 +212,6 @@ impl FromIterator<Node> for AllNodes {
     }
 }
 
-/// The usual time that a verdict in a storm waits for the Leases of the kubelets.
-const STORM_WAIT: Duration = Duration::from_secs(11);
-
 /// The plan for one node.
 #[derive(Default)]
 pub struct NodePlan {
@@ -584,7 +581,7 @@ impl NodePlan {
             }
             (StayReason::OtherController, ..) if has_operator => {
                 let after = |wait: Duration| {
-                    let seconds = (self.verdict_wait() + wait.max(self.prospects.move_after)).as_secs_f32();
+                    let seconds = wait.max(self.handover_wait()).as_secs_f32();
                     format!("after {seconds} s")
                 };
                 let when = match pod.fail_over() {
@@ -613,13 +610,17 @@ impl NodePlan {
 
     /// What becomes of the replacement of a pod that is handed over.
     fn prospect(&self, pod: &Pod) -> Option<String> {
-        let when = match self.verdict_wait() + self.prospects.move_after {
+        let when = match self.handover_wait() {
+            wait if self.prospects.restraint == Some(Restraint::MostNodesSilent) => format!(
+                "after about 45 s, or {} s as the first pod of a workload that has no other left",
+                wait.as_secs_f32()
+            ),
             wait if !self.prospects.backlog.is_zero() => format!(
                 "after {} to {} s, as the controller manager's default request limit allows",
                 wait.as_secs_f32(),
                 (wait + self.prospects.backlog).as_secs_f32()
             ),
-            wait if self.is_storm() => format!("after about {} s", wait.as_secs()),
+            wait if self.is_storm() => format!("after about {} s", wait.as_secs_f32()),
             Duration::ZERO => "at once".to_owned(),
             wait => format!("after {} s", wait.as_secs_f32()),
         };

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{NodePlan, STORM_WAIT};
+use super::NodePlan;
 use crate::decide::action::{DeleteWait, PodAction};
 use crate::decide::moves;
 use crate::decide::survey::Survey;
+use detector_core::profile::ROLL_CALL;
 use detector_k8s::objects::selector::NodeSelector;
 use detector_k8s::objects::{Pod, PodRef, placement};
 
@@ -37,12 +38,14 @@ pub enum Cause {
     Proof,
 }
 
-/// Why stewards hold some steps back, because other nodes are silent too. Users read these words in JSON.
+/// Why stewards hold some steps back, because too few nodes are left. Users read these words in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Restraint {
-    /// More than a third are silent. Handovers wait for the kubelets' Leases, and nothing is deleted.
+    /// More than a third are silent. Handovers wait for a roll call, and nothing is deleted.
     Storm,
+    /// The same, but more than half fall silent together. Only a workload without another pod gets a replacement at first.
+    MostNodesSilent,
     /// A small mesh has lost an observer. Deletes wait until Kubernetes has noticed the death.
     ReducedQuorum,
 }
@@ -126,7 +129,7 @@ impl NodePlan {
             (Cause::Proof, _) => None,
             (Cause::Release, _) => Some(shortest(self.wait(DeleteWait::ForceAfter))),
             (Cause::Move, Some(PodAction::Delete(reason))) => Some(shortest(self.wait(reason.wait()))),
-            (Cause::Move, _) => Some(self.verdict_wait() + self.prospects.move_after),
+            (Cause::Move, _) => Some(self.handover_wait()),
         };
         Replacement {
             of: pod.id.clone(),
@@ -154,15 +157,21 @@ impl NodePlan {
         }
     }
 
-    pub(super) fn verdict_wait(&self) -> Duration {
-        match self.prospects.restraint {
-            Some(Restraint::Storm) => STORM_WAIT,
-            Some(Restraint::ReducedQuorum) | None => Duration::ZERO,
-        }
+    /// The time from a death to the first handover. `move-after` runs during a roll call.
+    pub(super) fn handover_wait(&self) -> Duration {
+        let verdict = if self.is_storm() {
+            ROLL_CALL
+        } else {
+            Duration::ZERO
+        };
+        verdict.max(self.prospects.move_after)
     }
 
     pub(super) fn is_storm(&self) -> bool {
-        self.prospects.restraint == Some(Restraint::Storm)
+        matches!(
+            self.prospects.restraint,
+            Some(Restraint::Storm | Restraint::MostNodesSilent)
+        )
     }
 
     /// Whether only the scheduler can tell if a replacement of this pod starts.

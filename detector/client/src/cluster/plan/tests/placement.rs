@@ -64,9 +64,14 @@ impl Cluster {
 
     fn report(&self) -> PlanReport {
         let objects = [&self.host, &self.other, &self.pod, &self.set, &self.deployment];
+        // These pods show two more nodes. In a cluster of two, no pod would be deleted.
+        let elsewhere = ["unsaved-1", "unsaved-2"].map(|node| {
+            json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": node, "namespace": "shop"}, "spec": {"nodeName": node}})
+        });
         let objects = objects
             .into_iter()
             .chain(&self.rest)
+            .chain(&elsewhere)
             .filter(|object| !object.is_null());
         plan(&[list(&objects.cloned().collect::<Vec<_>>()).to_string().as_bytes()]).unwrap()
     }

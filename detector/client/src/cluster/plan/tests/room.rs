@@ -213,16 +213,35 @@ fn plan_says_if_the_files_are_too_few_for_the_check() {
 
 #[test]
 fn nothing_moves_without_observers_stewards_or_etcd() {
+    const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
     type Change = fn(&mut Shop);
-    let cases: [(&str, Change, Option<&str>); 8] = [
+    let cases: [(&str, Change, Option<&str>); 11] = [
         ("a", |_| (), Some("too_few_nodes")),
-        ("ab", |_| (), Some("too_few_nodes")),
+        ("ab", |_| (), None),
+        (
+            "ab",
+            |shop| shop.get("n1")["metadata"]["labels"][CONTROL_PLANE] = json!(""),
+            Some("no_api_server"),
+        ),
+        (
+            "ab",
+            |shop| {
+                shop.get("n2")["metadata"]["labels"][CONTROL_PLANE] = json!("");
+                shop.get("n2")["spec"]["taints"] = json!([{"key": CONTROL_PLANE, "effect": "NoSchedule"}]);
+            },
+            Some("no_worker"),
+        ),
+        (
+            "ab",
+            |shop| shop.get("n2")["status"]["conditions"] = json!([{"type": "Ready", "status": "Unknown"}]),
+            Some("too_few_nodes"),
+        ),
         ("abc", |_| (), None),
         ("ab", |shop| _ = shop.add("p", "unsaved", &json!({})), None),
         (
             "abc",
             |shop| shop.get("n3")["status"]["conditions"] = json!([{"type": "Ready", "status": "Unknown"}]),
-            Some("too_few_nodes"),
+            None,
         ),
         (
             "abc",
@@ -266,8 +285,8 @@ fn nothing_moves_without_observers_stewards_or_etcd() {
 }
 
 #[tokio::test]
-async fn cluster_of_two_moves_no_pod() {
-    let mut shop = cluster("ab", "1", &json!({}));
+async fn cluster_of_one_moves_no_pod() {
+    let mut shop = cluster("a", "1", &json!({}));
     let (pods, set) = (
         list(&[shop.get("p1").clone()]),
         json!({"metadata": {"uid": "uid-web-5d9c"}}),
@@ -277,7 +296,7 @@ async fn cluster_of_two_moves_no_pod() {
         &pods,
         &set,
         &set,
-        &list(&shop.0[..2]),
+        &list(&shop.0[..1]),
         &pods,
         &list(&[]),
     ];
