@@ -13,6 +13,7 @@ use xtask_options::scenes::{ConnectionScene, Fault, GAPS, GuestRole, SHORT_GAPS,
 
 use super::failover::phase;
 use crate::detector::DEPLOY;
+use crate::failover::connections::outage::{Findings, Stage};
 use crate::failover::connections::{ManyGaps, Results, Scene, Turnover, options};
 use crate::failover::gap::Gap;
 use crate::failover::round::await_recovery;
@@ -132,6 +133,9 @@ impl Part {
             self.scene.guest.is_none(),
             "this scene boots a guest: the program `guests` runs it"
         );
+        if matches!(self.scene.fault, Fault::Outage(_)) {
+            return self.measure_outage(launcher, report);
+        }
         let mut options = options(&self.scene).with_detector(self.detector.clone());
         let mut scene = Scene::from(&self.scene);
         match self.variant {
@@ -153,6 +157,56 @@ impl Part {
         scene.deploy(&lab)?;
         self.play(scene, &lab, || await_alive(&lab, LIMIT), report)?;
         lab.down()
+    }
+
+    /// Fails if this detector misses a goal, but only after the last round.
+    fn measure_outage(&self, launcher: &Launcher, report: &mut Report) -> Result<()> {
+        let is_observed = self.variant == Variant::Observe;
+        let mut stage = Stage::up(&self.scene, self.detector.clone(), is_observed, launcher)?;
+        let mut misses = Vec::new();
+        for (round, pause) in self.rounds() {
+            let findings = stage.play(pause)?;
+            eprintln!("{} {}: {findings}", self.name, round + 1);
+            self.add_findings(&findings, report);
+            misses.extend(findings.misses());
+        }
+        stage.down()?;
+        ensure!(
+            self.variant != Variant::Ours || misses.is_empty(),
+            "these series have missed their goal: {misses:?}"
+        );
+        Ok(())
+    }
+
+    fn add_findings(&self, findings: &Findings, report: &mut Report) {
+        let name = |series: &str| format!("{}/{series}", self.name);
+        match findings {
+            Findings::Deaths {
+                verdict,
+                ready,
+                false_verdicts,
+                clients,
+                ..
+            } => {
+                report.false_verdicts += false_verdicts;
+                for (step, time) in [("verdict", verdict), ("ready", ready)] {
+                    report.add(name(step), vec![time.unwrap_or(NEVER)]).may_be_empty();
+                }
+                for (client, tally) in clients {
+                    let name = |series| name(&format!("{client}/{series}"));
+                    report.count(name("sent"), tally.sent);
+                    report.count(name("failed"), tally.failed.len());
+                    report
+                        .extend(name("last_failed"), Unit::Ms, tally.failed.last().copied())
+                        .may_be_empty();
+                }
+            }
+            Findings::Partition(_, harm) => {
+                for (series, count) in harm.counts() {
+                    report.count(name(series), count);
+                }
+            }
+        }
     }
 
     /// Plays all rounds in a lab that has the scene's workload.

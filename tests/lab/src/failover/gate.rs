@@ -100,6 +100,22 @@ pub fn while_dropping<T>(
     hub.exec(&["nft", "delete", "table", family, "fault"]).and(result)
 }
 
+/// Drops the packets that match these rules in the bridge, also those from and to the hub itself.
+pub(crate) fn dropping(
+    lab: &Lab,
+    number: usize,
+    rules: &[&str],
+    meanwhile: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let rules: String = rules.iter().map(|rule| format!("{rule} drop; ")).collect();
+    let chains = ["prerouting", "postrouting"]
+        .map(|hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }};"));
+    let (hub, table) = (lab.hub()?, format!("table bridge fault{number}"));
+    hub.exec(&["nft", &format!("{table} {{ {} }}", chains.join(" "))])?;
+    meanwhile()?;
+    hub.exec(&["nft", &format!("delete {table}")]).map(drop)
+}
+
 /// Lets a node reach only its storage and the client, while `meanwhile` runs. Nothing but its gate then stops its pods.
 pub fn while_cut_off_from_cluster<T>(
     lab: &Lab,

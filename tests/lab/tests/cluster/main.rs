@@ -26,6 +26,7 @@ mod neighbours;
 mod networks;
 mod no_api_server;
 mod oldest;
+mod outages;
 mod pause;
 mod plan;
 mod platforms;

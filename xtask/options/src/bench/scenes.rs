@@ -94,6 +94,25 @@ const PAUSES: ConnectionScene = ConnectionScene {
     ..QUIET
 };
 
+const OUTAGE: ConnectionScene = ConnectionScene {
+    workload: Workload::FourApps,
+    fault: Fault::Outage(Outage::Deaths),
+    ..COMPARED
+};
+const SPLIT: ConnectionScene = ConnectionScene {
+    fault: Fault::Outage(Outage::Split),
+    ..OUTAGE
+};
+const FROZEN: ConnectionScene = ConnectionScene {
+    fault: Fault::Outage(Outage::FrozenSplit),
+    ..OUTAGE
+};
+const CUT_OFF: ConnectionScene = ConnectionScene {
+    fault: Fault::Outage(Outage::ControlPlaneCutOff),
+    entry: 4,
+    ..OUTAGE
+};
+
 const fn gap(ms: u64) -> Fault {
     Fault::Gap(Duration::from_millis(ms))
 }
@@ -152,6 +171,21 @@ const SCENES: &[ConnectionScene] = {
             all_etcd_members: true, real: &[Api], fault: Fault::CutEtcdLeader, ..COMPARED },
         Scene { name: "control_plane_dns", help: "A tainted control-plane node that leads nothing dies with both pods of CoreDNS",
             nodes: 4, workload: Workload::ControlPlaneDns, entry: 4, real: &[Api], ..COMPARED },
+        Scene { name: "one_of_two", help: "One of two nodes dies", nodes: 2, ..OUTAGE },
+        Scene { name: "second_of_three", help: "The second of three nodes dies, 20 s after the first",
+            fault: Fault::Outage(Outage::DeathsInTurn), victims: &[2, 3], ..OUTAGE },
+        Scene { name: "two_of_four", help: "Two of four nodes die together", nodes: 4, victims: &[2, 3], ..OUTAGE },
+        Scene { name: "three_of_five", help: "Three of five nodes die together, with all pods of two Deployments",
+            nodes: 5, victims: &[2, 3, 4], ..OUTAGE },
+        Scene { name: "split_two", help: "Two nodes lose each other for 30 s, and both reach the API server", nodes: 2, ..SPLIT },
+        Scene { name: "split_four", help: "The same between two halves of four nodes", nodes: 4, victims: &[3, 4], ..SPLIT },
+        Scene { name: "frozen_two", help: "As split_two, while one side's open connections to the API server are frozen",
+            nodes: 2, ..FROZEN },
+        Scene { name: "frozen_four", help: "The same for split_four", nodes: 4, victims: &[3, 4], ..FROZEN },
+        Scene { name: "cut_off_alone", help: "The only, tainted, control-plane node is cut off from three workers for 20 s",
+            nodes: 4, victims: &[2, 3, 4], ..CUT_OFF },
+        Scene { name: "cut_off_with_worker", help: "The same with a fourth worker on its side",
+            nodes: 5, victims: &[3, 4, 5], ..CUT_OFF },
     ]
 };
 
@@ -216,6 +250,8 @@ pub enum Workload {
     Traefik,
     /// Three pods behind a Service with `PreferClose`. The victim has the only one in the clients' zone.
     PreferClose,
+    /// Four Deployments with two pods and a Service each, which an [`Outage`] places.
+    FourApps,
 }
 
 impl Workload {
@@ -240,6 +276,7 @@ impl Workload {
         match self {
             Self::FullNode => 30,
             Self::CrowdedNode => 110,
+            Self::FourApps => 4,
             _ => 1,
         }
     }
@@ -250,7 +287,7 @@ impl Workload {
         match self {
             Self::SixPods | Self::Packed | Self::Quota | Self::Traefik => 6,
             Self::FullNode | Self::PreferClose => 3,
-            Self::Dns | Self::ControlPlaneDns | Self::CrowdedNode => 2,
+            Self::Dns | Self::ControlPlaneDns | Self::CrowdedNode | Self::FourApps => 2,
         }
     }
 }
@@ -283,6 +320,31 @@ pub enum Fault {
     Flapping,
     /// They are only cordoned, and each Deployment gets one more pod.
     ScaleUp,
+    /// So few nodes are left that they cannot decide without the API server.
+    Outage(Outage),
+}
+
+/// A fault that needs a roll call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// The victims lose their power together.
+    Deaths,
+    /// They lose it 20 s apart, and the last death is measured.
+    DeathsInTurn,
+    /// No packet passes between them and the other nodes for 30 s. All reach the API server.
+    Split,
+    /// The same, but the victims reach it only through new connections.
+    FrozenSplit,
+    /// For 20 s, they reach neither the other nodes nor the API server. The first node is a tainted control plane.
+    ControlPlaneCutOff,
+}
+
+impl Outage {
+    /// Whether the victims die.
+    #[must_use]
+    pub const fn is_death(self) -> bool {
+        matches!(self, Self::Deaths | Self::DeathsInTurn)
+    }
 }
 
 /// The detector with which a scene of `--connections` runs.

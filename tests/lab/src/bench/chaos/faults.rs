@@ -15,7 +15,7 @@ use super::witness::Log;
 use crate::components::{API_SERVER, ETCD};
 use crate::control::HostState;
 use crate::database::Database;
-use crate::failover::gate::host;
+use crate::failover::gate::{dropping, host};
 use crate::failover::stateful::{LIMIT, Move};
 use crate::lab::Lab;
 use crate::mesh::load::Load;
@@ -284,20 +284,4 @@ impl Faults<'_> {
         }
         Ok(())
     }
-}
-
-/// Drops the packets that match these rules in the bridge, also those from and to the hub itself.
-pub(super) fn dropping(
-    lab: &Lab,
-    number: usize,
-    rules: &[&str],
-    meanwhile: impl FnOnce() -> Result<()>,
-) -> Result<()> {
-    let rules: String = rules.iter().map(|rule| format!("{rule} drop; ")).collect();
-    let chains = ["prerouting", "postrouting"]
-        .map(|hook| format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }};"));
-    let (hub, table) = (lab.hub()?, format!("table bridge fault{number}"));
-    hub.exec(&["nft", &format!("{table} {{ {} }}", chains.join(" "))])?;
-    meanwhile()?;
-    hub.exec(&["nft", &format!("delete {table}")]).map(drop)
 }

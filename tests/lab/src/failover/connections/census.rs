@@ -86,11 +86,11 @@ pub(super) fn ready_elsewhere(changes: &[Change], victims: &[String]) -> usize {
     ready.filter(|pod| is_elsewhere(pod, victims)).count()
 }
 
-fn is_elsewhere(pod: &PodState, victims: &[String]) -> bool {
+pub(super) fn is_elsewhere(pod: &PodState, victims: &[String]) -> bool {
     pod.node.as_ref().is_some_and(|node| !victims.contains(node))
 }
 
-fn pods(changes: &[Change]) -> impl Iterator<Item = (Moment, &PodState)> {
+pub(super) fn pods(changes: &[Change]) -> impl Iterator<Item = (Moment, &PodState)> {
     changes.iter().filter_map(|change| match &change.object {
         ObjectState::Pod(pod) => Some((change.at, pod)),
         ObjectState::Node { .. } | ObjectState::Slice { .. } => None,

@@ -56,16 +56,8 @@ impl Meter {
         let used = |&(steward, before): &(Pid, u64)| cpu_ns(steward).ok()?.checked_sub(before);
         let busiest = self.0.iter().filter_map(used).max().context("no steward runs")?;
         let mut requests = BTreeMap::new();
-        let log = fs::read_to_string(lab.layout().audit_log(1))?;
-        // The server may be in the middle of the last line.
-        for event in log
-            .lines()
-            .filter_map(|line| serde_json::from_str::<Value>(line).ok())
-        {
-            let received = event.get("requestReceivedTimestamp").and_then(Value::as_str);
-            let received: Timestamp = received.context("an audit event without its time")?.parse()?;
-            let after_ms = (received.as_nanosecond() - i128::from(cut.unix_ns)) as f64 / 1e6;
-            if let Some((used, _)) = use_of(&event).filter(|_| (0.0..WINDOW_MS).contains(&after_ms)) {
+        for (after_ms, event) in audit_events(lab, cut)? {
+            if let Some((used, _)) = use_of(&event).filter(|_| after_ms < WINDOW_MS) {
                 *requests
                     .entry(format!("{} {}", used.verb, used.resource))
                     .or_default() += 1;
@@ -87,6 +79,22 @@ impl Meter {
             handed_over: (records.iter().rfind(|record| is_handover(&record.step))).map(|last| ms(cut, last)),
         })
     }
+}
+
+/// The requests of our accounts since a moment, each with its time from then in ms.
+pub(super) fn audit_events(lab: &Lab, since: Moment) -> Result<Vec<(f64, Value)>> {
+    let (log, mut events) = (fs::read_to_string(lab.layout().audit_log(1))?, Vec::new());
+    // The server may be in the middle of the last line.
+    for event in log
+        .lines()
+        .filter_map(|line| serde_json::from_str::<Value>(line).ok())
+    {
+        let received = event.get("requestReceivedTimestamp").and_then(Value::as_str);
+        let received: Timestamp = received.context("an audit event without its time")?.parse()?;
+        let after_ms = (received.as_nanosecond() - i128::from(since.unix_ns)) as f64 / 1e6;
+        events.extend((after_ms >= 0.0).then_some((after_ms, event)));
+    }
+    Ok(events)
 }
 
 fn cpu_ns(process: Pid) -> Result<u64> {

@@ -10,6 +10,7 @@ mod effort;
 pub(super) mod go_clients;
 pub mod locks;
 mod many_gaps;
+pub mod outage;
 mod tally;
 mod workload;
 
@@ -18,7 +19,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use detector_bench::figure;
 use detector_core::names::HANDED_OVER;
 use jiff::Timestamp;
@@ -375,7 +376,7 @@ impl Scene {
         let (victims, clock) = (self.victim_names(), Instant::now());
         match self.fault {
             Fault::Gap(_) => self.await_return(lab),
-            Fault::Flapping => Ok(()),
+            Fault::Flapping | Fault::Outage(_) => Ok(()),
             Fault::CutAfterGaps => until("the pods have moved, or will not", LIMIT, || {
                 let has_moved = round.so_far(began).endpoints.is_some()
                     && self.unreplaced(&round.watcher().changes()) == 0;
@@ -439,6 +440,7 @@ impl Scene {
                 signal(Signal::CONT).and(cut)?
             }
             Fault::Gap(length) => return Span::after(&self.make_gap(lab, length)?),
+            Fault::Outage(_) => bail!("only an outage::Stage plays this scene"),
             Fault::ScaleUp => {
                 let began = Moment::now();
                 self.scale_all(lab, self.workload.replicas() + 1)?;

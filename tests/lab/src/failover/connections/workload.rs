@@ -63,6 +63,8 @@ impl Scene {
                 lab.apply(&self.copies_of(&servers, self.workload.replicas()))?;
                 self.await_workload(lab)?;
             }
+            // Its stage has placed it.
+            Workload::FourApps => {}
             Workload::CrowdedNode => {
                 // A probe each second for 220 pods would take much of this machine.
                 lab.apply(&self.copies_of(&servers.replace("periodSeconds: 1", "periodSeconds: 10"), 0))?;
@@ -80,7 +82,7 @@ impl Scene {
     }
 
     /// The manifests of a Deployment with so many pods and its Service, once for each Service of the workload.
-    fn copies_of(&self, manifests: &str, replicas: usize) -> String {
+    pub(super) fn copies_of(&self, manifests: &str, replicas: usize) -> String {
         let cpu = format!("cpu: {}m", 600 / self.workload.services());
         let copies = (0..self.workload.services()).map(|number| {
             manifests
