@@ -64,8 +64,8 @@ impl Cluster {
 
     fn report(&self) -> PlanReport {
         let objects = [&self.host, &self.other, &self.pod, &self.set, &self.deployment];
-        // These pods show two more nodes. In a cluster of two, no pod would be deleted.
-        let elsewhere = ["unsaved-1", "unsaved-2"].map(|node| {
+        // These pods show further nodes. With fewer than nine, deletes can be held back.
+        let elsewhere = [3, 4, 5, 6, 7, 8, 9].map(|number| format!("worker-{number}")).map(|node| {
             json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": node, "namespace": "shop"}, "spec": {"nodeName": node}})
         });
         let objects = objects
