@@ -9,6 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use detector_core::names;
 use xtask_options::scenes::{ConnectionScene, Fault, Outage};
 
 pub use self::findings::{Findings, Harm};
@@ -86,6 +87,15 @@ impl Stage {
         }
         if stage.nodes.len() > STEWARDS {
             renew_stewards(&stage.lab)?;
+            // A steward that has moved would stay in this list for a minute. The new ones add themselves again.
+            stage.lab.kubectl(&[
+                "-n",
+                names::NAMESPACE,
+                "delete",
+                "configmap",
+                "--wait=false",
+                names::STEWARDS,
+            ])?;
         }
         stage.place_pods()?;
         stage.scene.deploy(&stage.lab)?;
