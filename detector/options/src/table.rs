@@ -135,8 +135,8 @@ options! {
         "Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)";
 
     HOLD_STORMS: bool = "hold-storms", Steward, SWITCH, default "off",
-        "What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once no kubelet \
-         of theirs has renewed its Lease for a whole period), or on (nothing)";
+        "What happens if the observers cannot decide, as with two nodes or if more than a third are silent: off (pods are handed \
+         over once the API server does not hear these nodes either), or on (nothing)";
 
     EVACUATE: Evacuate = "evacuate", Both, (Kind::Causes, Evacuate::parse), default "",
         "The causes for which the pods of a living node are moved: kubelet, runtime, kernel, storage, network, link, pods, all (these seven), and \

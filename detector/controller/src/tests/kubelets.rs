@@ -159,8 +159,8 @@ fn wait_starts_again_and_doubles_after_an_outage_of_the_api_server() {
 }
 
 #[test]
-fn nothing_is_listed_beyond_half_or_with_the_option() {
-    for (extent, holds_storms) in [(Extent::Most, false), (Extent::UpToHalf, true)] {
+fn nothing_is_listed_with_the_option() {
+    for (extent, holds_storms) in [(Extent::Most, true), (Extent::UpToHalf, true)] {
         let mut harness = RemediationHarness::new(5, 0, Mode::Enforce);
         harness.holds_storms = holds_storms;
         harness.add_steward();
@@ -310,7 +310,7 @@ fn agents_redraw_during_the_wait_until_a_kubelet_renews() {
     for (extent, holds_storms, expected) in [
         (Extent::UpToHalf, false, [&[2][..], &[2, 0]]),
         (Extent::UpToHalf, true, [&[], &[]]),
-        (Extent::Most, false, [&[], &[]]),
+        (Extent::Most, false, [&[2], &[2, 0]]),
     ] {
         let mut harness = RemediationHarness::new(5, 0, Mode::Enforce);
         harness.holds_storms = holds_storms;

@@ -12,6 +12,7 @@ use crate::know::cache::Reading;
 use crate::model::task::Incident;
 use crate::rules::group::may_end_hold;
 use crate::rules::rule::ClusterRule;
+use crate::rules::shared::failure::is_drill;
 use crate::rules::shared::kubelet_lease::{History, JITTER, LATE, Reads, Sample};
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeRequest, Roll};
@@ -164,10 +165,12 @@ impl Kubelets {
     fn note_leases(&mut self, sample: &Sample, context: &mut Context) {
         self.leases.retain(|id, _| context.mesh.members.contains_key(id));
         for (&id, member) in &context.mesh.members {
+            // The kubelet takes no part in a drill.
+            let is_drill = is_drill(id, context.now, context);
             let (name, outage) = (&member.name, &mut context.outage);
             let first = || History::new(name, sample);
             self.leases.entry(id).or_insert_with(first).note(name, sample);
-            if !outage.members.contains_key(&id) {
+            if !outage.members.contains_key(&id) || is_drill {
                 continue;
             }
             let wait = self.waits.entry(id).or_insert_with(first);

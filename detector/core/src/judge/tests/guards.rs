@@ -163,11 +163,12 @@ fn with_silent_kubelets(count: usize, since: i64) -> (JudgeHarness, Vec<usize>, 
 }
 
 #[test]
-fn silent_kubelets_end_the_hold_up_to_half_and_only_after_the_last_sign_of_life() {
+fn silent_kubelets_end_the_hold_only_after_the_last_sign_of_life() {
     for (count, since, dead, extent) in [
         (3, 200, 3, Extent::UpToHalf),
         (3, -200, 0, Extent::UpToHalf),
-        (4, 200, 0, Extent::Most),
+        (4, 200, 4, Extent::Most),
+        (4, -200, 0, Extent::Most),
     ] {
         let (harness, group, _) = with_silent_kubelets(count, since);
         assert_eq!(

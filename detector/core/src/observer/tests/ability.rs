@@ -17,7 +17,7 @@ fn abilities(harness: &ObserverHarness, node: usize, subject: usize) -> Vec<Abil
 }
 
 #[test]
-fn observer_that_receives_nothing_reports_no_losses() {
+fn observer_that_receives_nothing_reports_its_losses_as_unproven() {
     // The probes and messages of node 0 leave, but nothing arrives there. So its own receive path may be
     // broken.
     let mut harness = ObserverHarness::settled(3);
@@ -32,6 +32,11 @@ fn observer_that_receives_nothing_reports_no_losses() {
             .all(|subject| subject.unproven > 10)
     );
     assert_eq!(harness.most_losses(0, 1) + harness.most_losses(0, 2), 0);
+    let (_, last) = harness.nodes[0].reports.last().unwrap();
+    assert!(
+        last.ability == Ability::Alone && last.losses.len() > 10,
+        "{last:?}"
+    );
     // It may send one hint to the others, but does not repeat it.
     assert!(
         harness.nodes[0].hints.len() <= 2,

@@ -383,12 +383,11 @@ impl ObserverHarness {
             .map(|(_, report)| report)
     }
 
-    /// The highest number of losses in a report of `node` about `subject`.
+    /// The highest number of proven losses in a report of `node` about `subject`.
     pub(super) fn most_losses(&self, node: usize, subject: usize) -> usize {
-        let reports = self.nodes[node]
-            .reports
-            .iter()
-            .filter(|(_, report)| report.subject == id(subject));
+        let reports = self.nodes[node].reports.iter().filter(|(_, report)| {
+            report.subject == id(subject) && report.ability != crate::message::Ability::Alone
+        });
         reports.map(|(_, report)| report.losses.len()).max().unwrap_or(0)
     }
 }

@@ -26,6 +26,12 @@ use detector_k8s::objects::{FailOver, Node, OwnTaint, Pod, PodRef, Taint};
 /// Stewards may start a drill for 30 s after its request. It must have ended by this time.
 pub(crate) const DRILL_OVER: Duration = MAX_DRILL.saturating_add(Duration::from_secs(35));
 
+/// Whether a silence of this member at this time may be a drill.
+pub(crate) fn is_drill(member: MemberId, at: Instant, context: &Context) -> bool {
+    let drill_ms = context.nodes.get(member).and_then(|node| node.drill_ms);
+    drill_ms.is_some_and(|ms| Duration::from_millis(context.wall_ms(at).abs_diff(ms)) < DRILL_OVER)
+}
+
 /// How far the failure of a boot has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -480,10 +486,7 @@ impl FailedNode {
 
     /// Whether the silence may be a drill, as it began soon after the request for one.
     pub(crate) fn is_drill(&self, context: &Context) -> bool {
-        let node = context.nodes.get(self.incident.subject);
-        let drill_ms = node.and_then(|node| node.drill_ms);
-        drill_ms
-            .is_some_and(|ms| Duration::from_millis(context.wall_ms(self.death.at).abs_diff(ms)) < DRILL_OVER)
+        is_drill(self.subject(), self.death.at, context)
     }
 
     /// Whether any connection may end before its usual time. The host of a drill lives, and so may those of a large outage.
