@@ -172,8 +172,8 @@ steward:
     #   shutdown-grace: 900
     # Whether pods return to a host after a long outage: off, or on (evict one after another from the other hosts)
     #   rebalance: off
-    # What happens if more than a third of the nodes are silent, but at most half: off (their pods are handed over once
-    # no kubelet of theirs has renewed its Lease for a whole period), or on (nothing)
+    # What happens if the observers cannot decide, as with two nodes or if more than a third are silent: off (pods are
+    # handed over once the API server does not hear these nodes either), or on (nothing)
     #   hold-storms: off
     # Seconds of silence after which the pods of any node are given up and replaced, 0-60. A shorter pause only shifts
     # traffic to other pods. By default, each node has its own time from 1 to 40 s, by its kind of machine and the

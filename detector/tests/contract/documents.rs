@@ -581,6 +581,7 @@ fn abilities_of_an_observer_keep_their_names() {
         (Ability::MostSilent, "most_silent"),
         (Ability::NotObserver, "not_observer"),
         (Ability::Starved, "starved"),
+        (Ability::Alone, "most_silent"),
     ];
     for (ability, name) in abilities {
         assert_eq!(serde_json::to_value(ability).unwrap(), name);

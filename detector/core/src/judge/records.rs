@@ -354,11 +354,7 @@ impl ObserverRecords {
     pub(super) fn summary(&self, now: Instant) -> Vec<ObserverReport> {
         let summary = self.0.iter().map(|record| ObserverReport {
             observer: record.observer,
-            // Incidents store it, and the plugin of 0.5.0 can read no new word.
-            ability: record.report.as_ref().map(|report| match report.ability {
-                Ability::Alone => Ability::MostSilent,
-                ability => ability,
-            }),
+            ability: record.report.as_ref().map(|report| report.ability),
             losses: record.report.as_ref().map_or(0, |report| report.losses.len()),
             heard: record.last_sign.map(|sign| now.since(sign.latest())),
         });

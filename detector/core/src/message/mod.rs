@@ -152,7 +152,8 @@ pub enum Ability {
     /// Its own receive path stands still, or did so within the last window.
     Starved = 6,
     /// It has heard no other host for a window, so its own receive path may be at fault. Only such a report has losses
-    /// without that proof.
+    /// without that proof. Incidents store it under an older word, because the plugin of 0.5.0 can read no new one.
+    #[serde(rename = "most_silent", skip_deserializing)]
     Alone = 7,
 }
 
