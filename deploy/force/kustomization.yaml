@@ -8,6 +8,7 @@ patches:
 # Each file replaces the rules of one admission policy. Before version 5.2, kustomize reads only one patch from a file.
 - path: node-status.yaml
 - path: steward-nodes.yaml
+- path: steward-pod-owner.yaml
 - path: steward-pod-status.yaml
 - path: steward-pods.yaml
 - patch: |
