@@ -117,8 +117,8 @@ tests:
             exp_annotations:
               summary: Pods on 2 dead nodes wait for a proof that they can no longer write.
               description: Check your fence agent. Or power the machine off yourself, and then run `kubectl detector fence NODE`.
-              runbook: deploy/databases.md#any-storage-by-hand
-              runbook_url: deploy/alerts.md#nodefailuredetectorpodswaitforfence
+              runbook: deploy/docs/stateful.md#any-storage-by-hand
+              runbook_url: deploy/docs/runbook.md#nodefailuredetectorpodswaitforfence
       - alertname: NodeFailureDetectorFencedHostNeedsReboot
         eval_time: 44m
       - alertname: NodeFailureDetectorFencedHostNeedsReboot
@@ -129,8 +129,8 @@ tests:
             exp_annotations:
               summary: 1 nodes are fenced, and get no pods until their hosts are reset. A clean reboot could write to their old volumes.
               description: Power-cycle each host whose Node has the annotation node-failure-detector.io/fenced, or delete the Node if the machine is gone.
-              runbook: deploy/databases.md#bring-the-node-back
-              runbook_url: deploy/alerts.md#nodefailuredetectorfencedhostneedsreboot
+              runbook: deploy/docs/stateful.md#bring-the-node-back
+              runbook_url: deploy/docs/runbook.md#nodefailuredetectorfencedhostneedsreboot
 
   # Two stewards see the same lost zone.
   - interval: 1m
@@ -151,8 +151,8 @@ tests:
             exp_annotations:
               summary: "Zone b is lost: 10 nodes are silent."
               description: "`kubectl detector status` says how many of their pods run again, and why the others wait."
-              runbook: deploy/remediation.md#several-nodes-at-once
-              runbook_url: deploy/alerts.md#nodefailuredetectoroutage
+              runbook: deploy/docs/which-pods-move.md#several-nodes-at-once
+              runbook_url: deploy/docs/runbook.md#nodefailuredetectoroutage
 
   # Two stewards know the same suspect.
   - interval: 1m
@@ -174,8 +174,8 @@ tests:
             exp_annotations:
               summary: "Deployment shop/web may kill its hosts: it was on n1, n2 when they died."
               description: Its young pods are left to Kubernetes for an hour. Read the kernel logs of these hosts, and scale the workload down if it is the cause.
-              runbook: deploy/remediation.md#pods-that-kill-their-hosts
-              runbook_url: deploy/alerts.md#nodefailuredetectorworkloadissuspect
+              runbook: deploy/docs/which-pods-move.md#pods-that-kill-their-hosts
+              runbook_url: deploy/docs/runbook.md#nodefailuredetectorworkloadissuspect
 
   # Prometheus reaches agents only.
   - interval: 1m
@@ -194,8 +194,8 @@ tests:
             exp_annotations:
               summary: Prometheus finds no steward, so perhaps no dead host is replaced.
               description: Check the pods of the stewards, and whether Prometheus reaches their option `metrics`.
-              runbook: deploy/troubleshooting.md#an-agent-or-steward-does-not-start
-              runbook_url: deploy/alerts.md#nodefailuredetectorhasnosteward
+              runbook: deploy/docs/reference/troubleshooting.md#an-agent-or-steward-does-not-start
+              runbook_url: deploy/docs/runbook.md#nodefailuredetectorhasnosteward
 
   # Each alert fires during 20 bad minutes, and ends after them. Only a mistaken verdict counts for longer than ten minutes.
   - interval: 1m

@@ -52,7 +52,7 @@ jobs:
       - run: cargo xtask test --vm --kernel 6.1 --scene echo
       - run: cargo lab-test --test echo -- --test-threads=1
 
-  # The recipe of deploy/platforms.md#kind. The runner has Docker, kind, Helm and kubectl.
+  # The recipe of deploy/docs/reference/platforms.md#kind. The runner has Docker, kind, Helm and kubectl.
   kind:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

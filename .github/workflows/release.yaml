@@ -1,5 +1,5 @@
 # Publishes a release when a tag such as v0.6.0 is pushed. `cargo xtask release` builds the files, also on your own machine.
-# deploy/security.md shows how users verify them.
+# deploy/docs/security.md shows how users verify them.
 #
 # Each action is named by its commit, as somebody could move a tag.
 name: release

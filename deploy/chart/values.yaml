@@ -117,7 +117,7 @@ agent:
     #   softirq: auto
 
   # With false, the container has only the capabilities below, and a privileged init container mounts the BPF file
-  # system. The agent then cannot read the kernel's log. deploy/reference/installation.md explains each capability.
+  # system. The agent then cannot read the kernel's log. deploy/docs/reference/installation.md explains each capability.
   privileged: true
   capabilities: [SYS_ADMIN, NET_ADMIN, NET_RAW, NET_BIND_SERVICE, SYS_NICE, IPC_LOCK, SYS_PTRACE]
 
@@ -245,7 +245,7 @@ metrics:
   scrapeAnnotations: false
   # Alert rules, as a PrometheusRule of the Prometheus operator.
   alerts: false
-  # URL of the directory deploy in your copy of the repository. Each alert's runbook_url leads to alerts.md there.
+  # URL of the directory deploy in your copy of the repository. Each alert's runbook_url leads to docs/runbook.md there.
   runbookBase: ""
   # A dashboard, as a ConfigMap with the label `grafana_dashboard: "1"`. Grafana's sidecar imports it.
   dashboard: false

@@ -26,5 +26,5 @@ spec:
     helm:
       valuesObject:
         image: {repository: registry.example/node-failure-detector, tag: "1"}
-        # Set enforce when you have gone through deploy/enforce.md.
+        # Set enforce when you have gone through deploy/docs/production.md.
         mode: observe

@@ -1,4 +1,4 @@
-# Add these fields to a Cluster of CloudNativePG 1.30 or later that has three instances. See ../all-in-one.md#databases.
+# Add these fields to a Cluster of CloudNativePG 1.30 or later that has three instances. See deploy/docs/stateful.md#cloudnativepg.
 spec:
   inheritedMetadata:
     annotations: {node-failure-detector.io/fail-over-after: "2"}

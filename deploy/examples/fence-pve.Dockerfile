@@ -1,5 +1,5 @@
 # The image of medik8s' fence-agents-remediation, with the fence agent for Proxmox. It has not been built or run.
-# See deploy/databases.md#vms-on-your-own-hypervisor.
+# See deploy/docs/stateful.md#vms-on-your-own-hypervisor.
 #
 # 1. Copy /etc/pve/pve-root-ca.pem from a Proxmox host into an empty DIRECTORY, so that the agent can verify the API.
 # 2. Build the image for the version that you have installed, and push it:

@@ -1,4 +1,4 @@
-# A cluster for `kind create cluster --config`. deploy/platforms.md#kind has the other steps.
+# A cluster for `kind create cluster --config`. deploy/docs/reference/platforms.md#kind has the other steps.
 apiVersion: kind.x-k8s.io/v1alpha4
 kind: Cluster
 nodes:

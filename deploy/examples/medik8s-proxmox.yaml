@@ -1,5 +1,5 @@
 # Lets medik8s power-cycle a VM on Proxmox as soon as the stewards ask for it. Use it instead of medik8s.yaml, which explains
-# the sequence. Neither the operators nor Proxmox were run. See deploy/databases.md#vms-on-your-own-hypervisor.
+# the sequence. Neither the operators nor Proxmox were run. See deploy/docs/stateful.md#vms-on-your-own-hypervisor.
 #
 # For vSphere, keep the operator's own image, and set the agent to fence_vmware_rest. --ip is then your vCenter, --plug is the
 # name of each VM, and --ssl replaces --pve-node-auto. The operator's container must trust vCenter's certificate.

@@ -217,7 +217,7 @@ impl StewardMetrics {
                 tracing::warn!(
                     cap = cap.name(),
                     times,
-                    "a cap has left out some work; see deploy/reference/installation.md#caps"
+                    "a cap has left out some work; see deploy/docs/reference/installation.md#caps"
                 );
                 series.inc_by(times);
             }

@@ -1,4 +1,4 @@
-//! The table of all metrics. `cargo xtask docs` generates `deploy/reference/metrics.md` from it.
+//! The table of all metrics. `cargo xtask docs` generates `deploy/docs/reference/metrics.md` from it.
 
 use crate::cli::raw::Role;
 

@@ -1,5 +1,5 @@
 //! IO: reads a whole file, or the output of a program, up to a limit in bytes. A pipe or a device has no size, so the limit
-//! holds for what is read. `deploy/reference/files.md` lists the limits.
+//! holds for what is read. `deploy/docs/reference/files.md` lists the limits.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};

@@ -23,7 +23,7 @@ const MEMORY_FACTOR: usize = 24;
 
 /// The error for a text that [`is_over_limit`].
 pub(crate) const OVER_LIMIT: &str =
-    "the YAML exceeds a limit of size, depth or aliases (deploy/reference/files.md)";
+    "the YAML exceeds a limit of size, depth or aliases (deploy/docs/reference/files.md)";
 
 /// The JSON of each document.
 ///

@@ -1,4 +1,4 @@
-//! The limits of `deploy/reference/files.md`, and the text of errors and warnings about a user's files.
+//! The limits of `deploy/docs/reference/files.md`, and the text of errors and warnings about a user's files.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs;

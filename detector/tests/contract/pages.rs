@@ -15,11 +15,11 @@ use detector_core::names::{GATE, PREFIX};
 
 const PAGES: &[(&str, &[Part])] = &[
     (
-        "deploy/reference/metrics.md",
+        "deploy/docs/reference/metrics.md",
         &[("metrics", || Ok(reference::metrics()))],
     ),
     (
-        "deploy/reference/objects.md",
+        "deploy/docs/reference/objects.md",
         &[
             ("set keys", || Ok(keys::set_by_users())),
             ("written keys", || Ok(keys::written())),
@@ -27,11 +27,11 @@ const PAGES: &[(&str, &[Part])] = &[
         ],
     ),
     (
-        "deploy/reference/options.md",
+        "deploy/docs/reference/options.md",
         &[("options", || Ok(reference::options()))],
     ),
     (
-        "deploy/reference/reasons.md",
+        "deploy/docs/reference/reasons.md",
         &[
             ("holds", reference::holds),
             ("causes", reference::causes),
@@ -40,7 +40,7 @@ const PAGES: &[(&str, &[Part])] = &[
         ],
     ),
     (
-        "deploy/troubleshooting.md",
+        "deploy/docs/reference/troubleshooting.md",
         &[("doctor", || Ok(doctor_with_a_small_buffer()))],
     ),
 ];
@@ -77,7 +77,7 @@ fn generated_parts_are_current() -> Result<()> {
 
 #[test]
 fn reference_names_each_problem_of_a_host() -> Result<()> {
-    let page = read("deploy/reference/health.md")?;
+    let page = read("deploy/docs/reference/health.md")?;
     let missing: Vec<_> = Problem::reasons()
         .filter(|reason| !page.contains(&format!("`{reason}`")))
         .collect();
@@ -88,7 +88,7 @@ fn reference_names_each_problem_of_a_host() -> Result<()> {
 #[test]
 fn reference_names_each_label_annotation_taint_and_condition() -> Result<()> {
     let (page, source) = (
-        read("deploy/reference/objects.md")?,
+        read("deploy/docs/reference/objects.md")?,
         read("detector/core/src/names.rs")?,
     );
     let literals = source.split('"').skip(1).step_by(2);
@@ -114,7 +114,7 @@ fn each_alert_names_its_section() -> Result<()> {
 
 #[test]
 fn each_alert_has_steps_for_the_person_on_call() -> Result<()> {
-    let (rules, page) = (read("deploy/alerts.yaml")?, read("deploy/alerts.md")?);
+    let (rules, page) = (read("deploy/alerts.yaml")?, read("deploy/docs/runbook.md")?);
     let alerts: Vec<_> = rules
         .lines()
         .filter_map(|line| line.trim().strip_prefix("- alert: "))

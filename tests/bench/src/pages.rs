@@ -22,19 +22,22 @@ const END: &str = "<!-- end -->";
 pub type Part = (&'static str, fn() -> Result<String>);
 
 /// The pages that show the stored samples.
-pub const FIGURES: [(&str, &[Part]); 8] = [
-    ("README.md", &[("headline", figures::headline)]),
+pub const FIGURES: [(&str, &[Part]); 4] = [
+    (
+        "README.md",
+        &[("timeline", figures::timeline), ("headline", figures::headline)],
+    ),
     ("tests/lab/measured/README.md", figures::PARTS),
     ("tests/bench/README.md", &[("runs", figures::runs)]),
-    ("deploy/concepts.md", &[("learned", delays::learned)]),
-    ("deploy/platforms.md", &[("cilium", delays::cilium)]),
-    ("deploy/reference/remediation.md", &[("quota", delays::quota)]),
-    ("deploy/clients.md", &[("clients", clients::section)]),
     (
-        "deploy/all-in-one.md",
+        "tests/lab/measured/scenarios.md",
         &[
+            ("clients", clients::section),
             ("outside", all_in_one::outside),
             ("database", all_in_one::database),
+            ("cilium", delays::cilium),
+            ("learned", delays::learned),
+            ("quota", delays::quota),
         ],
     ),
 ];

@@ -1,5 +1,5 @@
 # Three runs of two pods each that hang if a pod does not end: an indexed Job, a JobSet and a LeaderWorkerSet. They have the
-# settings of deploy/jobs.md. One pod of each prefers node-4, and fails on SIGUSR1.
+# settings of deploy/docs/stateful.md#jobs-and-training-runs. One pod of each prefers node-4, and fails on SIGUSR1.
 apiVersion: v1
 kind: List
 items:

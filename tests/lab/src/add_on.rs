@@ -34,7 +34,7 @@ pub const DNS_PORT: u16 = 30_053;
 /// See [`TRAEFIK_PORT`].
 pub const PROMETHEUS_PORT: u16 = 30_090;
 
-/// The settings that `deploy/clients.md` advises.
+/// The settings that `deploy/docs/traffic.md` advises.
 pub const TRAEFIK_ADVICE: [&str; 3] = [
     "--providers.providersThrottleDuration=100ms",
     "--serversTransport.forwardingTimeouts.dialTimeout=1s",

@@ -12,6 +12,16 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::Cli;
 use crate::command::{capture, tool};
 
+/// The files whose text can send a user to a page: the programs, and the chart with its notes, alerts and examples.
+const SOURCES: [&str; 6] = [
+    "detector/*.rs",
+    "deploy/*.yaml",
+    "deploy/*.txt",
+    "deploy/*.tpl",
+    "deploy/*.json",
+    "deploy/*Dockerfile",
+];
+
 /// Checks all pages that git knows. The error lists all problems.
 pub(crate) fn check(root: &Path) -> Result<()> {
     let pages = texts(root, "*.md")?;
@@ -24,8 +34,10 @@ pub(crate) fn check(root: &Path) -> Result<()> {
             errors.extend(problems.map(|problem| format!("\n  {}:{line}: {problem}", page.display())));
         }
     }
-    let mut sources = texts(root, "detector/*.rs")?;
-    sources.extend(texts(root, "deploy/*.yaml")?);
+    let mut sources = BTreeMap::new();
+    for pattern in SOURCES {
+        sources.extend(texts(root, pattern)?);
+    }
     for (source, text) in sources {
         for (line, content) in (1..).zip(text.lines()) {
             let problems = references(content)
@@ -49,7 +61,7 @@ fn texts(root: &Path, pattern: &str) -> Result<BTreeMap<PathBuf, String>> {
     Ok(capture(&mut list)?.lines().filter_map(read).collect())
 }
 
-/// The pages that a line of source code names, such as `deploy/README.md#ports`.
+/// The pages that a line of source code names, such as `deploy/docs/install.md#ports`.
 fn references(line: &str) -> impl Iterator<Item = &str> {
     line.split(|c: char| !c.is_alphanumeric() && !"/.#-_".contains(c))
         .map(|word| word.trim_end_matches('.'))

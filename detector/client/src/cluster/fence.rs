@@ -144,12 +144,12 @@ fn check_stewards(
     let settings = installation.settings()?;
     let force = settings
         .force
-        .ok_or("the stewards do not have the option `force: on`: see deploy/databases.md")?;
+        .ok_or("the stewards do not have the option `force: on`: see deploy/docs/stateful.md")?;
     let mesh = mesh
         .filter(|mesh| !is_stale(mesh, now_ms))
         .ok_or("no steward works: see `kubectl detector status`")?;
     if mesh.mode != Mode::Enforce {
-        return Err("the stewards are in mode observe: see deploy/enforce.md".to_owned());
+        return Err("the stewards are in mode observe: see deploy/docs/production.md".to_owned());
     }
     if let Some(reason) = &installation.paused {
         return Err(format!("the pause switch is on ({reason})"));

@@ -203,9 +203,7 @@ async fn unobserved_nodes(api: &ClusterApi) -> anyhow::Result<Vec<String>> {
 fn missing_pods(component: Component, workload: Option<&Workload>, waiting: &[String]) -> Option<String> {
     let name = component.label();
     let Some(workload) = workload else {
-        return Some(format!(
-            "there are no {name}s: see the section Install in deploy/README.md"
-        ));
+        return Some(format!("there are no {name}s: see deploy/docs/install.md"));
     };
     let (ready, wanted) = (workload.ready(), workload.wanted());
     (ready < wanted || wanted == 0).then(|| {
@@ -236,7 +234,7 @@ fn installation_problems(installation: &Installation, mesh: Option<&MeshStatus>)
         problems.push(match mesh.filter(|mesh| !mesh.paused) {
             Some(_) => format!(
                 "the pause switch is on ({reason:?}), but the stewards have not confirmed it, so pods may still move: \
-                 if this stays for 20 s, see deploy/troubleshooting.md#stop-every-write"
+                 if this stays for 20 s, see deploy/docs/runbook.md#stop-every-write"
             ),
             None => format!(
                 "the pause switch is on ({reason:?}), so no pod is moved: remove the key `paused` from the ConfigMap {}",

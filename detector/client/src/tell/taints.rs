@@ -162,7 +162,7 @@ impl<'a> Situation<'a> {
             || mesh.is_some_and(|mesh| mesh.mode == Mode::Observe);
         Some(if own == OwnTaint::Dead && node.is_fenced() {
             "it is fenced. Reset the machine, without a clean shutdown, and remove no taint before: see \
-             deploy/databases.md#bring-the-node-back"
+             deploy/docs/stateful.md#bring-the-node-back"
         } else if mesh.is_none() {
             "no steward reports its state, so none may be there to remove it"
         } else if own == OwnTaint::Degraded && node.own_taint(OwnTaint::Evacuation).is_some() {
@@ -171,7 +171,7 @@ impl<'a> Situation<'a> {
             "it goes 10 s after the kubelet and the container runtime work again"
         } else if node.fence.is_some() && is_dry_run {
             "it has a fence, which no steward lifts in mode observe or while the pause switch is on: see \
-             deploy/operate.md#remove-a-fence-by-hand"
+             deploy/docs/operate.md#remove-a-fence-by-hand"
         } else if node.fence.is_some() {
             "it was reset after a fence, and waits until its old volumes are detached: see `kubectl get volumeattachments`"
         } else {

@@ -8,8 +8,9 @@ use std::path::Path;
 /// Checks that the manual has a block of this name, and that `output` has all lines of each.
 pub(crate) fn assert_shown(name: &str, output: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let guides = fs::read_dir(root.join("deploy")).unwrap();
-    let paths = guides
+    let paths = ["deploy/docs", "deploy/docs/reference"]
+        .into_iter()
+        .flat_map(|directory| fs::read_dir(root.join(directory)).unwrap())
         .map(|entry| entry.unwrap().path())
         .chain([root.join("README.md")]);
     let pages = paths.filter(|path| path.extension().is_some_and(|end| end == "md"));

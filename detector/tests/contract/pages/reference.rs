@@ -92,8 +92,8 @@ pub(super) fn causes() -> Result<String> {
             Cause::Kubelet => "Three health checks failed, or it was too busy to answer for a minute. Read its log, or correct `kubelet-healthz`.",
             Cause::Runtime => "Start it, or correct `container-runtimes`.",
             Cause::Kernel | Cause::Network | Cause::Storage => "See its [condition](health.md).",
-            Cause::Key => "See [lost key file](../troubleshooting.md#lost-key-file).",
-            Cause::ControlPath => "[Open the port](../troubleshooting.md#a-firewall-closes-the-mesh-port).",
+            Cause::Key => "See [lost key file](troubleshooting.md#lost-key-file).",
+            Cause::ControlPath => "[Open the port](troubleshooting.md#a-firewall-closes-the-mesh-port).",
             Cause::SharedIdentity => "See the [hold](#holds) of this name.",
         };
         Ok(vec![name(cause)?, cause.to_string(), fix.to_owned()])

@@ -1,4 +1,4 @@
-//! The figures in `deploy/all-in-one.md`.
+//! The figures of all-in-one machines, in `tests/lab/measured/scenarios.md`.
 
 use anyhow::Result;
 

@@ -1,4 +1,4 @@
-//! The figures of real clients, in `deploy/clients.md`.
+//! The figures of real clients, in `tests/lab/measured/scenarios.md`.
 
 use anyhow::Result;
 

@@ -2,7 +2,7 @@
 
 use std::iter::once;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use xtask_options::FIGURES;
 
 use super::samples::Samples;
@@ -62,10 +62,10 @@ pub(super) fn headline() -> Result<String> {
     );
     let sum = |count| samples.cell(&format!("connections/quiet/ours/*/{count}"), Sum);
     Ok(format!(
-        "{}\nNo living node was declared dead. Clients that wait for 3 s lost {} of {} new connections. An agent needs {} MiB.\n\n\
+        "{}\nNo node was declared dead unless the test had cut it off. Clients that wait for 3 s lost {} of {} new connections. An agent needs {} MiB.\n\n\
          - {}\n\
          - If the node also led the control plane, its pods are Ready after {}.\n\
-         - PostgreSQL commits again after {}, with storage that locks the node out at once. Cloud disks can need minutes.\n",
+         - With the option `force`, PostgreSQL commits again after {}. Our test storage locks the node out at once, but cloud disks can need minutes.\n",
         grid("A node with two pods loses power", &rows, &columns)?,
         sum("failed")?,
         sum("sent")?,
@@ -74,6 +74,33 @@ pub(super) fn headline() -> Result<String> {
         samples.cell("production/leaders/ready", Seconds)?,
         samples.cell("default_kubelet/answers", Seconds)?,
     ))
+}
+
+/// The README's picture. It shows the same samples as [`headline`], with ten marks for each power of ten above 10 ms.
+pub(super) fn timeline() -> Result<String> {
+    let steps = [
+        ("Node declared dead", "verdict"),
+        ("No endpoint on it is ready", "endpoints"),
+        ("All replacement pods Ready", "ready"),
+    ];
+    let samples = Samples::stored()?;
+    let bar = |name: String| -> Result<String> {
+        let median = samples.series(&name)?.p50();
+        let ms = median.with_context(|| format!("{name} has no median"))?;
+        let length = (ms / 10.0).log10() * 10.0;
+        let marks = (1..=u8::MAX)
+            .take_while(|&mark| f64::from(mark) <= length)
+            .count();
+        Ok(format!("{} {}", "█".repeat(marks), samples.cell(&name, Seconds)?))
+    };
+    let mut parts = vec!["Time after a power cut, on a logarithmic scale\n".to_owned()];
+    for (label, key) in steps {
+        let (ours, stock) = (bar(format!("ours/{key}"))?, bar(format!("stock/{key}"))?);
+        parts.push(format!(
+            "{label}\n  with the detector {ours}\n  Kubernetes alone  {stock}\n"
+        ));
+    }
+    Ok(format!("```text\n{}```\n", parts.join("\n")))
 }
 
 fn origin() -> Result<String> {

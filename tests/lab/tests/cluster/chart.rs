@@ -300,10 +300,10 @@ fn every_object_has_the_common_labels() -> Result<()> {
 #[test]
 fn each_alert_links_to_its_steps() -> Result<()> {
     for (base, page) in [
-        ("null", "deploy/alerts.md"),
+        ("null", "deploy/docs/runbook.md"),
         (
             "https://git.example/deploy/",
-            "https://git.example/deploy/alerts.md",
+            "https://git.example/deploy/docs/runbook.md",
         ),
     ] {
         let values = format!("metrics.enabled=true,metrics.alerts=true,metrics.runbookBase={base}");

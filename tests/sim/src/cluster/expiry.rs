@@ -1,4 +1,4 @@
-//! The check of each run that all which stewards put on a healthy node ends, within the times of `deploy/maintenance.md`.
+//! The check of each run that all which stewards put on a healthy node ends, within the times of `detector/controller/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,7 +8,7 @@ use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
 const CHECK: &str = "ready to remediate";
-const DOCS: &str = "deploy/enforce.md#checklist-for-mode-enforce";
+const DOCS: &str = "deploy/docs/production.md#checklist";
 
 /// `others` are all other findings. Observing is no problem, so this one never changes the exit code.
 pub(super) fn finding(facts: &Facts, others: &[Finding]) -> Option<Finding> {

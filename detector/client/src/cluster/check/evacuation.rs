@@ -11,7 +11,7 @@ use detector_options::{evacuate, table};
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
-const CAUSES: &str = "deploy/sick-nodes.md#causes";
+const CAUSES: &str = "deploy/docs/unhealthy-nodes.md#causes";
 
 /// The agents' options that decide when a node is `Degraded`.
 const HEALTH_OPTIONS: [&str; 3] = [
@@ -92,7 +92,7 @@ fn daemon_sets(facts: &Facts) -> Option<Finding> {
                 list(&kept_away)
             ),
             "cordon a node before you repair it, or give them this toleration:",
-            "deploy/platforms.md#daemonsets",
+            "deploy/docs/reference/platforms.md#daemonsets",
         )
     })
 }

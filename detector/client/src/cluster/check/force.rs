@@ -10,7 +10,7 @@ use detector_k8s::scope::Scope;
 use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
-const DOCS: &str = "deploy/cluster.md#fence";
+const DOCS: &str = "deploy/docs/reference/commands.md#fence";
 
 /// The policies that have other rules with the option. Each then has a variable whose name begins with `force`.
 pub(super) const POLICIES: [&str; 4] = [
@@ -43,7 +43,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 Level::Degraded,
                 problem,
                 cure,
-                "deploy/README.md#options",
+                "deploy/docs/install.md#options",
             )]
         }
     }
@@ -88,7 +88,7 @@ fn drivers(facts: &ForceFacts, options: &Force) -> Option<Finding> {
             format!(
                 "{name} attaches a volume while the old host may still have it, which can give it two writers"
             ),
-            "remove it from force-drivers, and use the gate or the proof Off: see deploy/databases.md",
+            "remove it from force-drivers, and use the gate or the proof Off: see deploy/docs/stateful.md",
             DOCS,
         ));
     }
@@ -189,6 +189,6 @@ fn leftovers(facts: &Facts) -> Option<Finding> {
         Level::Degraded,
         format!("the option force is off, so nobody removes the fence, or the request for one, from {names}"),
         "reset the hosts that are fenced, without a clean reboot. Then switch the option on again, or remove the records yourself",
-        "deploy/operate.md#switch-force-off",
+        "deploy/docs/operate.md#switch-force-off",
     ))
 }

@@ -14,7 +14,7 @@ use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
 const CHECK: &str = "gate";
-const DOCS: &str = "deploy/gate.md#why-a-gate-is-off";
+const DOCS: &str = "deploy/docs/reference/gate.md#why-a-gate-is-off";
 
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     let gates = facts.mesh.as_ref().map(gates::of).unwrap_or_default();
@@ -69,7 +69,7 @@ fn without_zone(facts: &Facts) -> Option<Finding> {
             list(&nodes)
         );
         let cure = format!("label each Node with its rack, room or hypervisor as {ZONE}");
-        Finding::new(CHECK, Level::Degraded, found, cure, "deploy/gate.md#guards")
+        Finding::new(CHECK, Level::Degraded, found, cure, "deploy/docs/reference/gate.md#guards")
     })
 }
 
@@ -93,7 +93,7 @@ fn behind_webhooks(facts: &Facts) -> Vec<Finding> {
             let cure = format!(
                 "exempt the agents in this webhook with matchConditions: [{{name: not-node-failure-detector-agent, expression: \"{AGENTS_EXEMPTION}\"}}]"
             );
-            Finding::new(CHECK, Level::Degraded, found, cure, "deploy/gate.md#webhooks")
+            Finding::new(CHECK, Level::Degraded, found, cure, "deploy/docs/reference/gate.md#webhooks")
         })
     });
     findings.collect()

@@ -48,7 +48,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
         .collect();
     findings.extend(handed_over(facts));
     if facts.installation.agents.is_none() && facts.installation.stewards.is_none() {
-        let install = "deploy/README.md#install";
+        let install = "deploy/docs/install.md#install-the-chart";
         findings.push(Finding::fine("installation", "nothing is installed yet", install));
         return findings;
     }
@@ -61,7 +61,10 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     );
     findings.extend(facts.lacks_evictions.then(no_evictions));
     findings.extend(facts.installation.lacks_switch.then(|| {
-        let (found, docs) = ("its ConfigMap is missing", "deploy/operate.md#the-pause-switch");
+        let (found, docs) = (
+            "its ConfigMap is missing",
+            "deploy/docs/operate.md#the-pause-switch",
+        );
         Finding::new("pause switch", Level::Degraded, found, create_switch(), docs)
     }));
     findings.push(keys(facts));
@@ -74,7 +77,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
                 age(mesh, facts.now_ms).as_secs()
             ),
             "look at the logs of the stewards",
-            "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
+            "deploy/docs/reference/troubleshooting.md#an-agent-or-steward-does-not-start",
         )),
         Some(mesh) => findings.extend(
             [ports(facts, mesh), profiles(mesh)]
@@ -87,7 +90,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             Level::Degraded,
             "no steward has written it, so ports and profiles are not checked",
             "wait for 10 s after the start of the stewards, or look at their logs",
-            "deploy/troubleshooting.md#an-agent-or-steward-does-not-start",
+            "deploy/docs/reference/troubleshooting.md#an-agent-or-steward-does-not-start",
         )),
     }
     findings.extend(super::rehearsal::findings(facts));
@@ -97,14 +100,14 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
 /// Nothing is said while no pod is overdue. Pods can outlast the installation.
 fn handed_over(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "handed-over pods";
-    const DOCS: &str = "deploy/troubleshooting.md#a-pod-stays-handed-over";
+    const DOCS: &str = "deploy/docs/reference/troubleshooting.md#a-pod-stays-handed-over";
     let overdue = facts.impact.overdue();
     let problem = overdue.map(|found| Finding::new(CHECK, Level::Degraded, found, GIVE_BACK, DOCS));
     problem.or_else(|| Some(Finding::fine(CHECK, facts.impact.unchecked.first()?, DOCS)))
 }
 
 fn workloads(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/troubleshooting.md#an-agent-or-steward-does-not-start";
+    const DOCS: &str = "deploy/docs/reference/troubleshooting.md#an-agent-or-steward-does-not-start";
     let installation = &facts.installation;
     let parts = [
         ("agents", &installation.agents),
@@ -155,7 +158,7 @@ fn ready(name: &str, workload: &Workload) -> (String, bool) {
 }
 
 fn check_policies(facts: &Facts, policies: &BTreeSet<String>) -> Finding {
-    const DOCS: &str = "deploy/reference/installation.md#the-installation";
+    const DOCS: &str = "deploy/docs/reference/installation.md#the-installation";
     let force = facts
         .installation
         .settings()
@@ -196,13 +199,13 @@ fn no_evictions() -> Finding {
         Level::Degraded,
         "rebalance or evacuate is set, but stewards may not evict pods, so none returns to its node or leaves a sick one",
         "set the option as a value of the chart, or run `kubectl apply -k deploy/rebalance`",
-        "deploy/README.md#without-helm",
+        "deploy/docs/install.md#without-helm",
     )
 }
 
 /// The agent writes its key when it starts. The values of the chart can keep agents off some Nodes.
 fn keys(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/troubleshooting.md#a-node-is-not-observed";
+    const DOCS: &str = "deploy/docs/reference/troubleshooting.md#a-node-is-not-observed";
     let agents = facts.installation.agents.as_ref().map_or(0, Workload::wanted);
     let (with, without): (Vec<_>, Vec<_>) = facts
         .nodes
@@ -226,7 +229,7 @@ fn keys(facts: &Facts) -> Finding {
 
 /// Lost links between living hosts are closed ports. The name of the check has the default ports, as scripts rely on it.
 fn ports(facts: &Facts, mesh: &MeshStatus) -> Finding {
-    const DOCS: &str = "deploy/README.md#ports";
+    const DOCS: &str = "deploy/docs/install.md#ports";
     let living = mesh
         .nodes
         .iter()
@@ -276,7 +279,7 @@ fn ports(facts: &Facts, mesh: &MeshStatus) -> Finding {
 }
 
 fn profiles(mesh: &MeshStatus) -> Finding {
-    const DOCS: &str = "deploy/README.md#options";
+    const DOCS: &str = "deploy/docs/install.md#options";
     let others = mesh.nodes.iter().filter(|(_, node)| node.other_profile);
     let others: Vec<&str> = others.map(|(name, _)| name.as_str()).collect();
     if others.is_empty() {
@@ -297,7 +300,7 @@ fn refusals(mesh: &MeshStatus) -> Option<Finding> {
         Level::Fine,
         partial_refusals(mesh)?,
         "give clients timeouts of their own. `detector doctor` on a node names the plugin",
-        "deploy/remediation.md#connections",
+        "deploy/docs/traffic.md#new-connections",
     ))
 }
 
@@ -323,13 +326,13 @@ fn realtime(facts: &Facts, mesh: &MeshStatus) -> Option<Finding> {
             level,
             found,
             cure,
-            "deploy/platforms.md#real-time-priority",
+            "deploy/docs/reference/platforms.md#real-time-priority",
         )
     })
 }
 
 fn check_clocks(facts: &Facts, clocks: &BTreeMap<String, i64>) -> Finding {
-    const DOCS: &str = "deploy/cluster.md#clocks";
+    const DOCS: &str = "deploy/docs/reference/commands.md#clocks";
     // A kubelet that is down renews no Lease, and its Node stays Ready for 45 s.
     let is_silent = |name: &str| {
         let node = facts.mesh.as_ref().and_then(|mesh| mesh.nodes.get(name));

@@ -7,7 +7,7 @@ use detector_k8s::view::NodeView;
 use detector_support::diagnosis::Level;
 
 const CHECK: &str = "leaders";
-const DOCS: &str = "deploy/all-in-one.md#leaders";
+const DOCS: &str = "deploy/docs/reference/leaders.md#leaders";
 
 const SCHEDULER: &str = "kube-system/kube-scheduler";
 const CONTROLLER_MANAGER: &str = "kube-system/kube-controller-manager";

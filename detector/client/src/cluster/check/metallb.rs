@@ -10,7 +10,7 @@ use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
 const CHECK: &str = "outside addresses";
-const DOCS: &str = "deploy/all-in-one.md#outside-clients";
+const DOCS: &str = "deploy/docs/traffic.md#metallb";
 
 pub(super) const PATH: &str = "/apis/metallb.io/v1beta1/l2advertisements";
 pub(super) const POOLS: &str = "/apis/metallb.io/v1beta1/ipaddresspools";

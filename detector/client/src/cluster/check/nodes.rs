@@ -14,9 +14,9 @@ use detector_k8s::view::NodeView;
 use detector_support::diagnosis::{Level, OLDEST_KERNEL, version, window_level};
 use detector_support::text::list;
 
-const REQUIREMENTS: &str = "deploy/README.md#requirements";
-const PLATFORMS: &str = "deploy/platforms.md#others";
-const STALLS: &str = "deploy/troubleshooting.md#stalls";
+const REQUIREMENTS: &str = "deploy/docs/install.md#requirements";
+const PLATFORMS: &str = "deploy/docs/reference/platforms.md#others";
+const STALLS: &str = "deploy/docs/reference/troubleshooting.md#stalls";
 
 /// The first kernel that never leaves softirqs to ksoftirqd. Some vendors have backported the change.
 const PROMPT_KERNEL: (u32, u32) = (6, 5);
@@ -86,7 +86,7 @@ fn kubernetes(facts: &Facts) -> Finding {
 }
 
 fn rights(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/reference/installation.md#the-installation";
+    const DOCS: &str = "deploy/docs/reference/installation.md#the-installation";
     let mut missing: Vec<String> = facts
         .forbidden
         .iter()
@@ -116,7 +116,7 @@ fn rights(facts: &Facts) -> Finding {
 }
 
 fn platforms(facts: &Facts) -> Finding {
-    const DOCS: &str = "deploy/README.md#nodes-without-an-agent";
+    const DOCS: &str = "deploy/docs/install.md#nodes-without-an-agent";
     let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for node in &facts.nodes {
         if let Some(platform) = platform_without_agent(node) {
@@ -166,7 +166,7 @@ fn systems(nodes: &[&NodeView]) -> Finding {
         Level::Degraded,
         format!("no program for {}", list(&others)),
         "exclude these Nodes by the node affinity of the DaemonSet",
-        "deploy/README.md#nodes-without-an-agent",
+        "deploy/docs/install.md#nodes-without-an-agent",
     )
 }
 
@@ -286,7 +286,7 @@ fn addresses(nodes: &[&NodeView]) -> Finding {
             Level::Degraded,
             format!("neither InternalIP nor ExternalIP: {}", list(&names_of(without))),
             "give these Nodes an address, for example with the kubelet's option --node-ip",
-            "deploy/troubleshooting.md#a-node-is-not-observed",
+            "deploy/docs/reference/troubleshooting.md#a-node-is-not-observed",
         );
     }
     let mut owners: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
@@ -302,7 +302,7 @@ fn addresses(nodes: &[&NodeView]) -> Finding {
             Level::Degraded,
             format!("{address} belongs to {}", list(&owners)),
             "give each host an address of its own. Until then, none of them is declared dead",
-            "deploy/troubleshooting.md#degraded",
+            "deploy/docs/reference/troubleshooting.md#degraded",
         );
     }
     Finding::fine("addresses", "each Node has its own", REQUIREMENTS)

@@ -13,7 +13,7 @@ use detector_options::table;
 use detector_support::diagnosis::Level;
 
 const CHECK: &str = "pod addresses";
-const DOCS: &str = "deploy/platforms.md#ipv6";
+const DOCS: &str = "deploy/docs/reference/platforms.md#ipv6";
 
 /// None: all pods have private addresses.
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {

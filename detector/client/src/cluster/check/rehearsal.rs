@@ -11,8 +11,8 @@ use detector_support::diagnosis::Level;
 use detector_support::text::list;
 
 const CHECK: &str = "rehearsal";
-const DOCS: &str = "deploy/cluster.md#rehearsals";
-const WEBHOOKS: &str = "deploy/remediation.md#webhooks";
+const DOCS: &str = "deploy/docs/reference/commands.md#rehearsals";
+const WEBHOOKS: &str = "deploy/docs/reference/webhooks.md";
 
 /// One finding for each problem, or one that says what was rehearsed.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {

@@ -367,13 +367,13 @@ fn problem_has_lines_with_fix_and_page() {
         Level::Degraded,
         "wrong: n1\n(60 s)",
         "run chrony",
-        "deploy/cluster.md#clocks",
+        "deploy/docs/reference/commands.md#clocks",
     );
     assert_eq!(
         render(&[finding]),
         "clocks  DEGRADED    wrong: n1 (60 s)\n\
          \x20                   fix: run chrony\n\
-         \x20                   see deploy/cluster.md#clocks\n"
+         \x20                   see deploy/docs/reference/commands.md#clocks\n"
     );
 }
 

@@ -9,7 +9,7 @@ use detector_k8s::view::ZONE;
 use detector_support::diagnosis::Level;
 use detector_support::text::printable;
 
-const DOCS: &str = "deploy/remediation.md#several-nodes-at-once";
+const DOCS: &str = "deploy/docs/which-pods-move.md#several-nodes-at-once";
 
 /// None: there are fewer than two zones. A warning leaves the exit code alone, as a cluster in two zones cannot avoid it.
 pub(super) fn finding(facts: &Facts) -> Option<Finding> {

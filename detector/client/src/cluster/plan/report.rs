@@ -137,7 +137,7 @@ impl PlanReport {
             return match self.ways_out.values().filter(|way| way.needs_only_force).count() {
                 0 => String::new(),
                 pods => format!(
-                    "The option force may move {pods} more: see deploy/databases.md, and try this command with `--force on`.\n"
+                    "The option force may move {pods} more: see deploy/docs/stateful.md, and try this command with `--force on`.\n"
                 ),
             };
         }

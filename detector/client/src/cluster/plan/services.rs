@@ -184,7 +184,7 @@ pub(super) fn describe(waiting: &[WaitingService]) -> String {
         format!("{service}: otherwise a short pause would {harm}")
     });
     section(
-        "\nThese Services keep a silent endpoint until move-after (deploy/reference/remediation.md#endpoints-that-wait):",
+        "\nThese Services keep a silent endpoint until move-after (deploy/docs/traffic.md#endpoints-that-wait):",
         lines,
     )
 }

@@ -69,7 +69,7 @@ pub fn explain_hold(hold: Hold) -> Advice {
         Hold::Ledger => (
             "The stewards could not read their list of the nodes on which they work.",
             "Usually the API server was slow or down, and they went on by themselves. If it is healthy and this lasts, check the \
-             ConfigMap node-failure-detector-ledger: see the section Holds in deploy/troubleshooting.md.",
+             ConfigMap node-failure-detector-ledger: see deploy/docs/reference/troubleshooting.md#holds.",
         ),
         Hold::SharedIdentity => (
             "Another host uses the same Node or the same address, so the silence of one of them proves nothing.",
@@ -85,7 +85,7 @@ pub(super) const NOTHING: &str = "Nothing to do.";
 /// The cure for a pod that can be in use by a host which nobody hears.
 const POWER_OFF: &str = "Make sure that the machine is off. Then delete its Node, or set the taint \
     node.kubernetes.io/out-of-service=nodeshutdown:NoExecute on it. With the option force, run `kubectl detector fence` \
-    instead: see deploy/databases.md.";
+    instead: see deploy/docs/stateful.md.";
 
 /// Explains why a pod stayed on a sick node. The advice about a dead one would be wrong there.
 pub(super) fn explain_sick_stay(text: &str) -> Advice {
@@ -135,7 +135,7 @@ pub fn explain_spared(text: &str) -> Advice {
     let Some(reason) = StayReason::from_text(text) else {
         return Advice::new(
             format!("The steward's reason: {text}."),
-            "See the section \"Pods stay on the dead host\" in deploy/troubleshooting.md.",
+            "See the section \"Pods stay on the dead host\" in deploy/docs/runbook.md.",
         );
     };
     let (why, cure) = match reason {
@@ -150,13 +150,13 @@ pub fn explain_spared(text: &str) -> Advice {
         ),
         StayReason::Job => (
             "The pod belongs to a Job, which may fail if its pod is deleted.",
-            "Kubernetes replaces the pod after some minutes. To let a Job continue in seconds, see deploy/jobs.md.",
+            "Kubernetes replaces the pod after some minutes. To let a Job continue in seconds, see deploy/docs/stateful.md#jobs-and-training-runs.",
         ),
         StayReason::JobHangs => (
             "The pod belongs to a Job that waits for its end, so the Job hangs for as long as the node is dead.",
             "If a twin of the pod does no harm, set the option release-pods, and give the pod the annotation \
              node-failure-detector.io/release: \"true\". Otherwise make sure that the machine is off, and delete its Node, or run \
-             `kubectl detector fence` with the option force. See deploy/jobs.md.",
+             `kubectl detector fence` with the option force. See deploy/docs/stateful.md#jobs-and-training-runs.",
         ),
         StayReason::DaemonSet => (
             "The pod belongs to a DaemonSet, which runs one pod on each node. It has no use elsewhere.",
@@ -170,7 +170,7 @@ pub fn explain_spared(text: &str) -> Advice {
         StayReason::OtherController => (
             "The pod belongs to a controller of an unknown kind. Perhaps two of its pods must not run at once.",
             "Kubernetes evicts the pod after some minutes. If its controller then waits until the pod is gone, make sure that the \
-             machine is off, and delete its Node, or use the option force: see deploy/databases.md.",
+             machine is off, and delete its Node, or use the option force: see deploy/docs/stateful.md.",
         ),
         StayReason::OptedOut | StayReason::NamespaceOptedOut => (
             "The pod or its namespace has opted out.",
@@ -192,7 +192,7 @@ pub fn explain_spared(text: &str) -> Advice {
         StayReason::SharedVolume => (
             "The pod can write to a network volume that a second host can write to as well. Two writers can damage it.",
             "If it is a file share and two writers do no harm, mount it through a ReadWriteMany claim. Otherwise make sure that \
-             the machine is off, and delete its Node, or run `kubectl detector fence` with the option force: see deploy/databases.md.",
+             the machine is off, and delete its Node, or run `kubectl detector fence` with the option force: see deploy/docs/stateful.md.",
         ),
         StayReason::ExclusiveClaim => (
             "The pod has a volume that only one host can use, or its claim could not be read.",
@@ -212,7 +212,7 @@ pub fn explain_spared(text: &str) -> Advice {
         ),
         StayReason::FixedAddress => (
             "The pod asks for a fixed IP or MAC address. While it exists, a replacement would fail to start, or use the same address.",
-            "Make sure that the machine is off. Then delete its Node, or run `kubectl detector fence` with the option force: see deploy/databases.md.",
+            "Make sure that the machine is off. Then delete its Node, or run `kubectl detector fence` with the option force: see deploy/docs/stateful.md.",
         ),
         StayReason::DataOnHost => (
             "The pod is the only one of its owner, and it can write to a hostPath directory. Its replacement would start without that data.",

@@ -338,14 +338,14 @@ fn limits(report: &NodeIncident, is_back: bool) -> Vec<Advice> {
     if report.mode == Some(Mode::Observe) {
         limits.push(Advice::new(
             "The stewards only observed this node, because of mode observe, the pause switch, or an option that limits mode enforce.",
-            "When you trust their decisions, let them act: see deploy/enforce.md.",
+            "When you trust their decisions, let them act: see deploy/docs/production.md.",
         ));
     }
     let stopped = report.sick.as_ref().and_then(|sick| sick.stopped.as_ref());
     limits.extend(stopped.map(|why| {
         Advice::new(
             format!("The stewards stopped the evacuation: {why}."),
-            "See deploy/sick-nodes.md#when-stewards-stop.",
+            "See deploy/docs/unhealthy-nodes.md#when-stewards-stop.",
         )
     }));
     let mut holds = BTreeSet::new();

@@ -136,7 +136,7 @@ pub(crate) fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> Adv
         ),
         Obstacle::NoLeader => (
             "The node held the Lease of the controller manager or the scheduler, and nothing happens without a leader",
-            "See deploy/remediation.md#leaders.",
+            "See deploy/docs/reference/leaders.md#leaders.",
         ),
         Obstacle::Quota => (
             "A ResourceQuota forbids another pod",
@@ -144,7 +144,7 @@ pub(crate) fn explain_obstacle(obstacle: Obstacle, message: Option<&str>) -> Adv
         ),
         Obstacle::Webhook => (
             "An admission webhook blocks the new pod",
-            "See deploy/remediation.md#webhooks.",
+            "See deploy/docs/reference/webhooks.md.",
         ),
         Obstacle::Refused => (
             "The API server refuses the new pod",

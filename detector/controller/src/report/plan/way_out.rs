@@ -59,13 +59,13 @@ enum Change {
     #[error("turn its hostNetwork off")]
     LeaveHostNetwork,
     #[error(
-        "add {0} to --force-drivers, but only if it meets the rule in deploy/reference/forced-move.md#proof-storage"
+        "add {0} to --force-drivers, but only if it meets the rule in deploy/docs/reference/storage.md#proof-storage"
     )]
     ListDriver(String),
     #[error("set the option release-pods")]
     ReleasePods,
     #[error(
-        "give its pod template the annotation {}: \"true\", which accepts a twin that can write to the same volumes (deploy/jobs.md)",
+        "give its pod template the annotation {}: \"true\", which accepts a twin that can write to the same volumes (deploy/docs/stateful.md#jobs-and-training-runs)",
         names::RELEASE
     )]
     RequestRelease,
@@ -206,7 +206,7 @@ const RELAX_SPREAD: &str = "its spread stops counting dead and tainted nodes if 
 const SHARE_MANAGER: &str =
     "Longhorn replaces it once the Node is not Ready, or sooner with its setting rwx-volume-fast-failover";
 
-const UNSTICK: &str = "it moves on a proof, or by the taint node.kubernetes.io/out-of-service once the machine is off: see deploy/databases.md";
+const UNSTICK: &str = "it moves on a proof, or by the taint node.kubernetes.io/out-of-service once the machine is off: see deploy/docs/stateful.md";
 
 const BLOCKS: &str = "it blocks the node's proof as long as it runs there";
 
@@ -277,7 +277,7 @@ impl NodePlan {
             End::Reached => Some(format!("it moves{}", if_you(&changes))),
             End::Proof if is_stuck && changes.is_empty() => Some(UNSTICK.to_owned()),
             End::Proof if !has_force => Some(format!(
-                "it moves on a proof{}: see deploy/databases.md",
+                "it moves on a proof{}: see deploy/docs/stateful.md",
                 if_you(&changes)
             )),
             End::Proof => (!changes.is_empty()).then(|| format!("it moves on a proof{}", if_you(&changes))),
@@ -582,7 +582,7 @@ fn against_blocker(blocker: &Blocker, pod: &Pod) -> Next {
 
 fn other_proof(driver: &str) -> String {
     format!(
-        "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/databases.md"
+        "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/docs/stateful.md"
     )
 }
 

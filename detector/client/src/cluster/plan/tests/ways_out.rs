@@ -69,7 +69,7 @@ fn pods_that_move_or_belong_to_the_node_need_no_way_out() {
 fn advised_change_ends_a_block() {
     assert_eq!(
         way(&plan_with(&with_disk(&[]), Some(&[])), "db-0"),
-        "it stops blocking the node's proof if you add disk.example to --force-drivers, but only if it meets the rule in deploy/reference/forced-move.md#proof-storage"
+        "it stops blocking the node's proof if you add disk.example to --force-drivers, but only if it meets the rule in deploy/docs/reference/storage.md#proof-storage"
     );
     let nfs = json!([{"name": "data", "nfs": {"server": "filer", "path": "/"}}]);
     let mut objects = with_disk(&[pod("on-nfs-0", "worker-1", &owner("StatefulSet", "on-nfs"), &nfs)]);
@@ -96,7 +96,7 @@ fn driver_that_cannot_lock_a_host_out_is_never_advised() {
         assert_eq!(
             way(&plan_with(&objects, Some(&[])), "db-0"),
             format!(
-                "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/databases.md"
+                "{driver} cannot give the proof Storage, so use the gate or a fence agent: see deploy/docs/stateful.md"
             )
         );
     }
