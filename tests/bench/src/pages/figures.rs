@@ -232,8 +232,6 @@ fn groups() -> Result<String> {
     let rows = [
         ("One of six", "one_of_six"),
         ("Two of six, one of three zones", "two_of_six"),
-        ("Two of five", "two_of_five"),
-        ("Three of six, one of two zones", "three_of_six"),
     ];
     let columns = [
         ("Last verdict", "group/{}/verdict", P50),
