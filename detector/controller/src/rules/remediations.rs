@@ -415,7 +415,7 @@ impl Remediations {
         if needs_remediation && old_boot != Some(*boot) {
             remediation
                 .node
-                .begin_silence(self.silences.begin(*subject, *at, &context.config));
+                .begin_silence(self.silences.begin(*subject, *at, context));
         } else if !needs_remediation && old_boot == Some(*boot) {
             note_if_paused(&remediation.node, *at, &mut self.deaths, context);
         }

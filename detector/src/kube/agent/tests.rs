@@ -199,7 +199,11 @@ async fn announcements_do_not_pile_up_at_a_silent_server() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     server.await_requests(3).await;
-    assert_eq!(server.requests().len(), 3, "a short try over two connections, and a long one");
+    assert_eq!(
+        server.requests().len(),
+        3,
+        "a short try over two connections, and a long one"
+    );
 }
 
 #[tokio::test]

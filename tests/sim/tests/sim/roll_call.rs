@@ -40,8 +40,8 @@ fn assert_replaced(cluster: &mut Cluster, hosts: &[u32], at: u64) {
     let is_in = |ms: Option<u64>, range: std::ops::Range<u64>| ms.is_some_and(|ms| range.contains(&ms));
     assert!(
         is_in(loss.verdict_ms, 1_500..1_700)
-            && is_in(loss.out_of_services_ms, 0..3_700)
-            && is_in(loss.replaced_ms, 0..3_700),
+            && is_in(loss.out_of_services_ms, 0..2_800)
+            && is_in(loss.replaced_ms, 0..2_800),
         "{loss:?}"
     );
     assert_eq!((loss.judged, loss.misplaced_pods), (hosts.len(), 0));
@@ -222,7 +222,7 @@ fn beyond_half_each_workload_gets_one_pod_and_the_rest_follows_kubernetes() {
         lose(&mut cluster, &[0, 1, 3], at, 100 * MS);
         let (lost_singles, web) = (lost(&cluster), cluster.api().serving("web"));
         assert!(lost_singles == 3 && web == 4, "{lost_singles}, {web}");
-        cluster.run(at + 3_700 * MS);
+        cluster.run(at + 2_800 * MS);
         assert_eq!((lost(&cluster), cluster.api().endpoints("web").1), (0, 0));
         cluster.run(at + 35 * SECOND);
         let handed_over = [0, 1, 3].map(|host| cluster.api().node_writes(&name(host)).handed_over);

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::context::Context;
-use crate::model::settings::Config;
 use detector_core::identity::MemberId;
 use detector_core::time::Instant;
 use detector_k8s::objects::Tie;
@@ -87,7 +86,7 @@ impl Stage {
 pub(crate) struct Silence {
     /// The time of the first verdict.
     pub(super) judged_at: Instant,
-    /// How long the node had been silent by then: for a window, and in its recent silences.
+    /// How long the node had been silent by then: for a window or a wait at the API server, and in its recent silences.
     head_start: Duration,
     given_up_at: Instant,
 }
@@ -126,9 +125,15 @@ impl Silence {
 pub(crate) struct Silences(BTreeMap<MemberId, (Silence, Option<Instant>)>);
 
 impl Silences {
-    /// Handles the first verdict that needs remediation, and returns its silence.
-    pub(crate) fn begin(&mut self, member: MemberId, at: Instant, config: &Config) -> Silence {
+    /// Handles the first verdict that needs remediation, and returns its silence. A verdict that has waited for the API server
+    /// comes late, so its silence counts from the last sign of life.
+    pub(crate) fn begin(&mut self, member: MemberId, at: Instant, context: &Context) -> Silence {
         self.end(member, at);
+        let (config, outage) = (&context.config, &context.outage);
+        let last_sign = outage
+            .members
+            .get(&member)
+            .filter(|_| outage.gone.contains_key(&member));
         let (window, calm) = (
             config.profile.window,
             config.settings.move_after.unwrap_or_default().max(CALM),
@@ -142,7 +147,7 @@ impl Silences {
         };
         let silence = Silence {
             judged_at: at,
-            head_start,
+            head_start: head_start.max(last_sign.map_or(window, |sign| at.since(*sign))),
             ..Silence::default()
         };
         self.0.insert(member, (silence, None));
