@@ -77,10 +77,11 @@ impl Outage {
 
     /// Whether the API server has heard a silent member in its silence, and has not missed its kubelet since.
     pub(crate) fn has_living_member(&self) -> bool {
-        let has_spoken = |(member, last_sign): (&MemberId, &Instant)| {
-            self.spoke_at.get(member) > Some(last_sign) && !self.silent_kubelets.contains_key(member)
+        let has_spoken = |(member, at): (&MemberId, &Instant)| {
+            self.members.get(member).is_some_and(|last_sign| at > last_sign)
+                && !self.silent_kubelets.contains_key(member)
         };
-        self.has_living_kubelet || self.members.iter().any(has_spoken)
+        self.has_living_kubelet || self.spoke_at.iter().any(has_spoken)
     }
 
     /// Handles that a member is heard again in the same boot. If it had missed a roll call, the others may live too.
