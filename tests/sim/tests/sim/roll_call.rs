@@ -100,7 +100,7 @@ fn second_death_of_three_is_replaced_after_a_roll_call() {
     seeds::each(16, |seed| {
         let mut cluster = settled(setup(seed, 3), 0.0);
         let (first, second) = ((seed % 3) as u32, ((seed + 1) % 3) as u32);
-        let pause = [20, 60][(seed / 3 % 2) as usize] * SECOND;
+        let pause = (20 + seed / 3 % 2 * 40) * SECOND;
         lose(&mut cluster, &[first], SETTLED, pause);
         assert_replaced(&mut cluster, &[second], start(seed) + pause);
         boot(&mut cluster, &[first, second]);
@@ -238,7 +238,7 @@ fn beyond_half_each_workload_gets_one_pod_and_the_rest_follows_kubernetes() {
 #[test]
 fn control_plane_that_is_cut_off_costs_no_pod_and_overloads_no_node() {
     seeds::each(16, |seed| {
-        let (has_worker, nodes) = (seed % 2 == 0, [6, 14][(seed / 2 % 2) as usize]);
+        let (has_worker, nodes) = (seed % 2 == 0, if seed % 4 < 2 { 6 } else { 14 });
         let names = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"];
         let other_workloads = names.map(|name| Workload::new(name, 1)).into();
         let (mut cluster, at) = (
@@ -351,7 +351,7 @@ fn firewall_causes_no_write_while_the_api_server_is_slow_or_down() {
 #[test]
 fn firewall_causes_no_write_if_agents_are_crashed_or_of_the_last_release() {
     seeds::each(16, |seed| {
-        let released = |setup: &mut Setup, rng: &mut Rng| setup.released = rng.below(2) as u32..setup.nodes;
+        let released = |setup: &mut Setup, rng: &mut Rng| setup.released = *rng.pick(&[0, 1])..setup.nodes;
         check_firewall(seed, released, |_, _, _, _| {});
         check_firewall(
             seed,

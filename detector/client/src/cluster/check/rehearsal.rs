@@ -12,7 +12,7 @@ use detector_support::text::list;
 
 const CHECK: &str = "rehearsal";
 const DOCS: &str = "deploy/docs/reference/commands.md#rehearsals";
-const WEBHOOKS: &str = "deploy/docs/reference/webhooks.md";
+const WEBHOOKS: &str = "deploy/docs/reference/webhooks.md#admission-webhooks";
 
 /// One finding for each problem, or one that says what was rehearsed.
 pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
