@@ -61,12 +61,12 @@ pub(super) fn cilium() -> Result<String> {
 }
 
 pub(super) fn quota() -> Result<String> {
-    let samples = Samples::of_long_bench(FILE)?;
+    let samples = Samples::of_long_bench("quota.json")?;
     Ok(format!(
         "When two of six pods died under a quota for seven, both replacements were Ready after {}, and after {} with Kubernetes alone. \
-         That is one death each, beside other work. Both are from {}\n",
+         That is one death each. Both are from {}\n",
         cell(&samples, "quota/ours/ready", Seconds)?,
         cell(&samples, "quota/observe/ready", Seconds)?,
-        samples.origin("a machine"),
+        samples.origin("an idle machine"),
     ))
 }
