@@ -13,11 +13,12 @@
 use std::time::Duration;
 
 use crate::identity::MemberId;
+use crate::judge::life::Life;
 use crate::judge::records::ObserverRecords;
 use crate::judge::thresholds::{SilenceTotals, Threshold};
 use crate::judge::weigh::{ObserverView, WeighContext, WeighedEvidence};
 use crate::message::Ability;
-use crate::profile::{ALIVE_BY_API_VALID, HEARD_VALID, TCP_PING_VALID};
+use crate::profile::{HEARD_VALID, TCP_PING_VALID};
 use crate::time::Instant;
 use crate::verdict::Hold;
 
@@ -58,8 +59,6 @@ pub(super) struct DeafState {
     /// hypervisor pauses the steward. All losses of that time then seem to lie between two signs of life. So
     /// `Deaf` also waits for this time.
     reported_since: Option<Instant>,
-    /// When the host last said through the API server that it lives. Answers of the API server have reached it then.
-    alive_by_api_at: Option<Instant>,
     /// Set while the subject is deaf: the newest echo that any observer had got by then. A newer one ends the
     /// verdict.
     deaf_since_echo: Option<Instant>,
@@ -77,11 +76,6 @@ impl DeafState {
     pub(super) fn is_possibly_deaf(&self, weighed: &WeighedEvidence) -> bool {
         let threshold = Threshold::deaf(weighed.observers, &weighed.profile).half();
         self.is_deaf() || self.unanswered.losses.meets(&threshold)
-    }
-
-    /// Notes that the API server hears the host.
-    pub(super) const fn note_alive_by_api(&mut self, now: Instant) {
-        self.alive_by_api_at = Some(now);
     }
 
     /// Adds up the probes that got no echo while the subject was heard.
@@ -134,11 +128,11 @@ impl DeafState {
             .filter(|echo| unanswered.last_echo <= Some(*echo));
     }
 
-    /// Starts or ends `Deaf`. `tcp_ping_sent_at` is the time of the newest answered TCP ping to the host.
+    /// Starts or ends `Deaf`.
     pub(super) fn update(
         &mut self,
         weighed: &WeighedEvidence,
-        tcp_ping_sent_at: Option<Instant>,
+        life: &Life,
         hold: Option<Hold>,
         now: Instant,
     ) {
@@ -146,12 +140,10 @@ impl DeafState {
         let unanswered = &self.unanswered;
         let is_reported = unanswered.losses.silent >= threshold.quorum;
         self.reported_since = is_reported.then(|| self.reported_since.unwrap_or(now));
-        let is_pinged = tcp_ping_sent_at
+        let is_pinged = life
+            .answered_at
             .is_some_and(|at| now.since(at) < TCP_PING_VALID && Some(at) > unanswered.last_echo);
-        let is_alive_by_api = self
-            .alive_by_api_at
-            .is_some_and(|at| now.since(at) < ALIVE_BY_API_VALID);
-        if is_pinged || is_alive_by_api || matches!(hold, Some(Hold::Storm | Hold::Minority)) {
+        if is_pinged || life.is_alive_by_api(now) || matches!(hold, Some(Hold::Storm | Hold::Minority)) {
             self.deaf_since_echo = None;
         } else if weighed.observers > 1
             && hold.is_none()

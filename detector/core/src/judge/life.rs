@@ -7,6 +7,7 @@
 //! | An accepted TCP ping | From the kubelet's port, at once | While pings are accepted | No: it may come from a new boot | |
 //! | A refused TCP ping | The same, or from a firewall or a crash kernel | For [`TCP_PING_HOLD`] | No | |
 //!
+//! Each sign also prevents [`Deaf`](super::deaf), because it shows that packets reach the host.
 //! The remediation reads the first two from the API server, and tells the judge of them and of their absence.
 
 use std::time::Duration;

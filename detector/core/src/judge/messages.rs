@@ -407,7 +407,6 @@ impl Judge {
                     && subject.boot == announcement.boot
                 {
                     subject.dead.life.note_alive_by_api(announcement.blocked, now);
-                    subject.deaf.note_alive_by_api(now);
                     self.evaluate(*id, now);
                 }
             }

@@ -380,7 +380,7 @@ impl Subject {
         if self.dead.is_dead() {
             self.recovery.note_death(now);
         }
-        self.deaf.update(weighed, self.dead.life.answered_at, hold, now);
+        self.deaf.update(weighed, &self.dead.life, hold, now);
     }
 
     /// Returns a silence that has ended, unless no choice of `profile` would have made it a `Dead`. `losses` are the first
