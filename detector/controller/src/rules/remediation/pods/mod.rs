@@ -11,6 +11,7 @@ pub(super) mod facts;
 mod lists;
 mod marks;
 mod preemption;
+mod ration;
 mod replacements;
 mod summary;
 mod webhooks;

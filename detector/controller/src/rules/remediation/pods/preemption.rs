@@ -1,8 +1,7 @@
 //! Holds back the replacements that could preempt other pods, until Kubernetes has lost the node too. A preemption cannot be
 //! undone, and the node may only be paused.
 //!
-//! The same holds while the steward [may be on the small side of a split](Context::is_outnumbered_by), whose few nodes must not be
-//! overloaded. It then replaces only one pod of each workload that has none on a heard node, and at most doubles their pods.
+//! A replacement also waits if it exceeds the [`ration`].
 //!
 //! Stewards do not watch all pods, so they list those of a few Nodes. A pod waits unless one of these has room for it.
 
@@ -17,7 +16,7 @@ use crate::decide::{moves, policy};
 use crate::know::cache::Fresh;
 use crate::model::schedule::ANSWER_VALID;
 use crate::rules::remediation::pods::work::{PodWork, Preemption, Write};
-use crate::rules::remediation::pods::{NodePods, record_stay};
+use crate::rules::remediation::pods::{NodePods, ration, record_stay};
 use crate::rules::shared::failure::FailedNode;
 use detector_k8s::objects::{Node, Pod};
 use detector_k8s::read::Read;
@@ -27,9 +26,6 @@ const SAMPLES: [usize; 2] = [4, 32];
 
 /// A replacement counts on the Node that had room for this time. By then, the lists show where it is.
 const EXPECTED_FOR: Duration = Duration::from_secs(10);
-
-/// The API server rounds the time of a pod's creation down to a second.
-const CREATED_PRECISION_MS: u64 = 1_000;
 
 impl NodePods {
     /// Finds out for each pod that is about to move whether its replacement must wait.
@@ -158,20 +154,12 @@ impl NodePods {
             let may_have_prey = |host| pods_on(host).is_none_or(|pods| pods.iter().any(is_prey));
             let is_rationed = is_outnumbered && open.contains(&uid);
             let coming = || expected.values().chain(placed.values());
-            let is_sibling = |other: &Pod| {
-                other.own_controller() == pod.own_controller() && !other.terminating && !other.finished
-            };
-            let mut heard = offers.iter().filter_map(|host| pods_on(host)).flatten();
-            let is_served =
-                is_rationed && (heard.any(is_sibling) || coming().any(|(.., other)| is_sibling(other)));
+            let heard = offers.iter().filter_map(|host| pods_on(host)).flatten();
+            let is_served = is_rationed && ration::is_served(pod, heard.chain(coming().map(|(.., pod)| pod)));
             let has_place = |host: &&Node| {
-                let pods = pods_on(host).into_iter().flatten();
-                let before = pods.filter(|pod| {
-                    !pod.finished && pod.created_ms + CREATED_PRECISION_MS <= node.verdict_ms()
-                });
-                !is_rationed
-                    || !is_served
-                        && coming().filter(|(_, name, _)| *name == host.name).count() < before.count().max(1)
+                let places = || ration::places(pods_on(host).unwrap_or_default(), node.verdict_ms());
+                let taken = coming().filter(|(_, name, _)| *name == host.name);
+                !is_rationed || !is_served && taken.count() < places()
             };
             if let Ok(host) = room.place(pod, &volumes, offers.iter().copied().filter(has_place)) {
                 placed.insert(uid, (now + EXPECTED_FOR, host.name.clone(), pod.clone()));
