@@ -226,6 +226,44 @@ fn third_steward_is_still_in_time() {
     assert_eq!([harness.chosen(), harness.avoided()], [["n1-new"]; 2]);
 }
 
+/// The same writes of two stewards would conflict, and make a busy API server slower still.
+#[test]
+fn first_steward_works_alone_although_the_api_server_is_slow() {
+    for latency in [5, 120, 200] {
+        let mut harness = single_pod(true);
+        harness.latency = ms(latency);
+        harness.pass(3_000);
+        harness.tries.clear();
+        harness.come_back("n0", 3_000);
+        assert_eq!(harness.handed_over(), NONE, "{latency} ms");
+        let is_settling = |call: &Call| match call {
+            Call::Restore { pod, .. } | Call::ChangePod { pod, .. } => {
+                ["n0-old", "n1-new"].contains(&pod.name.as_str())
+            }
+            _ => false,
+        };
+        let writes = harness.tries.iter().filter(|(.., call)| is_settling(call));
+        let writers = Vec::from_iter(writes.map(|(_, steward, _)| *steward));
+        assert_eq!(writers, [0; 3], "{latency} ms");
+    }
+}
+
+/// They would delay the write to the ledger, for which the settlement waits.
+#[test]
+fn return_begins_without_reads_of_the_owners() {
+    let mut harness = single_pod(true);
+    harness.tries.clear();
+    harness.come_back("n0", 200);
+    let is_owner = |call: &Call| {
+        matches!(
+            call,
+            Call::Read(Read::ReplicaSet { .. } | Read::Deployment { .. })
+        )
+    };
+    let reads = harness.tries.iter().filter(|(.., call)| is_owner(call));
+    assert_eq!(reads.count(), 1, "only that of the settlement");
+}
+
 /// Without our cost, the ReplicaSet would take the pods of `n2`, which has most.
 #[test]
 fn replacements_go_whatever_the_spread_is() {

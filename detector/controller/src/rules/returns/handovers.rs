@@ -33,7 +33,7 @@ use crate::rules::shared::pod_writes::{self, MarkForm};
 use crate::write::queue::retry::End;
 use crate::write::queue::{Event, Write};
 use detector_core::identity::{BootId, IncidentId, MemberId};
-use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE};
+use detector_core::profile::{CONFIRMATION_WAIT_MAX, REBOOT_GRACE, WRITE_TIMEOUT};
 use detector_core::time::Instant;
 use detector_k8s::call::{Call, WriteKind};
 use detector_k8s::change::PodChange;
@@ -271,11 +271,14 @@ impl NodeHandovers {
     /// Reads the ReplicaSets that decide about these pods, as users may change them at any time. A settlement has its own reads.
     fn read_owners(&self, subject: MemberId, context: &mut Context) {
         let period = self.reading_period(context);
+        // A settlement usually follows as soon as the ledger entry is revoked, and these reads would delay that write.
+        let is_just_heard = self.heard.is_some() && !context.reached(self.state.1 + WRITE_TIMEOUT);
+        let settled = if is_just_heard { self.heard } else { self.paused };
         for pod in self.pods.values() {
             let Some(handover) = pod
                 .handover
                 .as_ref()
-                .filter(|handover| Some(handover.boot) != self.paused)
+                .filter(|handover| Some(handover.boot) != settled)
             else {
                 continue;
             };
@@ -424,15 +427,19 @@ impl NodeHandovers {
             return self.surplus.stop(context);
         }
         // The steward on this node has been cut off too, and its watches can lag for as long again.
-        let turn = SETTLE_TURN * context.mesh.rank_beside(name);
+        let turn = (SETTLE_TURN + context.slowness(2)) * context.mesh.rank_beside(name);
+        let entry = context.ledger.get(subject);
+        let has_revoked = entry.is_none_or(|entry| entry.steward == context.config.own);
         let mut pods = Vec::new();
         for (uid, (step, due_at)) in &self.next {
             if let (NextStep::Settle(keep), Some(pod)) = (step, self.pods.get(uid)) {
                 let mut due_at = *due_at;
                 if *keep != Keep::Spread {
                     context.mesh.returned_at.insert(subject, context.now);
-                    // This steward may have waited for its turn already, to revoke the entry.
-                    due_at = due_at.min(self.state.1);
+                    if has_revoked {
+                        // This steward may have waited for its turn already, to do that.
+                        due_at = due_at.min(self.state.1);
+                    }
                 }
                 pods.extend(context.reached(due_at + turn).then_some((pod, *keep)));
             }
