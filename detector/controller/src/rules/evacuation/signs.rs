@@ -25,7 +25,7 @@ pub(super) fn describe(cause: Sickness, member: MemberId, context: &Context) -> 
         }
         Some((Sign::Silence(PodSilence { pod, observers }), _)) => {
             return format!(
-                "{observers} observers cannot reach its pods, such as {pod}, although the node itcause can"
+                "{observers} observers cannot reach its pods, such as {pod}, although the node itself can"
             );
         }
         None => {}
