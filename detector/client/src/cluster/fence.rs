@@ -21,6 +21,7 @@ use detector_controller::Force;
 use detector_controller::decide::policy;
 use detector_controller::node_incident::NodeIncident;
 use detector_core::identity::BootId;
+use detector_core::judge::Extent;
 use detector_core::mesh_status::MeshStatus;
 use detector_core::mode::Mode;
 use detector_core::names;
@@ -156,6 +157,14 @@ fn check_stewards(
     }
     if let Some(hold) = mesh.hold {
         return Err(format!("all verdicts are on hold: {}", explain_hold(hold)));
+    }
+    let silent = mesh.nodes.values().filter(|node| node.silent).count();
+    if Extent::of(silent, mesh.members) != Extent::UpToAThird {
+        return Err(format!(
+            "{silent} of {} nodes are silent, and stewards fence no node while more than a third are. \
+             If the machine is off, delete its Node instead, which frees its pods",
+            mesh.members
+        ));
     }
     Ok((settings.scope, force))
 }

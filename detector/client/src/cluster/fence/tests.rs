@@ -190,6 +190,12 @@ async fn volume_whose_pod_is_gone_is_a_reason_for_a_fence() {
     );
 }
 
+fn silence(mesh: &mut MeshStatus, nodes: usize) {
+    for node in mesh.nodes.values_mut().take(nodes) {
+        node.silent = true;
+    }
+}
+
 #[test]
 fn stewards_must_be_able_to_force() {
     type Change = fn(&mut Installation, &mut MeshStatus);
@@ -204,7 +210,8 @@ fn stewards_must_be_able_to_force() {
         check_stewards(&installation, Some(&mesh), WRITTEN_MS)
     };
     assert_eq!(check(|_, _| ()).unwrap().1.after, Duration::from_secs(7));
-    let changes: [(Change, &str); 7] = [
+    check(|_, mesh| silence(mesh, 1)).unwrap();
+    let changes: [(Change, &str); 8] = [
         (|own, _| own.stewards = None, "`force: on`"),
         (
             |own, _| own.stewards = Some(stewards(&[("force", "off")])),
@@ -218,6 +225,7 @@ fn stewards_must_be_able_to_force() {
         (|_, mesh| mesh.mode = Mode::Observe, "mode observe"),
         (|_, mesh| mesh.written_ms = 0, "no steward works"),
         (|_, mesh| mesh.hold = Some(Hold::Storm), "on hold"),
+        (|_, mesh| silence(mesh, 2), "2 of 3 nodes are silent"),
     ];
     for (change, reason) in changes {
         let refusal = check(change).unwrap_err();
