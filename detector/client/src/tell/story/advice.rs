@@ -34,7 +34,7 @@ pub fn explain_hold(hold: Hold) -> Advice {
         ),
         Hold::Minority => (
             "The steward itself heard less than half of the hosts, so perhaps it was the one that was cut off.",
-            "Check the network of the steward's host, and UDP port 274.",
+            "Check the network of the steward's host, and UDP port 274. A roll call ends this hold too.",
         ),
         Hold::LateTick => (
             "The steward had no CPU time for a moment, so it waited for new reports.",
@@ -54,7 +54,7 @@ pub fn explain_hold(hold: Hold) -> Advice {
             "Nothing to do. A place is free again after some seconds.",
         ),
         Hold::ControlPlane => (
-            "A tainted control-plane node gets only the taint dead.",
+            "A tainted control-plane node is never fenced, and gets no taint of ours other than dead.",
             "Repair the host.",
         ),
         Hold::OptedOut => (
