@@ -28,7 +28,10 @@ pub fn measure(seed: u64, nodes: u32, seconds: u64) -> (Vec<u64>, usize) {
     let requests = (1..=seconds).map(|second| {
         let before = cluster.api().requests();
         cluster.run(SETTLED + second * SECOND);
-        cluster.api().requests() - before
+        let requests = cluster.api().requests() - before;
+        // With thousands of nodes, each second takes many minutes.
+        eprintln!("{nodes} nodes, second {second}: {requests} requests");
+        requests
     });
     (
         requests.collect(),
@@ -42,7 +45,6 @@ pub fn run(options: &ScaleOptions) -> Result<ExitCode> {
     detector_bench::run("scale-firewall", config, options.json.as_deref(), |report| {
         for &nodes in &options.nodes {
             let (seconds, verdicts) = measure(options.seed, nodes, options.firewall.unwrap_or_default());
-            eprintln!("{nodes} nodes: {seconds:?}");
             for requests in seconds {
                 report.count(format!("{nodes}/requests_in_a_second"), requests as usize);
             }
