@@ -8,6 +8,7 @@ mod delays;
 mod faults;
 mod figures;
 mod full_node;
+mod outages;
 mod pauses;
 mod samples;
 
@@ -32,6 +33,7 @@ pub const FIGURES: [(&str, &[Part]); 4] = [
     (
         "tests/lab/measured/scenarios.md",
         &[
+            ("outages", outages::section),
             ("clients", clients::section),
             ("outside", all_in_one::outside),
             ("database", all_in_one::database),
