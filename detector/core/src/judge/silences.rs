@@ -105,6 +105,8 @@ struct OpenSilence {
 #[derive(Clone, Debug, Default)]
 pub(super) struct SilenceMeter {
     open: Option<OpenSilence>,
+    /// A silence that has ended, but perhaps with the probe of a new boot. Only an echo names its boot.
+    unproven: Option<Silence>,
     /// A silence that begins before this time belongs to a drill.
     drill_until: Instant,
 }
@@ -113,6 +115,18 @@ impl SilenceMeter {
     /// Notes that an operator has asked the host to be silent until then.
     pub(super) const fn note_drill(&mut self, until: Instant) {
         self.drill_until = until;
+    }
+
+    /// Whether a silence waits for an echo.
+    pub(super) const fn is_waiting(&self) -> bool {
+        self.unproven.is_some()
+    }
+
+    /// Takes in a silence that has `ended`. Returns the longest one, as soon as an echo shows that this boot has survived it.
+    pub(super) fn prove(&mut self, ended: Option<Silence>, last_echo: Option<Instant>) -> Option<Silence> {
+        self.unproven = self.unproven.max(ended);
+        self.unproven
+            .take_if(|silence| last_echo > Some(silence.began_at))
     }
 
     /// Follows one evaluation. `losses` is the result of [`common_losses`], and `is_held` says whether something prevents

@@ -398,7 +398,8 @@ impl Subject {
         let losses = losses.or(weighed.storm.between.filter(|_| self.dead.is_dead()));
         let is_held = hold.is_some() || self.health.excuses_silence(&self.records, now);
         let last_sign = weighed.last_sign.unwrap_or_default();
-        let silence = (self.silences).update(self.id, losses, last_sign, &self.dead, is_held, guard)?;
+        let ended = (self.silences).update(self.id, losses, last_sign, &self.dead, is_held, guard);
+        let silence = self.silences.prove(ended, self.records.last_echo())?;
         // A host that can stall keeps its longer window in every profile.
         let own_window = weighed.profile.window;
         (own_window == profile.window || silence.length >= own_window).then_some(silence)
@@ -606,6 +607,7 @@ impl Subject {
             || self.confirmation.is_some()
             || self.reported_hold.is_some()
             || self.dead.can_change(now)
+            || self.silences.is_waiting()
             || self.has_recent_loss(profile, now)
     }
 

@@ -19,6 +19,7 @@ mod new_steward;
 mod properties;
 mod reports;
 mod shared_identity;
+mod silences;
 mod speed;
 mod stalls;
 mod thresholds;
