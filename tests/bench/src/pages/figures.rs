@@ -1,13 +1,11 @@
 //! The tables of the README and of the page of figures.
 
-use std::iter::once;
-
 use anyhow::{Context as _, Result, ensure};
 use xtask_options::FIGURES;
 
 use super::samples::Samples;
 use super::samples::Statistic::{self, Max, Mean, N, P50, P50AndMax, Seconds, Sum};
-use super::{Part, full_node, pauses, table};
+use super::{Part, full_node, pauses};
 
 /// The parts of the page of figures.
 pub(super) const PARTS: &[Part] = &[
@@ -28,19 +26,9 @@ pub(super) const PARTS: &[Part] = &[
     ("echo", echo),
 ];
 
-/// A table whose rows have a label and a key. Each column has a title, and the name of a series in which `{}` stands for that key.
+/// A [`Samples::grid`] of the stored samples.
 fn grid(subject: &str, rows: &[(&str, &str)], columns: &[(&str, &str, Statistic)]) -> Result<String> {
-    let samples = Samples::stored()?;
-    let header: Vec<_> = once(subject)
-        .chain(columns.iter().map(|(title, ..)| *title))
-        .collect();
-    let rows = rows.iter().map(|&(label, key)| {
-        let cells = columns
-            .iter()
-            .map(|&(_, series, statistic)| samples.cell(&series.replace("{}", key), statistic));
-        once(Ok(label.to_owned())).chain(cells).collect()
-    });
-    Ok(table(&header, rows.collect::<Result<Vec<_>>>()?))
+    Samples::stored()?.grid(subject, rows, columns)
 }
 
 /// The README's figures. The page of figures has the same series.

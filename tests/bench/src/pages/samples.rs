@@ -1,9 +1,11 @@
 //! The stored samples, and how a cell of a table is computed from them.
 
+use std::iter::once;
+
 use anyhow::{Context as _, Result, ensure};
 use xtask_options::{FIGURES, SAMPLES};
 
-use super::root;
+use super::{root, table};
 use crate::{Report, Series, Unit, origin};
 
 /// What a cell shows of its samples.
@@ -105,6 +107,25 @@ impl Samples {
             .clone();
         series.samples.extend(matching.flat_map(|other| &other.samples));
         Ok(series)
+    }
+
+    /// A table whose rows have a label and a key. Each column has a title, and the name of a series in which `{}` stands for that key.
+    pub(super) fn grid(
+        &self,
+        subject: &str,
+        rows: &[(&str, &str)],
+        columns: &[(&str, &str, Statistic)],
+    ) -> Result<String> {
+        let header: Vec<_> = once(subject)
+            .chain(columns.iter().map(|(title, ..)| *title))
+            .collect();
+        let rows = rows.iter().map(|&(label, key)| {
+            let cells = columns
+                .iter()
+                .map(|&(_, series, statistic)| self.cell(&series.replace("{}", key), statistic));
+            once(Ok(label.to_owned())).chain(cells).collect()
+        });
+        Ok(table(&header, rows.collect::<Result<Vec<_>>>()?))
     }
 
     /// Formats a statistic of such a series.
