@@ -31,6 +31,11 @@ fn detector() -> PathBuf {
     std::env::var_os("DETECTOR_BIN").map_or_else(|| Path::new(LAB).with_file_name("detector"), PathBuf::from)
 }
 
+/// Only `cargo xtask test --all` builds it; other runs get [`detector`].
+fn optimised_detector() -> PathBuf {
+    std::env::var_os("DETECTOR_OPTIMISED").map_or_else(detector, PathBuf::from)
+}
+
 fn up(scenario: Scenario) -> Result<Lab> {
     let programs = Programs {
         launcher: Launcher::program(LAB),
