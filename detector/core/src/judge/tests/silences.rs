@@ -4,11 +4,11 @@ use super::{JudgeHarness, OTHERS, ms};
 use crate::identity::BootId;
 use crate::message::{Heartbeat, Message, Report};
 
-/// Member 0 is dead for 3 s, and then its observers hear one of its probes.
+/// Member 0 is dead for 0.5 s, and then its observers hear one of its probes.
 fn probe_after_a_death() -> JudgeHarness {
     let mut harness = JudgeHarness::new(9);
     let echo = harness.now;
-    harness.crash(0, echo + 3_000);
+    harness.crash(0, echo + 500);
     assert!(harness.died(0));
     for observer in OTHERS {
         let report = Report {
@@ -42,7 +42,7 @@ fn silence_that_a_probe_has_ended_counts_with_the_next_echo() {
     harness.run_to(harness.now + 1_000);
     let lengths = Vec::from_iter(harness.judge.take_silences().iter().map(|silence| silence.length));
     assert!(
-        matches!(lengths[..], [length] if (ms(2_950)..=ms(3_000)).contains(&length)),
+        matches!(lengths[..], [length] if (ms(470)..=ms(500)).contains(&length)),
         "{lengths:?}"
     );
 }
