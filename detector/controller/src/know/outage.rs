@@ -77,11 +77,14 @@ impl Outage {
 
     /// Whether the API server has heard a silent member in its silence, and has not missed its kubelet since.
     pub(crate) fn has_living_member(&self) -> bool {
-        let has_spoken = |(member, at): (&MemberId, &Instant)| {
-            self.members.get(member).is_some_and(|last_sign| at > last_sign)
-                && !self.silent_kubelets.contains_key(member)
-        };
-        self.has_living_kubelet || self.spoke_at.iter().any(has_spoken)
+        let lives =
+            |member: &MemberId| self.has_spoken(*member) && !self.silent_kubelets.contains_key(member);
+        self.has_living_kubelet || self.spoke_at.keys().any(lives)
+    }
+
+    /// Whether this member is silent, and has written the annotation `alive` since its last sign of life.
+    pub(crate) fn has_spoken(&self, member: MemberId) -> bool {
+        (self.members.get(&member)).is_some_and(|last_sign| self.spoke_at.get(&member) > Some(last_sign))
     }
 
     /// Handles that a member is heard again in the same boot. If it had missed a roll call, the others may live too.

@@ -113,6 +113,25 @@ fn group_is_gone_after_a_period_and_a_second_until_a_kubelet_renews() {
     assert_eq!([22_600, 31_000].map(|time| outage.gone_at(time)), [0, 0]);
 }
 
+/// An isolated agent repeats its word while it lives. One that answers a roll call does not, and its kubelet's connection may be frozen.
+#[test]
+fn answer_to_a_roll_call_holds_the_group_until_kubernetes_has_lost_the_node() {
+    for (word, gone) in [(format!("{BOOT} 1"), 2), (format!("present {BOOT} 1"), 0)] {
+        let mut outage = Outage::two_of_five();
+        outage.run_until(ms(400));
+        outage
+            .harness
+            .change_node("n1", |node| node.alive = Some(word.clone()));
+        assert_eq!(
+            [20_000, 45_000].map(|time| outage.gone_at(time)),
+            [gone; 2],
+            "{word}"
+        );
+        outage.harness.change_node("n1", |node| node.is_lost = true);
+        assert_eq!(outage.gone_at(48_000), 2, "{word}");
+    }
+}
+
 #[test]
 fn one_living_kubelet_holds_the_whole_group() {
     for second in [0, 1, 5, 9] {

@@ -14,6 +14,7 @@ use crate::rules::group::may_end_hold;
 use crate::rules::rule::ClusterRule;
 use crate::rules::shared::failure::is_drill;
 use crate::rules::shared::kubelet_lease::{History, JITTER, LATE, Reads, Sample};
+use detector_core::agent::alive::{Announcement, Blocked};
 use detector_core::identity::MemberId;
 use detector_core::judge::{Extent, JudgeRequest, Roll};
 use detector_core::profile::HEARTBEAT_INTERVAL;
@@ -192,8 +193,10 @@ impl Kubelets {
             .get(renewals.len() / MISSING_SHARE)
             .copied()
             .unwrap_or_default();
-        let is_silent = |(_, wait): &(&MemberId, &History)| {
-            renewed_at > wait.silent_since() && end_of(wait).is_some_and(|end| list.sent.at >= end)
+        let is_silent = |(member, wait): &(&MemberId, &History)| {
+            !may_be_frozen(**member, context)
+                && renewed_at > wait.silent_since()
+                && end_of(wait).is_some_and(|end| list.sent.at >= end)
         };
         let silent = self.waits.iter().filter(is_silent);
         let silent: Vec<_> = silent
@@ -268,6 +271,14 @@ impl Kubelets {
         let pause = shortest_pause(context).max(if is_idle { IDLE_PAUSE } else { Duration::ZERO });
         next_end.map_or(pause, |end| pause.min(end.since(context.now)))
     }
+}
+
+/// Whether the agent has answered a roll call in this silence, and Kubernetes has not lost its node. It does not repeat that answer,
+/// and the kubelet can wait for most of a minute on a connection that the same firewall has frozen.
+fn may_be_frozen(member: MemberId, context: &Context) -> bool {
+    let node = context.nodes.get(member).filter(|node| !node.is_lost);
+    let word = node.and_then(|node| Announcement::parse(node.alive.as_deref()?));
+    context.outage.has_spoken(member) && word.is_some_and(|word| word.blocked == Blocked::Nothing)
 }
 
 fn shortest_pause(context: &Context) -> Duration {
