@@ -219,8 +219,13 @@ impl StormGuard {
     pub(super) fn shown_hold(&self, now: Instant) -> Option<Hold> {
         let is_handled = self.all.decided > 0 && self.all.decided >= self.all.silent;
         self.hold_of(Standing::Undecided, now).filter(|hold| {
-            *hold == Hold::LateTick || !is_handled || *hold == Hold::Minority && !self.has_gone
+            *hold == Hold::LateTick || !is_handled || *hold == Hold::Minority && !self.misses_the_dead()
         })
+    }
+
+    /// Whether deaths explain that this steward misses most members. Up to a third of them do not.
+    const fn misses_the_dead(&self) -> bool {
+        self.has_gone && self.all.is_beyond_a_third()
     }
 
     /// The reason why the verdict about a member with this standing is on hold.
@@ -279,7 +284,7 @@ impl StormGuard {
     pub(super) fn is_cut_off(&self, now: Instant) -> bool {
         self.heard * 2 < self.known
             && (!self.all.is_beyond_a_third() || self.heard <= 1)
-            && !self.has_gone
+            && !self.misses_the_dead()
             && now.since(self.listens_since) >= MAJORITY_WINDOW
     }
 
