@@ -475,17 +475,24 @@ fn no_replacement_can_reach_a_dead_node() {
     });
 }
 
+/// If its agent reaches the API server just before a gap, that gap gets no verdict and does not count. It writes only every 2 s.
 #[test]
 fn host_that_is_heard_now_and_then_loses_its_pods() {
     seeds::each(8, |seed| {
         let mut cluster = cluster_with(seed, seed * SECOND, &[]);
         let seconds = seed * 5 / 4 + 2;
-        for second in 0..seconds {
+        for second in 0..seconds * 2 {
             schedule(&mut cluster, gap(A, SETTLED + second * SECOND, 800 * MS, false));
         }
         cluster.run(SETTLED + seed * SECOND);
         assert_eq!(handovers(&cluster), 0);
-        cluster.run(SETTLED + seconds * SECOND);
+        for second in seconds..=seconds * 2 {
+            cluster.run(SETTLED + second * SECOND);
+            let verdicts = cluster.results().with_verdict(Verdict::Dead);
+            if verdicts.filter(|record| record.steward == 0).count() as u64 >= seconds {
+                break;
+            }
+        }
         assert!(handovers(&cluster) > 0, "no handover");
     });
 }
