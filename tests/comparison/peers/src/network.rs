@@ -121,7 +121,7 @@ impl PeerMesh {
             disk: self.layout.disk(&name),
             services,
             has_bpffs: false,
-            hides_cpu_groups: false,
+            hides_root_cpu_group: false,
             runtime: None,
         };
         let path = folder.join("host.json");
