@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use detector::doctor::Level;
 use detector_core::identity::MemberId;
 use detector_core::judge::SubjectStatus;
+use detector_core::long_window::WindowReason;
 use detector_core::verdict::{Cause, Verdict};
 use detector_lab::mesh::load::Kind;
 use detector_lab::mesh::{Delay, Family, Mesh, MeshOptions, MissingFeature};
@@ -137,6 +138,11 @@ fn hosts_report_missing_features_and_work_without_them() -> Result<()> {
     );
 
     mesh.await_ready(WAIT_LIMIT)?;
+    // Without SCHED_FIFO, the agent's test of its kernel can go on in the background. Until it ends, the window is 3 s, and
+    // a busy hypervisor rarely leaves the observers without a pause for that long.
+    mesh.await_each("node-6", WAIT_LIMIT, |status| {
+        status.long_window.map(|window| window.reason) != Some(WindowReason::MayStall)
+    })?;
     mesh.cut("node-6")?;
     // This asks the stewards for their status, as two of them cannot write the incident file.
     mesh.await_each("node-6", VERDICT_LIMIT, |status| status.verdict == Verdict::Dead)?;
