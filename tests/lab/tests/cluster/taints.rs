@@ -97,6 +97,8 @@ pub(crate) fn are_hard_only_while_pods_move(lab: &Lab) -> Result<()> {
             break;
         }
         await_returned_pods(lab, LIMIT)?;
+        // A node that flaps loses its pods to their replacements, and the next gap would have none to hand over.
+        crowd_nginx(lab, VICTIM, 2, LIMIT)?;
     }
     ensure!(
         effects == [PREFER_NO_SCHEDULE, NO_SCHEDULE, PREFER_NO_SCHEDULE],
