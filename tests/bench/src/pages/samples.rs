@@ -51,13 +51,13 @@ impl Samples {
             .with_context(|| format!("tests/bench/README.md says how to measure {file}"))
     }
 
-    /// Names the commit and the machine, and counts the false verdicts.
+    /// Names the commit and the machine, and counts our false verdicts. Those of other detectors are in their tables.
     pub(super) fn origin(&self, place: &str) -> String {
         // The build of the kernel tells a reader nothing.
         let (machine, kernel) = self.0.machine.rsplit_once(' ').unwrap_or_default();
         let kernel = kernel.split('-').next().unwrap_or_default();
         format!(
-            "the optimised build of commit `{:.7}`, on {place} with {machine} {kernel}. Its runs had {} false verdicts.",
+            "the optimised build of commit `{:.7}`, on {place} with {machine} {kernel}. Our detector gave {} false verdicts.",
             self.0.commit, self.0.false_verdicts
         )
     }
