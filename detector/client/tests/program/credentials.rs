@@ -120,6 +120,7 @@ fn plugin_that_fails_later_shows_no_secret() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn plugin_is_asked_again_for_a_rejected_token() {
     let (first, is_renewed) = (OnceLock::new(), Arc::new(AtomicBool::new(false)));
     let of_server = Arc::clone(&is_renewed);

@@ -339,6 +339,7 @@ fn death_that_the_state_of_the_mesh_lacks_raises_no_alarm() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn pod_of_a_flapping_node_may_wait_for_a_replacement_that_starts() {
     let judged = |seconds, node| {
         let mut cluster = Cluster::back(seconds);
@@ -399,6 +400,7 @@ fn return_that_the_state_of_the_mesh_lacks_makes_no_workload_short() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn pod_that_nobody_wants_may_not_wait_in_any_boot() {
     let mut cluster = rebooted(60);
     cluster.taint(names::DEAD_TAINT, "2");

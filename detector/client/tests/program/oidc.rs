@@ -217,6 +217,7 @@ fn token_without_a_refresh_token_is_left_to_the_api_server() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn watch_goes_on_with_the_token_that_kubectl_has_saved() {
     // Each token is about to expire.
     let provider = Provider::new("=cli", now(), 1);

@@ -135,6 +135,7 @@ fn time_counts_from_the_binding() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn later_deaths_must_happen_twice_in_a_row() {
     let mut harness = after_first_death();
     assert!(harness.visit("n1", 65 * SECOND));
@@ -151,6 +152,7 @@ fn pod_that_the_stewards_did_not_cause_makes_no_suspect() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn suspicion_holds_young_pods_for_an_hour() {
     let mut harness = after_first_death();
     assert!(!harness.visit("n1", SECOND));

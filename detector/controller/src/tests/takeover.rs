@@ -154,6 +154,7 @@ fn killed_after(n: usize, left: usize, restarted: bool) -> bool {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn next_steward_finishes_when_one_dies_after_any_write() {
     for (left, restarted) in [(0, false), (0, true), (1, false), (2, false), (2, true)] {
         let mut n = 1;

@@ -179,6 +179,7 @@ async fn refused_annotation_is_not_written_again() {
 }
 
 #[tokio::test]
+#[ignore = "required: .ci/run"]
 async fn tries_back_off_and_end_with_the_announcements() {
     let (server, api) = agent(vec![Scenario::Answer(503, String::from("away"))]).await;
     let announcements = announcements(api);

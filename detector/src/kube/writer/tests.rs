@@ -204,6 +204,7 @@ async fn busy_server_gets_the_next_try_after_the_time_it_asks_for() {
 }
 
 #[tokio::test]
+#[ignore = "required: .ci/run"]
 async fn slow_server_answers_a_read_and_a_mark_at_last_but_no_delete() {
     let slow = Scenario::Late(
         WRITE_TIMEOUT * 3,

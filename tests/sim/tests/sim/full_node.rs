@@ -14,6 +14,7 @@ const VICTIM: u32 = 4;
 const SERVICE_TIME: u64 = 10 * MS;
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn no_dead_endpoint_becomes_ready_again() {
     for (services, gone_within) in [(30, 4 * SECOND), (110, 14 * SECOND)] {
         let workloads = Vec::from_iter((0..services).map(|number| Workload {

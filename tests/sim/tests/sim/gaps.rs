@@ -281,6 +281,7 @@ fn short_gaps_cost_nothing_while_stewards_fail() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn short_gaps_cost_nothing_while_writes_and_stewards_fail() {
     check_short_gaps(24, |cluster, rng, at| {
         random_api_faults(cluster, rng, at);
@@ -363,6 +364,7 @@ fn pods_serve_within_a_second_after_a_long_gap() {
 /// The invariant of `move-after`, at each change and for random values, while agents restart, and stewards and writes
 /// fail. The death at the end shows that the pods do move, and on time.
 #[test]
+#[ignore = "required: .ci/run"]
 fn shorter_silence_moves_no_pod() {
     /// The stewards need up to this time to learn that a host is back.
     const NEWS: u64 = 200 * MS;
@@ -448,6 +450,7 @@ fn clearly_shorter_silence_gets_no_hard_taint() {
 /// The scheduler of the simulation checks that for each replacement. Here hosts die shortly after one another, and one of them may
 /// be in the recovery from a pause.
 #[test]
+#[ignore = "required: .ci/run"]
 fn no_replacement_can_reach_a_dead_node() {
     seeds::each(32, |seed| {
         let mut rng = Rng::new(seed, 0x6872);

@@ -44,6 +44,7 @@ fn boot(cluster: &mut Cluster, hosts: &[u32]) {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn up_to_half_of_the_hosts_are_replaced_after_a_period_of_the_leases_and_lose_no_pod() {
     for (nodes, zones, hosts) in [
         (5, 3, vec![0, 3]),
@@ -133,6 +134,7 @@ fn rolling_firewall_stops_at_a_third_and_costs_no_pod() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn rolling_power_cut_waits_for_the_leases_beyond_a_third() {
     seeds::each(4, |seed| {
         let mut cluster = settled(setup(seed, 12), 0.0);
@@ -215,6 +217,7 @@ fn check_random_firewall(seed: u64, largest: fn(usize) -> usize) {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn firewall_costs_no_pod_and_beyond_a_third_no_handover() {
     seeds::each(24, |seed| check_random_firewall(seed, |nodes| nodes / 2));
     seeds::each(8, |seed| check_random_firewall(100 + seed, |nodes| nodes));

@@ -98,6 +98,7 @@ fn cluster(pods_per_node: usize) -> Cluster {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn no_call_for_dead_nodes_with_110_pods_waits_for_the_limit() {
     let mut cluster = cluster(110);
     for host in [3, 4] {

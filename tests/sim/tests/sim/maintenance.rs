@@ -211,6 +211,7 @@ fn host_that_stays_ready_loses_all_of_ours_after_five_minutes() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn rest_of_the_cluster_is_protected_after_half_of_it_was_removed() {
     seeds::each(1, |seed| {
         for nodes in [6, 20] {

@@ -68,6 +68,7 @@ fn reserve(node: &mut Node) {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn up_to_half_of_the_hosts_are_replaced_after_a_roll_call() {
     let cases = [
         (2, vec![0]),
@@ -326,6 +327,7 @@ fn firewall_that_freezes_connections_causes_no_write_although_the_watch_lags() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn firewall_causes_no_write_while_the_api_server_is_slow_or_down() {
     seeds::each(64, |seed| {
         check_firewall(
@@ -382,6 +384,7 @@ fn renewed_lease_undoes_a_mistaken_roll_call() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn half_of_a_large_cluster_behind_a_firewall_causes_few_requests() {
     let (seconds, verdicts) = detector_sim::bench::firewall::measure(1, 100, 2);
     assert!(

@@ -195,6 +195,7 @@ fn learned(cluster: &mut Cluster) -> Vec<(u32, u64)> {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn node_learns_only_from_its_own_pauses() {
     type Cause = fn(&mut Cluster);
     type Learned = &'static [(u32, u64)];

@@ -102,11 +102,13 @@ fn run_until_held(cluster: &mut Cluster) {
 /// With a short window, the first verdicts come before the last silence is counted. They must not end the storm. The rests
 /// of the observers must not end it either, and a new steward must see it too.
 #[test]
+#[ignore = "required: .ci/run"]
 fn storm_costs_no_pod_when_verdicts_come_before_it() {
     check_verdicts_before_the_storm(Profile::FAST);
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn storm_costs_no_pod_with_the_shortest_window() {
     check_verdicts_before_the_storm(Profile::with_window(MIN_WINDOW).expect("a window"));
 }

@@ -24,6 +24,7 @@ fn check_lost_zone(nodes: u32, seed_count: u64) {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn lost_zone_is_handled_nearly_as_fast_as_one_host() {
     check_lost_zone(9, 8);
     check_lost_zone(30, 4);

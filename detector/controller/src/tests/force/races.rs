@@ -40,6 +40,7 @@ fn whole_life(driver: &str, kill_after: Option<usize>) -> RemediationHarness {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn others_go_on_if_a_steward_is_killed_after_any_write() {
     for driver in [DISKS, SHARES] {
         for kill_after in 1..=whole_life(driver, None).writes.len() {
@@ -124,6 +125,7 @@ fn is_settled(harness: &RemediationHarness) -> bool {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn host_that_returns_at_any_step_is_fenced_or_has_lost_nothing() {
     let hear = |harness: &mut RemediationHarness| {
         harness.hear();
@@ -149,6 +151,7 @@ fn host_that_returns_at_any_step_is_fenced_or_has_lost_nothing() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn host_that_reboots_at_any_step_loses_no_pod_of_its_new_boot() {
     let reboot = |harness: &mut RemediationHarness| {
         harness.boot();

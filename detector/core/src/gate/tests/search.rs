@@ -174,6 +174,7 @@ fn gate_stays_shut_after_a_commit() {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn each_broken_rule_leads_to_an_accident() {
     FLAWS.into_iter().for_each(assert_harmful);
 }

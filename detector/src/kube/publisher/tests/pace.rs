@@ -120,6 +120,7 @@ impl Mesh {
 
 /// In each minute, 100 Nodes join and 100 leave.
 #[test]
+#[ignore = "required: .ci/run"]
 fn churn_costs_an_agent_30_kb_a_second_and_a_new_node_70_seconds() {
     const STEP: Duration = Duration::from_millis(600);
     for (nodes, rosters) in [(1_000, 8), (5_000, 5)] {

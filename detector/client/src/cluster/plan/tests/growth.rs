@@ -54,6 +54,7 @@ fn cpu_time() -> u64 {
 }
 
 #[test]
+#[ignore = "required: .ci/run"]
 fn plan_for_all_nodes_is_not_quadratic() {
     let [small, large] = [100, 2_000].map(|nodes| {
         let (shop, before) = (cluster(nodes), cpu_time());
