@@ -109,7 +109,8 @@ impl<'a> Database<'a> {
         self.instances.renew_replicas()?;
         self.instances.promote(VICTIM)?;
         self.instances.renew_replicas()?;
-        // Stewards remember silences, and wait longer for a node that has had one.
+        // Stewards wait longer for a node that has been silent before. They store its pauses, and keep the rest in memory.
+        lab.detector_cluster(&["forget", VICTIM])?;
         lab.restart_stewards()?;
         await_alive(lab, LIMIT)?;
         let (primary, beside) = (
