@@ -624,6 +624,25 @@ mod tests {
         assert_eq!(refused(&mut refusals, at(30)), [] as [IpAddr; 0]);
     }
 
+    /// Each steward lists only the surplus pods of the ReplicaSets that it has settled.
+    #[test]
+    fn end_of_a_surplus_leaves_that_of_another_steward_until_it_expires() {
+        let mut refusals = Refusals::default();
+        refusals.set_can_redraw(true);
+        let mut send = |steward, addresses: &[u8], now| {
+            let surplus = |last: &u8| RefusedAddress::whole(address(*last), RefusalScope::Surplus);
+            let entries = Vec::from_iter(addresses.iter().map(surplus));
+            for list in RefusalList::split(ListKind::Surplus, HOST, IncidentId(1), &entries) {
+                refusals.handle_list(steward, now, list, now);
+            }
+        };
+        send(STEWARDS[0], &[1], at(0));
+        send(STEWARDS[1], &[2], at(0));
+        send(STEWARDS[1], &[], at(10));
+        assert_eq!(refused(&mut refusals, at(10)), [address(1)]);
+        assert_eq!(refused(&mut refusals, at(30)), [] as [IpAddr; 0]);
+    }
+
     fn tell(refusals: &mut Refusals, kind: ListKind, entries: &[RefusedAddress]) {
         for list in RefusalList::split(kind, HOST, IncidentId(1), entries) {
             refusals.handle_list(STEWARDS[0], at(0), list, at(0));

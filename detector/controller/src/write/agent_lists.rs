@@ -77,7 +77,7 @@ impl AgentLists {
             };
             queue.commands.push_back(Command::Ask(request));
         };
-        // An end also takes back the lists of other stewards, so only a list that was sent gets one.
+        // An end can also take back the lists of other stewards, so only a list that was sent gets one.
         let is_end = was_sent && addresses.is_empty();
         if is_end || !addresses.is_empty() {
             send(kind, addresses);

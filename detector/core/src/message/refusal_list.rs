@@ -69,12 +69,13 @@ impl ListKind {
     }
 
     /// Whether its end also takes back the lists of other stewards, which may have died. The other kinds have a second way to
-    /// end, so a steward that knows less must not interrupt them.
+    /// end, so a steward that knows less must not interrupt them. The end of a surplus says nothing about the ReplicaSets that
+    /// another steward still settles, and the list of a dead one rejects nothing until it expires.
     #[must_use]
     pub const fn end_is_for_all(self) -> bool {
         match self {
-            Self::Reject | Self::Redraw | Self::Surplus => true,
-            Self::ApiServer | Self::Reset => false,
+            Self::Reject | Self::Redraw => true,
+            Self::ApiServer | Self::Reset | Self::Surplus => false,
         }
     }
 
